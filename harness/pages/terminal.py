@@ -1,0 +1,201 @@
+"""Type the commands of a `console` block into a shell, as a reader of the page does.
+
+Only addresses are changed: the host 10.0.0.N becomes 127.0.0.N, and the ports 8000 to 8009 and 8100
+to 8109 become free ones. So nothing leaves the machine, and several tests can run at a time.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from http.client import HTTPConnection
+from pathlib import Path
+from typing import Final, Self
+
+import pytest
+
+from harness.pages.markdown import assert_shows
+from harness.servers.ports import free_ports
+from harness.waiting import TIMEOUT_SECONDS, wait_until
+
+_PORTS: Final = (*range(8000, 8010), *range(8100, 8110))
+# These run until they are stopped. A reader opens another terminal for the next command.
+_SERVER: Final = re.compile(r"(\w+=\S+\s+)*(uvicorn|make run|rafthttp (serve|dev|cluster))\b")
+# These change the shell itself, so they are repeated before every later command.
+_SETTING: Final = re.compile(r"(export|cd|source) ")
+_COMMAND: Final = re.compile(r"^\$ ((?:.*\\\n)*.*)\n?((?:(?!\$ ).*\n)*)", re.MULTILINE)
+
+
+@dataclass(frozen=True, slots=True)
+class Server:
+    """A command that runs in the background, and the file with its output."""
+
+    process: subprocess.Popen[bytes]
+    log: Path
+
+    def output(self) -> str:
+        """Return what it has printed so far."""
+        return self.log.read_text("utf-8", "replace")
+
+    def wait_for(self, text: str) -> None:
+        """Wait until it has printed `text`."""
+        wait_until(lambda: text in self.output() or self.process.poll() is not None, text)
+        assert text in self.output(), self.output()
+
+    def stop(self, number: signal.Signals = signal.SIGTERM) -> None:
+        """Send a signal to it and its children, and wait until it has ended."""
+        if self.process.poll() is None:
+            with suppress(ProcessLookupError):
+                os.killpg(self.process.pid, number)
+        self.process.wait(TIMEOUT_SECONDS)
+
+
+class Terminal:
+    """A shell in a directory. Its `with` block ends all servers that were started in it.
+
+    Attributes:
+        environment: the variables of all commands.
+        replace: texts of the page and what to type instead, such as the URL of a shared cluster.
+        servers: the commands that were started in the background, oldest first.
+    """
+
+    def __init__(self, directory: Path, replace: dict[str, str] | None = None) -> None:
+        self.directory = directory
+        self.replace = dict(replace or {})
+        self.servers: list[Server] = []
+        self._ports = dict(zip(map(str, _PORTS), map(str, free_ports(len(_PORTS))), strict=True))
+        self._settings: list[str] = []
+        self._logs = tempfile.TemporaryDirectory()
+        self.environment = {
+            **os.environ,
+            "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
+            "COLUMNS": "200",
+            "no_proxy": "*",
+            # The default ports of uvicorn, `make run` and `rafthttp`.
+            "UVICORN_PORT": self._ports["8000"],
+            "PORT": self._ports["8101"],
+            "RAFTHTTP_URL": self.local("http://127.0.0.1:8101"),
+        }
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        for server in self.servers:
+            try:
+                server.stop()
+            except subprocess.TimeoutExpired:
+                server.stop(signal.SIGKILL)
+            print(server.process.args, server.output(), sep="\n")  # pytest shows it on a failure
+        self._logs.cleanup()
+
+    def local(self, text: str) -> str:
+        """Return a text of the page with the addresses that the test uses."""
+        for old, new in self.replace.items():
+            text = text.replace(old, new)
+        if "10.0.0." in text:
+            _need_several_loopback_addresses()
+        text = text.replace("10.0.0.", "127.0.0.")
+        return re.sub(r"\b8[01]0\d\b", lambda port: self._ports[port[0]], text)
+
+    def run(
+        self, code: str, *, started: Callable[[], object] = lambda: None, exit_code: int = 0
+    ) -> str:
+        """Run each `$ command` of a block, check the output shown below it, and return all output.
+
+        Args:
+            code: the block.
+            started: waits for the servers of the block, before its next command and at its end.
+            exit_code: that of the last command. All others must succeed.
+        """
+        commands: list[tuple[str, str]] = _COMMAND.findall(self.local(code))
+        assert commands, f"no line begins with `$ `:\n{code}"
+        outputs: list[str] = []
+        starting: list[tuple[Server, str]] = []
+
+        def wait_for_servers() -> None:
+            if starting:
+                started()
+            while starting:
+                server, sample = starting.pop()
+                assert_shows(sample, server.output())
+
+        for number, (command, sample) in enumerate(commands, 1):
+            if _SERVER.match(command):
+                starting.append((self.start(command), sample))
+                continue
+            wait_for_servers()
+            outputs.append(self._complete(command, exit_code if number == len(commands) else 0))
+            assert_shows(sample, outputs[-1])
+            if _SETTING.match(command):
+                self._settings.append(command)
+        wait_for_servers()
+        return "".join(outputs)
+
+    def start(self, command: str) -> Server:
+        """Start a command in the background."""
+        log = Path(self._logs.name, str(len(self.servers)))
+        with log.open("wb") as output:
+            process = subprocess.Popen(  # noqa: S603 - a command of our own documentation
+                self._shell(f"exec env {self.local(command)}"),
+                cwd=self.directory,
+                env=self.environment,
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=subprocess.STDOUT,
+                process_group=0,
+            )
+        self.servers.append(Server(process, log))
+        return self.servers[-1]
+
+    def ready(self, *addresses: str, path: str = "/raft/readyz") -> None:
+        """Wait until the nodes at these addresses of the page answer 200."""
+        wait_until(
+            lambda: all(_answers(self.local(address), path) for address in addresses),
+            f"{path} of {addresses}",
+        )
+
+    def _shell(self, command: str) -> list[str]:
+        return ["bash", "-e", "-o", "pipefail", "-c", "\n".join([*self._settings, command])]
+
+    def _complete(self, command: str, exit_code: int) -> str:
+        done = subprocess.run(  # noqa: S603 - a command of our own documentation
+            self._shell(command),
+            cwd=self.directory,
+            env=self.environment,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=3 * TIMEOUT_SECONDS,  # some commands install packages
+            check=False,
+        )
+        output = done.stdout + done.stderr
+        assert done.returncode == exit_code, f"$ {command}\nended with {done.returncode}:\n{output}"
+        return output
+
+
+def _answers(address: str, path: str) -> bool:
+    connection = HTTPConnection(address, timeout=5)
+    try:
+        connection.request("GET", path)
+        with connection.getresponse() as response:
+            return response.status == 200
+    except OSError:
+        return False
+    finally:
+        connection.close()
+
+
+def _need_several_loopback_addresses() -> None:
+    try:
+        socket.create_server(("127.0.0.2", 0)).close()
+    except OSError:
+        pytest.skip("the page has several hosts, and 127.0.0.2 is no address of this machine")

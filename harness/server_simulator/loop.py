@@ -39,6 +39,7 @@ class Process:
         name: the server's name, or `world` for everything that belongs to no server.
         host: the host that it dials from.
         rate: how fast its clock runs; 1 is right.
+        date_error: by how many seconds its time of day is wrong.
         alive: False after a crash. None of its callbacks run any more.
         paused: whether its callbacks wait in `held`.
         busy_until: a callback of this process computes until this time of the world's clock
@@ -50,6 +51,7 @@ class Process:
         self.name = name
         self.host = host
         self.rate = rate
+        self.date_error = 0
         self.alive = True
         self.paused = False
         self.busy_until = 0.0
@@ -138,6 +140,10 @@ class VirtualLoop(asyncio.AbstractEventLoop):
     def time(self) -> float:
         """The clock of the process whose callback runs."""
         return self.now_in_callback * self._current.rate
+
+    def time_of_day(self) -> float:
+        """`time`, plus the error of that process's date."""
+        return self.time() + self._current.date_error
 
     def spend(self, seconds: float) -> None:
         """Let the running callback compute for `seconds`, while its process does nothing else."""

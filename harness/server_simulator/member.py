@@ -281,10 +281,14 @@ class NodeMember(Member):
         """See `Member`."""
         return None if self.node is None else self.node.cluster_id
 
-    async def _open(self) -> None:
-        check_whole(self.disk)
-        node = Node(
-            SessionFSM(self.machine),
+    def _program(self) -> Node:
+        """Return the node of a new process, before it starts."""
+        return self.new_node(SessionFSM(self.machine))
+
+    def new_node(self, state_machine: Any) -> Node:
+        """Return a node with the settings and the disk of this server."""
+        return Node(
+            state_machine,
             id=self.id,
             address=self.address,
             log_store=self.disk.store,
@@ -295,6 +299,10 @@ class NodeMember(Member):
             autopilot=AutopilotConfig(update_interval=0.1),
             timeout=_TRANSPORT_SECONDS,
         )
+
+    async def _open(self) -> None:
+        check_whole(self.disk)
+        node = self._program()
         await node.start()
         assert node.handler is not None
         self.listener = VirtualListener(node.handler, self.host, _PORT)

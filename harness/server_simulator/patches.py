@@ -30,10 +30,11 @@ from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime import applier, threads
 from rafthttp.raft.runtime.worker import Worker
 from rafthttp.raft.transport.socket_stream import TransportStream
+from rafthttp.state.lock_keeper import LockBlock
 
 # The product keeps these objects in sets and closes them in hash order. By default a hash depends
 # on the memory address, which differs from run to run.
-_KEPT_IN_SETS: Final = (ChangeRequest, ClientConnection, TransportStream, Worker)
+_KEPT_IN_SETS: Final = (ChangeRequest, ClientConnection, LockBlock, TransportStream, Worker)
 _SLICE_SECONDS: Final = 0.0005
 _BATCH_ENTRIES: Final = 16
 # 2023-11-14, in nanoseconds.
@@ -125,6 +126,6 @@ def _clocks(loop: VirtualLoop) -> dict[str, Callable[..., float]]:
         "monotonic_ns": lambda: int(loop.time() * 1e9),
         "clock_gettime_ns": clock_gettime_ns,
         "thread_time": lambda: 0.0,
-        "time": lambda: _EPOCH_NS / 1e9 + loop.time(),
-        "time_ns": lambda: _EPOCH_NS + int(loop.time() * 1e9),
+        "time": lambda: _EPOCH_NS / 1e9 + loop.time_of_day(),
+        "time_ns": lambda: _EPOCH_NS + int(loop.time_of_day() * 1e9),
     }

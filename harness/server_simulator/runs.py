@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import logging
 import random
-from collections.abc import Iterable
+from collections.abc import Generator, Iterable
+from contextlib import contextmanager
 from typing import Final, NamedTuple
 
 from harness.seeds import Failure, Report
 from harness.server_simulator.jobs import DEVICE
-from harness.server_simulator.loop import virtual_loop
+from harness.server_simulator.loop import VirtualLoop, virtual_loop
 from harness.server_simulator.patches import deterministic
 from harness.server_simulator.run import SimulatedCluster
 from harness.shrink import shrink_items
@@ -49,25 +50,32 @@ def _drawn(seed: int) -> tuple[random.Random, str, Faults]:
 def _run(report: Report, seed: int, faults: Faults | None, kind: str | None) -> None:
     """Run one seed, and add it to the report even if it fails."""
     rng, drawn_kind, drawn_faults = _drawn(seed)
-    loop = virtual_loop()
-    log = logging.getLogger("rafthttp")
-    level, log_level = log.level, logging.CRITICAL + 1
-    if not log.isEnabledFor(logging.DEBUG):
-        log.setLevel(log_level)  # warnings about injected faults are expected
     cluster = None
+    with simulated(rng, _call(seed, faults, kind)) as loop:
+        try:
+            cluster = SimulatedCluster(
+                loop, rng, drawn_faults if faults is None else faults, kind or drawn_kind
+            )
+            with cluster.watch.observe():
+                loop.run(cluster.run())
+        finally:
+            report.add(_report(cluster))
+
+
+@contextmanager
+def simulated(rng: random.Random, call: str) -> Generator[VirtualLoop]:
+    """Make the event loop of one run. An error gets a note with the `call` that repeats it."""
+    loop = virtual_loop()
+    loop.executor_delay = lambda: DEVICE.get().busy()
+    log = logging.getLogger("rafthttp")
+    level = log.level
+    if not log.isEnabledFor(logging.DEBUG):
+        log.setLevel(logging.CRITICAL + 1)  # warnings about injected faults are expected
     try:
         with deterministic(loop, rng):
-            try:
-                cluster = SimulatedCluster(
-                    loop, rng, drawn_faults if faults is None else faults, kind or drawn_kind
-                )
-                loop.executor_delay = lambda: DEVICE.get().busy()
-                with cluster.watch.observe():
-                    loop.run(cluster.run())
-            finally:
-                report.add(_report(cluster))
+            yield loop
     except Exception as error:
-        error.add_note(f"to repeat it: harness.server_simulator.{_call(seed, faults, kind)}")
+        error.add_note(f"to repeat it: harness.server_simulator.{call}")
         raise
     finally:
         loop.close()

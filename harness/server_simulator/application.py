@@ -1,0 +1,141 @@
+"""Three simulated servers that run an application with a `StateMachine`."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections import Counter
+from collections.abc import Callable, Coroutine
+from typing import Any, Final, TypeVar
+
+from harness.invariants import InvariantError
+from harness.server_simulator.disk import Disk
+from harness.server_simulator.fault_injector import FaultInjector
+from harness.server_simulator.loop import VirtualLoop
+from harness.server_simulator.machine import Registers
+from harness.server_simulator.member import Member, NodeMember, server_id
+from harness.server_simulator.network import VirtualNetwork
+from harness.server_simulator.run import HEAL_SECONDS, TIMEOUT
+from harness.server_simulator.watch import Watch
+from harness.simulator.faults import Faults
+from rafthttp import Config, Log, Node
+
+_T = TypeVar("_T")
+
+RATE_ERROR_MAX: Final = 0.04
+"""How much faster or slower a clock may run. Locks allow 10 % between two clocks."""
+
+
+class Host(NodeMember):
+    """A server whose processes run an application."""
+
+    program: Callable[[Host], Node]
+    """Makes the node of each new process."""
+    work: Callable[[Host, Node], Coroutine[Any, Any, None]]
+    """What each process does once its node runs."""
+    date_error = 0
+    """By how many seconds the date of this host is wrong."""
+
+    def _program(self) -> Node:
+        assert self.process is not None
+        self.process.date_error = self.date_error
+        return self.program(self)
+
+    async def _open(self) -> None:
+        await super()._open()
+        assert self.node is not None
+        try:
+            await self.work(self, self.node)
+        except Exception as error:  # noqa: BLE001 - it ends the run
+            self._world.loop.unhandled_errors.append(f"{self.id}: {error!r}")
+
+
+class Hosts:
+    """The servers and their network (`World`).
+
+    Args:
+        loop: of the run.
+        rng: decides everything that is random.
+        program: see `Host`.
+        work: see `Host`.
+
+    Attributes:
+        all: the servers. None is started yet.
+        seen: how often each kind of event happened.
+    """
+
+    ballast_bytes = 0
+    apply_seconds_max = 0.0
+
+    def __init__(
+        self,
+        loop: VirtualLoop,
+        rng: random.Random,
+        program: Callable[[Host], Node],
+        work: Callable[[Host, Node], Coroutine[Any, Any, None]],
+    ) -> None:
+        self.loop, self.rng = loop, rng
+        self.seen: Counter[str] = Counter()
+        self.network = VirtualNetwork(loop, rng, self.record)
+        self.all = [self._host(number) for number in range(3)]
+        for host in self.all:
+            host.members = tuple(one.address for one in self.all)
+            host.program, host.work = program, work
+
+    def _host(self, number: int) -> Host:
+        config = Config(
+            server_id(number),
+            heartbeat_timeout=TIMEOUT,
+            election_timeout=TIMEOUT,
+            commit_timeout=0.005,
+            leader_lease_timeout=TIMEOUT * 0.6,
+            trailing_logs=self.rng.choice((0, 3, 1000)),
+        )
+        rate = 1 + self.rng.uniform(-RATE_ERROR_MAX, RATE_ERROR_MAX)
+        return Host(self, number, config, Disk(self.loop, self.rng, self.seen), rate)
+
+    def on_applied(self, member: Member, machine: Registers, log: Log) -> None:
+        """Do nothing: an application has no registers (`World`)."""
+
+    def record(self, what: object) -> None:
+        """Do nothing: an application records what it checks (`World`)."""
+
+    def inject(self, faults: Faults, pause_seconds_min: float) -> FaultInjector:
+        """Inject faults until the result is stopped."""
+        watch = Watch(self.all, self.network.health)
+        return FaultInjector(
+            self.loop, self.rng, self.network, self.all, faults, self.seen, pause_seconds_min, watch
+        )
+
+    async def until(self, condition: Callable[[], _T | None], what: str) -> _T:
+        """Wait in virtual time until a condition is true, and return its value.
+
+        Raises:
+            InvariantError: it took too long, or a process had an error that it did not expect.
+        """
+        deadline = self.loop.now + HEAL_SECONDS
+        while self.loop.now < deadline:
+            if self.loop.unhandled_errors:
+                raise InvariantError(f"errors: unhandled: {self.loop.unhandled_errors[0]}")
+            if found := condition():
+                return found
+            await asyncio.sleep(0.01)
+        raise InvariantError(f"healed: waited {HEAL_SECONDS:g} s in vain until {what}")
+
+    async def equal_state(self) -> Any:
+        """Wait until all servers have applied a new entry, and return the state that all have.
+
+        Raises:
+            InvariantError: the states differ.
+        """
+        last = max((host.raft.commit_index for host in self.all if host.raft), default=0)
+
+        def have_applied() -> bool:
+            applied = {host.raft.applied_index if host.raft else 0 for host in self.all}
+            return len(applied) == 1 and applied.pop() > last
+
+        await self.until(have_applied, "all servers have applied the same entries")
+        states = [host.node.state for host in self.all if host.node]
+        if any(vars(state) != vars(states[0]) for state in states):
+            raise InvariantError(f"states: they differ: {[vars(state) for state in states]}")
+        return states[0]

@@ -1,0 +1,164 @@
+"""Simulate a rolling upgrade of an application on whole servers.
+
+The servers get the new release in a random order, and some go back to the old one. Meanwhile all
+of them book seats, crash and take snapshots. In the end every copy must have each acknowledged
+booking once, as its caller was told, and none that was refused.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import random
+from collections import Counter
+from dataclasses import dataclass
+from typing import Final
+
+from harness.invariants import InvariantError
+from harness.server_simulator.application import Host, Hosts
+from harness.server_simulator.loop import VirtualLoop
+from harness.server_simulator.runs import simulated
+from harness.simulator.faults import Faults
+from rafthttp import Node, Outcome, RaftError, StateMachine, command
+
+_FAULTS: Final = Faults(crash_rate=0.5, snapshot_rate=3, transfer_rate=0.5, partition_rate=0.3)
+
+
+@dataclass
+class OldBooking:
+    """A booking in the old release."""
+
+    seat: int
+    price: int
+
+
+class OldSeats(StateMachine):
+    """The old release."""
+
+    bookings: list[OldBooking]
+
+    @command
+    def book(self, seat: int) -> int:
+        """Book a seat, and return its price."""
+        self.bookings.append(OldBooking(seat, 10))
+        return 10
+
+
+@dataclass
+class Booking:
+    """A booking in the new release."""
+
+    seat: int
+    price: int
+    note: str = ""
+
+
+class NewSeats(StateMachine):
+    """The new release has another argument, field, rule and command."""
+
+    version = 2
+    bookings: list[Booking]
+    gifts: int
+
+    @command
+    def book(self, seat: int, note: str = "") -> int:
+        """Book a seat, and return its price."""
+        price = 12 if self.entry.version >= 2 else 10
+        self.bookings.append(Booking(seat, price, note))
+        return price
+
+    @command
+    def give(self, seat: int) -> int:
+        """Book a seat for free."""
+        self.bookings.append(Booking(seat, 0))
+        self.gifts += 1
+        return 0
+
+
+class _Run:
+    """The application, its operator and its checks."""
+
+    def __init__(self, loop: VirtualLoop, rng: random.Random) -> None:
+        self.hosts = Hosts(loop, rng, self._program, self._book_seats)
+        self._rng = rng
+        self._upgraded: set[str] = set()
+        self._seats = itertools.count()
+        self._acknowledged: list[Booking] = []
+        self._refused: set[int] = set()
+
+    def _program(self, host: Host) -> Node:
+        return host.new_node(NewSeats if host.id in self._upgraded else OldSeats)
+
+    async def _book_seats(self, _: Host, node: Node) -> None:
+        while True:
+            seat = next(self._seats)
+            try:
+                self._acknowledged.append(await self._book(node, seat))
+            except RaftError as error:
+                self.hosts.seen[type(error).__name__] += 1
+                if error.outcome is Outcome.DEFINITE:
+                    self._refused.add(seat)
+            await asyncio.sleep(self._rng.uniform(0.01, 0.1))
+
+    async def _book(self, node: Node, seat: int) -> Booking:
+        if isinstance(node.state, OldSeats):
+            return Booking(seat, await node.call(OldSeats.book, seat))
+        if self._rng.random() < 0.2:
+            return Booking(seat, await node.call(NewSeats.give, seat))
+        note = self._rng.choice(("", "", "window"))
+        return Booking(seat, await node.call(NewSeats.book, seat, note), note)
+
+    async def _change_release(self, host: Host) -> None:
+        """Stop or kill a server, and start it with the other release."""
+        self.hosts.seen["rollback" if host.id in self._upgraded else "upgrade"] += 1
+        if host.is_up and self._rng.random() < 0.5:
+            await asyncio.wait([host.spawn(host.stop())], timeout=1)  # it may crash meanwhile
+        host.crash()
+        self._upgraded ^= {host.id}
+        host.start()
+        await asyncio.sleep(self._rng.uniform(0.05, 1.0))
+
+    async def run(self) -> None:
+        """Run all phases."""
+        hosts, rng = self.hosts, self._rng
+        for host in hosts.all:
+            host.start()
+        await hosts.until(lambda: self._acknowledged, "the old release books a seat")
+        faults = hosts.inject(_FAULTS, pause_seconds_min=0.1)
+        while old := [host for host in hosts.all if host.id not in self._upgraded]:
+            await self._change_release(rng.choice(old if rng.random() < 0.4 else hosts.all))
+        # This rollback comes just before or after the activation. If it is too late, the server
+        # stops, and goes on once it has the new release again.
+        late = rng.choice(hosts.all)
+        await self._change_release(late)
+        await self._change_release(late)
+        faults.stop()
+        await hosts.until(
+            lambda: {booking.price for booking in self._acknowledged} == {0, 10, 12},
+            "the new rule and the new command are active",
+        )
+        acknowledged = list(self._acknowledged)
+        self._check(await hosts.equal_state(), acknowledged)
+
+    def _check(self, state: NewSeats, acknowledged: list[Booking]) -> None:
+        self.hosts.seen["acknowledged"] = len(acknowledged)
+        booked = {booking.seat: booking for booking in state.bookings}
+        if len(booked) < len(state.bookings):
+            raise InvariantError("bookings: a command was applied twice")
+        if lost := [one for one in acknowledged if booked.get(one.seat) != one]:
+            raise InvariantError(f"bookings: acknowledged, but lost or changed: {lost}")
+        if applied := self._refused & set(booked):
+            raise InvariantError(f"bookings: refused, but applied: {applied}")
+
+
+def simulate_upgrade(seed: int) -> Counter[str]:
+    """Run one seed, and return how often each step, fault and error happened.
+
+    Raises:
+        InvariantError: the copies differ, or do not have what their callers were told.
+    """
+    rng = random.Random(seed)  # noqa: S311 - histories must repeat
+    with simulated(rng, f"upgrades.simulate_upgrade({seed})") as loop:
+        run = _Run(loop, rng)
+        loop.run(run.run())
+    return run.hosts.seen

@@ -1,0 +1,42 @@
+"""Locks, jobs and rolling upgrades on simulated whole servers, and that the checks find bugs."""
+
+import pytest
+
+from harness.invariants import InvariantError
+from harness.server_simulator.locks import simulate_locks
+from harness.server_simulator.upgrades import simulate_upgrade
+from rafthttp.state import leases
+from rafthttp.state.active_rules import ActiveRules
+
+pytestmark = pytest.mark.slow
+
+SEEDS = [0, 1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 100))]
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_lock_has_one_holder_and_each_run_of_a_job_counts_once(seed: int) -> None:
+    assert simulate_locks(seed)["LockLostError"]
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_rolling_upgrade_keeps_the_copies_equal_and_loses_nothing(seed: int) -> None:
+    assert simulate_upgrade(seed)["rollback"]
+
+
+def test_a_holder_that_relies_on_its_lock_for_too_long_is_found(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(leases, "RELIED_ON", 2.0)
+    with pytest.raises(InvariantError, match="two holders"):
+        simulate_locks(0)
+
+
+def test_a_call_that_old_servers_do_not_understand_is_found(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def unchanged(*arguments: object) -> object:
+        return arguments[-1]
+
+    monkeypatch.setattr(ActiveRules, "reduce_call", unchanged)
+    with pytest.raises(InvariantError):
+        simulate_upgrade(0)

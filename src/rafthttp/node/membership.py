@@ -16,7 +16,7 @@ from rafthttp.http.layer import Layer
 from rafthttp.http.membership_client import Changed
 from rafthttp.node.find_cluster import EMPTY_SECONDS, find_cluster
 from rafthttp.node.formation import Adopt, FirstConfiguration, Introduction, Join, Stage
-from rafthttp.node.joining import end_join, join
+from rafthttp.node.join_cluster import end_join, join
 from rafthttp.node.lifetime import cancel
 from rafthttp.node.notes import Notes
 from rafthttp.node.stores import Stores

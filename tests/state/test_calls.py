@@ -211,3 +211,12 @@ async def test_wrong_use_is_refused_with_a_sentence_that_says_what_to_write() ->
         Node(Seats())
     with pytest.raises(TypeError, match="an FSM gets its commands from apply"):
         await Node(Bytes()).call(Bytes.snapshot)
+
+
+async def test_a_first_call_without_a_leader_does_not_blame_the_release(tmp_path: Path) -> None:
+    members = ["127.0.0.1:1", "127.0.0.1:2"]
+    node = Node(Seats, address=members[0], members=members, data_dir=tmp_path, timeout=0.1)
+    async with node:
+        with pytest.raises(RaftError, match="leader") as raised:
+            await node.call(Seats.count)
+    assert raised.value.outcome is Outcome.DEFINITE

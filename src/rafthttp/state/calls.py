@@ -104,9 +104,10 @@ class Calls:
             RaftError: definite; there is no leader, or the members do not run the same program.
         """
         fsm = self._fsm
+        deadline = asyncio.get_running_loop().time() + seconds
+        await self._read_index(timeout=seconds)
         try:
-            async with asyncio.timeout(seconds):
-                await self._read_index(timeout=seconds)
+            async with asyncio.timeout_at(deadline):
                 await fsm.cluster_waiters.until(lambda: fsm.cluster.schemas)
         except TimeoutError:
             raise VersionError(

@@ -136,6 +136,7 @@ class Hosts:
 
         await self.until(have_applied, "all servers have applied the same entries")
         states = [host.node.state for host in self.all if host.node]
-        if any(vars(state) != vars(states[0]) for state in states):
-            raise InvariantError(f"states: they differ: {[vars(state) for state in states]}")
+        fields: list[object] = [state.__dict__ for state in states]
+        if any(one != fields[0] for one in fields):
+            raise InvariantError(f"states: they differ: {fields}")
         return states[0]

@@ -15,6 +15,9 @@ CLOCK_SECONDS_MAX: Final = 60.0
 """How far the clocks of two members may be apart. A run that is due later than this after the time
 of the leader comes from a wrong clock. Servers with NTP are within milliseconds."""
 
+_EARLIER_RUNS_MAX: Final = 16
+"""Two runs for each of eight members, if no two of them agree on the date."""
+
 Begun = Literal["begun", "done", "not holder", "clock"]
 """What became of a request to begin a run. `clock`: it is due in the leader's future."""
 
@@ -45,10 +48,13 @@ class Run:
     Attributes:
         due: when it was due, in milliseconds since 1970; 0 for a job that runs once.
         is_done: whether it has ended.
+        earlier: when the runs before it were due, the newest first. Members whose dates differ
+            take turns, so that a run may become due again after another one.
     """
 
     due: int
     is_done: bool
+    earlier: tuple[int, ...] = ()
 
 
 class Locks(StateMachine):
@@ -128,8 +134,13 @@ class Locks(StateMachine):
         if not self.may_begin(job, due, now, again=again):
             return "done"
         # A new schedule begins after the last run that would have been due, not with it.
-        is_new = due > 0 and job not in self.runs
-        self.runs[job] = Run(due, is_done=is_new)
+        last = self.runs.get(job)
+        is_new = due > 0 and last is None
+        if last is None:
+            self.runs[job] = Run(due, is_done=is_new)
+        elif last.due != due:
+            earlier = (last.due, *last.earlier)[:_EARLIER_RUNS_MAX]
+            self.runs[job] = Run(due, is_done=False, earlier=earlier)
         return "done" if is_new else "begun"
 
     @command
@@ -150,8 +161,10 @@ class Locks(StateMachine):
                 a clock that was wrong, and must not prevent all runs until then.
         """
         last = self.runs.get(job)
-        if last is None or due > last.due or last.due > (now + CLOCK_SECONDS_MAX) * 1000:
+        if last is None:
             return True
+        if due > last.due or last.due > (now + CLOCK_SECONDS_MAX) * 1000:
+            return due not in last.earlier
         return due == last.due and again and not last.is_done
 
     def is_held(self, name: str, fence: int) -> bool:

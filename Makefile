@@ -12,6 +12,7 @@ SERVER := $(VENV)/.server
 STAMP := $(VENV)/.installed
 COMMA := ,
 CHECKERS := $(VENV)/.checkers
+SITE_TOOLS := $(VENV)/.site-tools
 PIP_INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 PORT ?= 8101
 # How many tests run at a time. Most of them wait for processes or timers, so there can be more than
@@ -24,7 +25,7 @@ INTEROP := build/interop/rafthttp-interop
 COMPILED := build/compiled
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-all test-compiled compiled interop soak mutants fuzz bench verify fix clean
+.PHONY: help run test test-all test-compiled compiled dist site docs interop soak mutants fuzz bench verify fix clean
 
 help:  ## list the commands
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -50,6 +51,10 @@ $(CHECKERS): $(STAMP)
 	$(PIP_INSTALL) --no-compile --editable '.[check]'
 	@touch $@
 
+$(SITE_TOOLS): $(SERVER)
+	$(PIP_INSTALL) --no-compile --editable '.[docs]'
+	@touch $@
+
 run: $(SERVER)  ## start a cluster of three nodes on one port each (PORT=8101)
 	@# `set -m` lets Ctrl-C reach only the cluster, which then exits with 0. Otherwise make reports an error.
 	@if [ -t 0 ]; then set -m; fi; $(BIN)/rafthttp cluster --nodes 3 --port $(PORT)
@@ -66,20 +71,27 @@ test-all: $(STAMP)  ## run the slow tests, which `make test` leaves out
 compiled: $(COMPILED)/.built  ## build the package with its hot path compiled, into build/compiled
 
 $(COMPILED)/.built: $(CHECKERS) $(shell find src -name '*.py')
-	@rm -rf $(COMPILED) build/dist && mkdir -p build
-	@# `build` compiles a copy (a source distribution), so that no compiled files appear in src.
-	HATCH_BUILD_HOOK_ENABLE_MYPYC=1 $(BIN)/python -m build --outdir build/dist . >build/compiled.log 2>&1 \
-		|| { tail -n 30 build/compiled.log >&2; exit 1; }
-	$(PIP_INSTALL) --no-deps \
-		--target $(COMPILED) build/dist/*.whl
+	@rm -rf $(COMPILED)
+	$(BIN)/python -m tools.dist --this-python build/dist
+	$(PIP_INSTALL) --no-deps --target $(COMPILED) build/dist/*-cp3*.whl
 	@touch $@
 
 test-compiled: compiled  ## run the quick tests in TESTS (raft and the simulators) with build/compiled
 	PYTHONPATH="$(CURDIR)/$(COMPILED)" $(BIN)/python -c \
 		'from rafthttp import raft; assert raft.IS_COMPILED, raft.__file__'
-	PYTHONPATH="$(CURDIR)/$(COMPILED)" RAFTHTTP_INTEROP_GO="$(CURDIR)/$(INTEROP)" \
+	PYTHONPATH="$(CURDIR)/$(COMPILED)" RAFTHTTP_DIST=build/dist RAFTHTTP_INTEROP_GO="$(CURDIR)/$(INTEROP)" \
 		$(BIN)/python -m pytest -m 'not slow and not soak and not interpreted' \
-		$(if $(JOBS),-n $(JOBS)) $(or $(TESTS),tests/raft tests/testing)
+		$(if $(JOBS),-n $(JOBS)) $(or $(TESTS),tests/release/check_dist.py tests/raft tests/testing)
+
+dist: $(CHECKERS)  ## build the source distribution and all wheels into dist, and run a cluster with each
+	$(BIN)/python -m tools.dist dist
+	RAFTHTTP_DIST=dist $(BIN)/python -m pytest -v tests/release/check_dist.py tests/release/test_upgrade.py
+
+site: $(SITE_TOOLS)  ## build the documentation into build/site; a warning is an error
+	$(BIN)/python -m tools.docs
+
+docs: site  ## build the documentation, and serve it on this machine (DOCS_PORT=8080)
+	@$(BIN)/python -m http.server --bind 127.0.0.1 --directory build/site $(or $(DOCS_PORT),8080)
 
 interop:  ## build the member in Go (hashicorp/raft), for tests of mixed clusters
 	@command -v $(GO) >/dev/null || { echo "make interop: Go 1.20 or newer is needed" >&2; exit 1; }
@@ -124,4 +136,4 @@ fix: $(CHECKERS)  ## format the code, and fix what ruff can fix
 	$(BIN)/ruff check --fix .
 
 clean:  ## remove all that the commands above have created
-	rm -rf .venv .venv-* build .pytest_cache .mypy_cache .ruff_cache .import_linter_cache
+	rm -rf .venv .venv-* build dist .cache .pytest_cache .mypy_cache .ruff_cache .import_linter_cache

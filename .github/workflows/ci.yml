@@ -1,0 +1,87 @@
+# Tests every change. A tag such as v1.2.3 also builds all distributions and publishes them.
+name: CI
+
+on:
+  push:
+    branches: [main]
+    tags: ['v*']
+  pull_request:
+  workflow_dispatch:  # builds the distributions without publishing them
+
+permissions:
+  contents: read
+
+jobs:
+  quick:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [ubuntu-24.04, macos-15]
+        python: ['3.11', '3.12', '3.13', '3.14']
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python }}
+      - run: make test
+
+  all:
+    runs-on: ubuntu-24.04
+    container:
+      image: python:3.11-bookworm  # the script installs Debian's packages
+      options: --privileged --init  # tests mount small disks to fill them
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v5
+      - run: bash .ci/run
+
+  source:
+    if: github.ref_type == 'tag' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v5
+      - run: pipx run build  # the source distribution and the pure wheel
+      - name: Check that the tag names this version
+        if: github.ref_type == 'tag'
+        run: test -f "dist/raft_http-${GITHUB_REF_NAME#v}.tar.gz"
+      - uses: actions/upload-artifact@v5
+        with:
+          name: source
+          path: dist
+
+  compiled:
+    needs: source
+    strategy:
+      matrix:
+        os: [ubuntu-24.04, ubuntu-24.04-arm, macos-15, macos-15-intel]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 90
+    steps:
+      - uses: actions/setup-python@v6
+        with:
+          python-version: '3.13'
+      - uses: actions/download-artifact@v6
+        with:
+          name: source
+      - run: python -m pip install cibuildwheel==CIBW
+      - run: python -m cibuildwheel raft_http-*.tar.gz  # its settings are in pyproject.toml
+      - uses: actions/upload-artifact@v5
+        with:
+          name: compiled-${{ matrix.os }}
+          path: wheelhouse
+
+  publish:
+    if: github.ref_type == 'tag' && github.event_name == 'push'
+    needs: [quick, all, source, compiled]
+    runs-on: ubuntu-24.04
+    environment: release
+    permissions:
+      id-token: write  # trusted publishing: no password is stored
+    steps:
+      - uses: actions/download-artifact@v6
+        with:
+          path: dist
+          merge-multiple: true
+      - uses: pypa/gh-action-pypi-publish@release/v1

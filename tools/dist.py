@@ -1,0 +1,54 @@
+"""Build the source distribution, the pure wheel and compiled wheels into a directory.
+
+All wheels are built from the source distribution. That shows that it is complete, and leaves no
+compiled files in `src`. `tests/release/check_dist.py` installs and tries the results.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+from tools.pythons import ROOT, THIS_VERSION, find_pythons
+
+
+def build(directory: Path, pythons: dict[str, str]) -> None:
+    """Replace the distributions in the directory, with a compiled wheel for each Python."""
+    for old in directory.glob("raft_http-*"):
+        old.unlink()
+    _step("the source distribution and the pure wheel", ["build", "--outdir", directory, ROOT])
+    (source,) = directory.glob("raft_http-*.tar.gz")
+    for version, python in pythons.items():
+        # pip would reuse a wheel that it has built from an earlier file of the same name.
+        wheel = ["pip", "--python", python, "wheel", "--no-deps", "--no-cache-dir"]
+        _step(
+            f"the compiled wheel for CPython {version}",
+            [*wheel, "--wheel-dir", directory, source],
+            compiled=True,
+        )
+
+
+def _step(what: str, module: list[str | Path], *, compiled: bool = False) -> None:
+    print(f"building {what}", flush=True)
+    done = subprocess.run(
+        [sys.executable, "-m", *module],
+        env={**os.environ, "HATCH_BUILD_HOOK_ENABLE_MYPYC": str(int(compiled))},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    if done.returncode:
+        sys.exit(f"{done.stdout}{done.stderr}\nbuilding {what} failed")
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("directory", type=Path)
+    parser.add_argument("--this-python", action="store_true", help="compile for no other Python")
+    options = parser.parse_args()
+    build(
+        options.directory, {THIS_VERSION: sys.executable} if options.this_python else find_pythons()
+    )

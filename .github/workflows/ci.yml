@@ -65,7 +65,7 @@ jobs:
       - uses: actions/download-artifact@v6
         with:
           name: source
-      - run: python -m pip install cibuildwheel==CIBW
+      - run: python -m pip install cibuildwheel==4.4.0
       - run: python -m cibuildwheel raft_http-*.tar.gz  # its settings are in pyproject.toml
       - uses: actions/upload-artifact@v5
         with:

@@ -48,7 +48,9 @@ def test_a_cluster_runs_in_a_new_environment(name: str, tmp_path: Path) -> None:
     # At a new path, so that pip does not reuse what it has built from an earlier file.
     (tmp_path / name).write_bytes((DIST / name).read_bytes())
     pip(python, "install", "--no-compile", f"{tmp_path / name}[server]", "fastapi")
-    run(python, "-I", ROOT / "tools/try_installation.py", "compiled" if name in COMPILED else "pure")
+    run(
+        python, "-I", ROOT / "tools/try_installation.py", "compiled" if name in COMPILED else "pure"
+    )
 
 
 @pytest.fixture

@@ -88,7 +88,9 @@ class Hosts:
 async def test_a_cluster_of_the_previous_release_is_upgraded_node_by_node(tmp_path: Path) -> None:
     old = unpack_wheel(PREVIOUS, tmp_path / "old")
     built = os.environ.get("RAFTHTTP_DIST")
-    new = unpack_wheel(Path(built), tmp_path / "new") if built else Path(rafthttp.__path__[0]).parent
+    new = (
+        unpack_wheel(Path(built), tmp_path / "new") if built else Path(rafthttp.__path__[0]).parent
+    )
     first, second, third = MEMBERS
     with Terminal(tmp_path) as terminal:
         async with httpx.AsyncClient(timeout=30, trust_env=False) as client:

@@ -1,0 +1,104 @@
+# `make docs` builds and serves the site. tools/docs.py first collects the pages in build/pages.
+site_name: raft-http
+site_description: Shared state, locks and scheduled jobs for Python web applications
+docs_dir: build/pages
+site_dir: build/site
+
+theme:
+  font: false  # nothing is loaded from other servers
+  features: [navigation.tabs, navigation.sections, navigation.footer, content.code.copy, search.highlight]
+  palette:
+    - media: '(prefers-color-scheme: light)'
+      scheme: default
+    - media: '(prefers-color-scheme: dark)'
+      scheme: slate
+extra_javascript: [mermaid.js]
+
+markdown_extensions:
+  - tables
+  - toc:
+      permalink: true
+  - pymdownx.highlight
+  - pymdownx.superfences:
+      custom_fences:
+        - name: mermaid
+          class: mermaid
+          format: !!python/name:pymdownx.superfences.fence_code_format
+
+plugins:
+  - search
+  - mkdocstrings:
+      handlers:
+        python:
+          paths: [src]
+          options:
+            inherited_members: true
+            filters: ['!^_']
+            members_order: source
+            merge_init_into_class: true
+            docstring_section_style: list
+            separate_signature: true
+            show_signature_annotations: true
+            show_root_heading: true
+            show_root_full_path: false
+            show_if_no_docstring: false
+            show_attribute_values: false
+            show_source: false
+
+# The design, the decisions and the scenarios are for contributors. CONTRIBUTING.md links to them.
+nav:
+  - Home: index.md
+  - Tutorial:
+      - tutorial/application.md
+      - tutorial/three-hosts.md
+  - Applications:
+      - Build:
+          - how-to/share-state.md
+          - how-to/take-a-lock.md
+          - how-to/run-a-job.md
+          - how-to/retry-safely.md
+          - how-to/test-your-application.md
+          - how-to/release-a-change.md
+      - Use the lower layers:
+          - how-to/write-a-state-machine.md
+          - how-to/test-your-state-machine.md
+          - how-to/write-a-log-store.md
+          - how-to/go-members.md
+          - how-to/join-another-cluster.md
+  - Operations:
+      - Set up:
+          - how-to/tls.md
+          - how-to/proxies.md
+      - Run:
+          - how-to/restart-one-by-one.md
+          - how-to/autopilot.md
+      - Repair:
+          - how-to/lost-leadership.md
+          - how-to/full-disk.md
+          - how-to/lost-data.md
+          - how-to/recover.md
+  - Reference:
+      - Python API:
+          - Overview: reference/public-names.md
+          - api/rafthttp.md
+          - api/rafthttp.raft.md
+          - api/rafthttp.http.md
+          - api/rafthttp.testing.md
+      - Command line: reference/command-line.md
+      - HTTP API: reference/key-value-api.md
+      - reference/servers.md
+      - Session format: reference/sessions.md
+      - reference/glossary.md
+      - reference/go-names.md
+  - Explanation:
+      - explanation/raft.md
+      - explanation/guarantees.md
+      - explanation/how-an-apply-travels.md
+      - explanation/reads.md
+      - explanation/snapshots.md
+      - explanation/how-a-node-joins.md
+      - explanation/how-an-upgrade-becomes-a-stream.md
+      - explanation/threat-model.md
+      - performance.md
+      - explanation/the-simulator.md
+      - reliability.md

@@ -10,11 +10,11 @@ from typing import Annotated, Final
 
 import typer
 
+from rafthttp.admin.access import Network
 from rafthttp.cli.options import SecretFile
 from rafthttp.cli.output import CommandFailedError, LogFormatter
 from rafthttp.cli.tls import CERT_HELP, KEY_HELP, read_tls
 from rafthttp.http import TLSFiles, Tokens
-from rafthttp.kv.access import Network
 
 _SERVICE_PATHS: Final = frozenset(
     {"/kv", "/sessions", "/status", "/healthz", "/readyz", "/openapi.json"}

@@ -6,7 +6,6 @@ Any node answers any request. `Node.apply` sends writes to the leader, and reads
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Callable, Sequence
 from typing import Any, Final
@@ -18,9 +17,10 @@ from starlette.responses import Response
 from starlette.routing import BaseRoute, Match, NoMatchFound, Route
 from starlette.types import Receive, Scope, Send
 
-from rafthttp import ClusterHealth, Node
+from rafthttp import Node
+from rafthttp.admin.access import Guard, JSONLine, Network
+from rafthttp.admin.app import PROBES, admin_routes
 from rafthttp.http import Tokens
-from rafthttp.kv.access import Guard, JSONLine, Network
 from rafthttp.kv.consistency import wait_until_readable
 from rafthttp.kv.fsm import KVStateMachine
 from rafthttp.kv.keys import Keys, KeysFirst, consistency_of, is_for_key
@@ -61,9 +61,7 @@ class KVService:
         return [
             _KeyRoute(self.keys),
             Route("/kv", self._guarded(self.list_keys), methods=["GET"]),
-            Route("/status", self._guarded(self.status), methods=["GET"]),
-            Route("/healthz", self._node.asgi, methods=["GET"]),
-            Route("/readyz", self._node.asgi, methods=["GET"]),
+            *admin_routes(self._node),
             Route("/sessions", self._guarded(self.open_session), methods=["POST"]),
             Route("/openapi.json", self._guarded(self.openapi), methods=["GET"]),
         ]
@@ -92,39 +90,6 @@ class KVService:
 
     # -- the node
 
-    async def status(self, request: Request) -> Response:
-        """Return the state of this node and its view of the cluster."""
-        del request
-        node, raft = self._node, self._node.raft
-        latest = raft.get_configuration()
-        servers = [
-            {"id": s.id, "address": s.address, "suffrage": s.suffrage.name.lower()}
-            for s in latest.configuration
-        ]
-        return JSONLine(
-            {
-                "id": raft.id,
-                "address": raft.address,
-                "pid": os.getpid(),
-                "path": node.path,
-                "cluster_id": node.cluster_id,
-                "state": raft.state.value,
-                "term": raft.current_term,
-                "leader": self._leader(),
-                "last_contact": raft.last_contact,
-                "commit_index": raft.commit_index,
-                "applied_index": raft.applied_index,
-                "last_index": raft.last_index,
-                "configuration_index": latest.index,
-                "servers": servers,
-                "member": node.is_member,
-                "join_error": node.join_error,
-                "health": _health(node.health()),
-                "keys": len(self._fsm),
-                "stats": raft.stats(),
-            }
-        )
-
     async def openapi(self, request: Request) -> Response:
         """Return the API's description in OpenAPI."""
         del request
@@ -148,10 +113,6 @@ class KVService:
                 raise
             return refused
         return response
-
-    def _leader(self) -> dict[str, str] | None:
-        leader = self._node.leader
-        return None if leader is None else {"id": leader.id, "address": leader.address}
 
 
 def create_app(
@@ -180,9 +141,14 @@ def create_app(
     """
     service = KVService(node, fsm, timeout=timeout)
     path = node.path if path is None else path
-    open_paths = [below + probe for below in ("", path) for probe in ("/healthz", "/readyz")]
-    host = node.address.rpartition(":")[0]
-    guard = Middleware(Guard, host=host, token=token, allow=allow, open_paths=[path, *open_paths])
+    open_paths = [below + probe for below in ("", path) for probe in PROBES]
+    guard = Middleware(
+        Guard,
+        address=lambda: node.address,
+        token=token,
+        allow=allow,
+        open_paths=[path, *open_paths],
+    )
     app = Starlette(
         routes=service.routes(),
         middleware=[guard, Middleware(KeysFirst, keys=service.keys)],
@@ -204,28 +170,6 @@ class _KeyRoute(BaseRoute):
 
     async def handle(self, scope: Scope, receive: Receive, send: Send) -> None:
         await self._keys(scope, receive, send)
-
-
-def _health(health: ClusterHealth | None) -> dict[str, Any] | None:
-    """Return the health of the members, if this node leads."""
-    if health is None:
-        return None
-    servers = [
-        {
-            "id": server.id,
-            "healthy": server.healthy,
-            "last_contact": server.last_contact,
-            "lag": server.lag,
-            "stable_for": server.stable_for,
-            "silent_for": server.silent_for,
-        }
-        for server in health.servers
-    ]
-    return {
-        "healthy": health.healthy,
-        "failure_tolerance": health.failure_tolerance,
-        "servers": servers,
-    }
 
 
 def _limit(text: str | None) -> int:

@@ -16,7 +16,7 @@ from urllib.parse import unquote_to_bytes
 from starlette.datastructures import QueryParams
 
 from rafthttp import EntryTooLargeError, Node, OverloadedError, SessionRequest
-from rafthttp.kv.access import CLIENT, App, Receive, Scope, Send, error_response, route_path
+from rafthttp.admin.access import CLIENT, App, Receive, Scope, Send, error_response, route_path
 from rafthttp.kv.commands import Operation, check_key, encode_checked
 from rafthttp.kv.consistency import Consistency, wait_until_readable
 from rafthttp.kv.fsm import KVStateMachine

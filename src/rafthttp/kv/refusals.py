@@ -16,7 +16,7 @@ from rafthttp import (
     RequestReusedError,
     SessionExpiredError,
 )
-from rafthttp.kv.access import error_response
+from rafthttp.admin.access import error_response
 from rafthttp.kv.commands import InvalidCommandError
 from rafthttp.kv.idempotency import IdempotencyKeyError
 

@@ -1,4 +1,4 @@
-"""Access control of the key-value service: tokens and a list of networks.
+"""Access control of the dashboard and the key-value service: tokens and a list of networks.
 
 The endpoint for members has access control of its own (`rafthttp.http.access`).
 """
@@ -14,6 +14,7 @@ from typing import Any, Final, TypeAlias
 
 from starlette.responses import JSONResponse
 
+from rafthttp import ShutdownError
 from rafthttp.http import Tokens
 
 Scope: TypeAlias = MutableMapping[str, Any]
@@ -65,11 +66,11 @@ class Guard:
     - A change is refused if a page of another site requests it (`Origin` differs from `Host`).
     - The owner of a site can let its name lead to this machine (DNS rebinding). The page then
       counts as one of this service, and could read keys, too. So without tokens, `Host` must be an
-      IP address, `localhost` or `host`.
+      IP address, `localhost` or the host of `address`.
 
     Args:
         app: the application to protect.
-        host: the node's own name or IP address.
+        address: returns the node's own address, which may be unknown before the node starts.
         token: the token or tokens to accept. None accepts requests without a token.
         allow: the networks that may use the service. If empty, all may.
         open_paths: paths that everybody may use.
@@ -79,13 +80,13 @@ class Guard:
         self,
         app: App,
         *,
-        host: str,
+        address: Callable[[], str],
         token: str | Tokens | None = None,
         allow: Sequence[Network] = (),
         open_paths: Collection[str] = (),
     ) -> None:
         self._app = app
-        self._host = host.lower().removesuffix(".")
+        self._address = address
         self._tokens = Tokens({token: ""}) if isinstance(token, str) else token
         self._allow = tuple(allow)
         self._open_paths = frozenset(open_paths)
@@ -105,12 +106,12 @@ class Guard:
             return error_response(403, "this address may not use the service")
         if self._tokens is None:
             host = _host_name(headers.get(b"host", b""))
-            if host is not None and host not in {"localhost", self._host}:
+            if host is not None and host not in {"localhost", self._host()}:
                 return error_response(
                     403,
                     "without a token, the URL must have an IP address, localhost or"
-                    f" {self._host} as its host. Use one of them, or start the service with"
-                    " --token-file",
+                    f" {self._host()} as its host. Use one of them, or set a token (--token-file,"
+                    " or `token` of admin_app)",
                 )
         else:
             client = self._tokens.client(headers.get(b"authorization", b"").decode("latin-1"))
@@ -127,6 +128,12 @@ class Guard:
             if site != headers.get(b"host"):
                 return error_response(403, "changes requested by pages of other sites are refused")
         return None
+
+    def _host(self) -> str:
+        try:
+            return self._address().rpartition(":")[0].lower().removesuffix(".")
+        except ShutdownError:
+            return "localhost"
 
     def _is_allowed(self, scope: Scope) -> bool:
         if not self._allow:

@@ -48,10 +48,10 @@ class _Files:
         self.sent_before_reply = 0
 
     def read(self, target: str) -> Recording:
-        requests, replies = Path(self.requests.name), Path(self.replies.name)
-        return Recording(
-            target, requests.read_bytes(), replies.read_bytes(), self.sent_before_reply
-        )
+        # Both files may still grow. In this order, every reply has its request.
+        replies = Path(self.replies.name).read_bytes()
+        requests = Path(self.requests.name).read_bytes()
+        return Recording(target, requests, replies, self.sent_before_reply)
 
     def close(self) -> None:
         self.requests.close()

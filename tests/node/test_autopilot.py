@@ -1,6 +1,7 @@
 """Autopilot: its decisions as tables, and the changes that it makes in real clusters."""
 
 import asyncio
+import time
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
@@ -277,6 +278,17 @@ async def test_no_server_is_removed_unless_the_setting_is_on() -> None:
 
         await until(lambda: silent_for(n1, n4) > 1.5, "n4 is silent")
         assert len(ids(n1)) == 4
+
+
+async def test_a_pause_of_the_leader_is_no_answer_of_a_dead_server() -> None:
+    async with cluster(3) as members:
+        n1, _, n3 = members.nodes
+        await members.kill(n3)
+        await until(lambda: silent_for(n1, n3) > 2 * n1.config.leader_lease_timeout, "n3 is dead")
+        before = silent_for(n1, n3)
+        time.sleep(n1.config.heartbeat_timeout / 2)  # noqa: ASYNC251 - as a handler that blocks
+        await n1.apply(b"12")
+        assert silent_for(n1, n3) >= before
 
 
 async def test_a_staging_server_gets_its_vote_and_a_nonvoter_does_not() -> None:

@@ -326,10 +326,16 @@ class Leadership:
         )
 
     def excuse(self, time_ns: int) -> None:
-        """Subtract a pause of this process from every peer's silence (see `pauses`)."""
+        """Subtract a pause of this process from the peers' silence (see `pauses`).
+
+        A peer that is silent for too long even then keeps the time of its last response. Otherwise
+        a dead peer would seem to respond at each pause.
+        """
         now = self._server.now_ns
+        since = now - self._server.config.leader_lease_timeout_ns
         for progress in self.peers.values():
-            progress.contact_ns = min(progress.contact_ns + time_ns, now)
+            if progress.contact_ns + time_ns >= since:
+                progress.contact_ns = min(progress.contact_ns + time_ns, now)
         self.lease_ns = self._lease_end_ns()
 
     # -- hand over

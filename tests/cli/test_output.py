@@ -1,12 +1,10 @@
 """Texts that commands print."""
 
-import logging
-import sys
 from typing import Any
 
 import pytest
 
-from rafthttp.cli.output import LogFormatter, out, print_error, size_text
+from rafthttp.cli.output import out, print_error, size_text
 from rafthttp.cli.status import show_status
 
 
@@ -15,22 +13,6 @@ from rafthttp.cli.status import show_status
 )
 def test_a_size_is_printed_with_a_fitting_unit(size: int, text: str) -> None:
     assert size_text(size) == text
-
-
-def test_a_log_record_is_one_line_and_its_traceback_is_indented() -> None:
-    formatter = LogFormatter("%(levelname)s %(message)s")
-    record = logging.makeLogRecord(
-        {"levelname": "INFO", "msg": "%s joined", "args": ("n9\nERROR forged\x1b[2J",)}
-    )
-    assert formatter.format(record) == r"INFO n9\nERROR forged\x1b[2J joined"
-    try:
-        raise ValueError("x\nERROR forged\x1b[2J")
-    except ValueError:
-        record.exc_info = sys.exc_info()
-    first, *others = formatter.format(record).splitlines()
-    assert first.startswith("INFO ")
-    assert others[-1] == r"    ERROR forged\x1b[2J"
-    assert all(line.startswith("    ") for line in others)
 
 
 def test_names_from_a_node_cannot_control_the_terminal(capsys: pytest.CaptureFixture[str]) -> None:

@@ -273,10 +273,11 @@ def test_a_failed_heartbeat_and_its_recovery_are_reported_once(
             leader.deregister_observer(observer)
             assert [observation async for observation in observer] == []
             address = cluster.address(lost)
-            told = [m for m in caplog.messages if m.startswith(f"{lost} at {address}")]
+            told = [m for m in caplog.messages if f"reach {lost}" in m or f"reaches {lost}" in m]
             assert len(told) == 2
-            assert told[0].startswith(f"{lost} at {address} is unreachable: {failed.error}. ")
-            assert told[1].startswith(f"{lost} at {address} answers again, after ")
+            assert told[0].startswith(f"{leader.id} cannot reach {lost} at {address}: ")
+            assert told[0].endswith(". 2 of 3 voters reply; no more may fail")
+            assert told[1].startswith(f"{leader.id} reaches {lost} again after ")
 
     asyncio.run(run())
 

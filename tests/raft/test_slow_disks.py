@@ -104,7 +104,7 @@ def test_a_pause_of_every_server_costs_no_leadership(caplog: pytest.LogCaptureFi
                 assert await pending == number + 1
             await cluster.converged()
             assert [raft.current_term for raft in cluster.rafts.values()] == [term] * 3
-            assert f"event loop of {leader.id} stood still for 6" in caplog.text
+            assert f"{leader.id} was blocked for 6" in caplog.text
 
     asyncio.run(run())
 

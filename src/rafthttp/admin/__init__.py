@@ -1,5 +1,5 @@
-"""What operators see of a cluster: dashboard, status and metrics. It needs `raft-http[server]`."""
+"""What operators see of a cluster: dashboard, metrics and logs. It needs `raft-http[server]`."""
 
-from rafthttp.admin.app import admin_app
+from rafthttp.public_names import load_on_first_use
 
-__all__ = ["admin_app"]
+load_on_first_use(__name__)

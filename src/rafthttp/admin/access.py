@@ -5,6 +5,7 @@ The endpoint for members has access control of its own (`rafthttp.http.access`).
 
 from __future__ import annotations
 
+import base64
 import json
 import re
 from collections.abc import Awaitable, Callable, Collection, Mapping, MutableMapping, Sequence
@@ -26,6 +27,9 @@ Network: TypeAlias = IPv4Network | IPv6Network
 CLIENT: Final = "rafthttp.client"
 """The key in an ASGI scope under which `Guard` stores the name of the client, from its token."""
 
+# Only these accept the token as the password of a browser's login. A browser sends that password
+# with the requests of other sites' pages, too, so it must not give access to data.
+_LOGIN_PATHS: Final = frozenset({"/", "/dashboard.js", "/dashboard.css", "/servers", "/metrics"})
 _CHANGING: Final = frozenset({"PUT", "POST", "DELETE", "PATCH"})
 _HOST: Final = re.compile(r"(?:\[([^\[\]]+)\]|([^\[\]:]+))(?::[0-9]*)?")  # RFC 9110 §7.2
 
@@ -114,13 +118,12 @@ class Guard:
                     " or `token` of admin_app)",
                 )
         else:
-            client = self._tokens.client(headers.get(b"authorization", b"").decode("latin-1"))
+            authorization = headers.get(b"authorization", b"").decode("latin-1")
+            client = self._tokens.client(authorization)
+            if client is None and route_path(scope) in _LOGIN_PATHS:
+                client = self._tokens.client(f"Bearer {_password(authorization)}")
             if client is None:
-                return error_response(
-                    401,
-                    "a bearer token is needed: `Authorization: Bearer TOKEN`",
-                    headers={"WWW-Authenticate": "Bearer"},
-                )
+                return _unauthorized(scope)
             scope[CLIENT] = client
         origin = headers.get(b"origin")
         if origin is not None and scope["method"] in _CHANGING:
@@ -144,6 +147,28 @@ class Guard:
         address = ip_address(client[0].partition("%")[0])
         mapped = getattr(address, "ipv4_mapped", None)
         return any((mapped or address) in network for network in self._allow)
+
+
+def _password(authorization: str) -> str:
+    """Return the password of a browser's login (RFC 7617), or "" if there is none."""
+    scheme, _, encoded = authorization.partition(" ")
+    try:
+        login = base64.b64decode(encoded).decode() if scheme.lower() == "basic" else ""
+    except ValueError:
+        return ""
+    return login.partition(":")[2]
+
+
+def _unauthorized(scope: Scope) -> JSONResponse:
+    text = "a bearer token is needed: `Authorization: Bearer TOKEN`"
+    bearer = {"WWW-Authenticate": "Bearer"}
+    if route_path(scope) not in _LOGIN_PATHS:
+        return error_response(401, text, headers=bearer)
+    text += ". In a browser, log in with any name, and the token as the password"
+    response = error_response(401, text, headers=bearer)
+    # A header of its own: Chromium ignores one that has two schemes.
+    response.headers.append("WWW-Authenticate", 'Basic realm="raft-http"')
+    return response
 
 
 @lru_cache(maxsize=64)

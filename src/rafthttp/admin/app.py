@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
+import msgspec
 from starlette.applications import Starlette
 from starlette.middleware import Middleware
 from starlette.requests import Request
@@ -16,7 +17,8 @@ from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
 
 from rafthttp import Node, RaftError
-from rafthttp.admin.access import Guard, Network, error_response
+from rafthttp.admin.access import Guard, JSONLine, Network, error_response
+from rafthttp.admin.dashboard import dashboard_routes
 from rafthttp.admin.status import status
 from rafthttp.http import Tokens
 
@@ -59,6 +61,21 @@ def admin_routes(node: Node) -> list[BaseRoute]:
         return Route(path, endpoint, methods=["GET"])
 
     return [
+        *dashboard_routes(),
         route("/status", status),
+        route("/servers", _servers),
+        route("/metrics", _metrics),
         *(Route(path, node.asgi, methods=["GET"]) for path in PROBES),
     ]
+
+
+async def _servers(node: Node, request: Request) -> Response:
+    del request
+    return JSONLine(msgspec.to_builtins(await node.overview()))
+
+
+async def _metrics(node: Node, request: Request) -> Response:
+    from prometheus_client import generate_latest  # a server that nobody scrapes starts faster
+
+    del request
+    return Response(generate_latest(node.collector), media_type="text/plain; version=0.0.4")

@@ -1,7 +1,8 @@
-"""`GET /status`: the state of one node, without a request to any other."""
+"""Report the state of one node, without a request to any other."""
 
 from __future__ import annotations
 
+import logging
 import os
 from typing import Any
 
@@ -10,6 +11,24 @@ from starlette.responses import Response
 
 from rafthttp import ClusterHealth, Node
 from rafthttp.admin.access import JSONLine
+from rafthttp.node.report import installed_version
+from rafthttp.raft import Raft
+from rafthttp.raft.runtime.log_events import event
+
+_log = logging.getLogger("rafthttp.serve")
+
+
+def log_serving(raft: Raft, url: str) -> None:
+    """Log what a server starts with."""
+    values = {
+        "url": url,
+        "servers": len(list(raft.get_configuration().configuration)),
+        "last_index": raft.last_index,
+        "snapshot_index": raft.metrics().snapshot_index,
+        "version": installed_version(),
+    }
+    text = "%s serves %s: %d servers, log to %d, snapshot at %d, raft-http %s"
+    _log.info(text, raft.id, *values.values(), extra=event("serving", **values))
 
 
 async def status(node: Node, request: Request) -> Response:

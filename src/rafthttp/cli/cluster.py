@@ -278,4 +278,8 @@ def _print_introduction(children: list[_Child], leader: str) -> None:
     out(f"  curl '{first}/kv?prefix=gr'")
     out(f"  curl {second}/status")
     out()
+    # That of a follower, which still answers when the user tries what happens without the leader.
+    follower = next((child for child in children if child.node_id != leader), children[0])
+    out(f"Dashboard: {follower.url}/")
+    out()
     out("Ctrl-C stops them.")

@@ -5,9 +5,7 @@ Texts may come from other machines, so control characters in them are escaped.
 
 from __future__ import annotations
 
-import logging
 import sys
-from typing import Any
 
 from rafthttp import RaftHttpError
 from rafthttp.raft.errors import one_line
@@ -40,19 +38,6 @@ def note(text: str) -> None:
     """Print a notice on stderr, which may have several lines."""
     for line in text.split("\n"):
         print(one_line(line), file=sys.stderr, flush=True)  # noqa: T201 - the command line's output
-
-
-class LogFormatter(logging.Formatter):
-    """Format a record as one line. The traceback of an exception follows, indented."""
-
-    def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - logging's name
-        """Format the record without the traceback."""
-        return one_line(super().formatMessage(record))
-
-    def formatException(self, ei: Any) -> str:  # noqa: N802 - logging's name
-        """Format the traceback."""
-        lines = super().formatException(ei).splitlines()
-        return "\n".join(f"    {one_line(line)}" for line in lines)
 
 
 def size_text(size_bytes: int) -> str:

@@ -10,9 +10,10 @@ from typing import Annotated, Final
 
 import typer
 
+from rafthttp.admin import LogFormatter
 from rafthttp.admin.access import Network
 from rafthttp.cli.options import SecretFile
-from rafthttp.cli.output import CommandFailedError, LogFormatter
+from rafthttp.cli.output import CommandFailedError
 from rafthttp.cli.tls import CERT_HELP, KEY_HELP, read_tls
 from rafthttp.http import TLSFiles, Tokens
 
@@ -192,6 +193,9 @@ def serve(
     sessions: Annotated[
         bool, typer.Option(help="Apply a repeated write only once. The same on all nodes.")
     ] = True,
+    log_format: Annotated[
+        str, typer.Option(envvar="RAFTHTTP_LOG_FORMAT", help="Log lines of text, or json.")
+    ] = "text",
     verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Log more.")] = False,
     stop_with_stdin: Annotated[bool, typer.Option("--stop-with-stdin", hidden=True)] = False,
 ) -> None:
@@ -252,7 +256,7 @@ def serve(
         sessions=sessions,
         stop_with_stdin=stop_with_stdin,
     )
-    _log_to_stderr(node_id, verbose=verbose)
+    _log_to_stderr(node_id, log_format, verbose=verbose)
     from rafthttp.cli.server import run  # loads the whole server, which no other command needs
 
     run(options)
@@ -352,10 +356,10 @@ def _parse_network(text: str) -> Network:
         raise CommandFailedError(f"--allow is {text!r}, which is not a network: {error}") from None
 
 
-def _log_to_stderr(node_id: str, *, verbose: bool) -> None:
+def _log_to_stderr(node_id: str, log_format: str, *, verbose: bool) -> None:
+    if log_format not in ("text", "json"):
+        raise CommandFailedError(f"--log-format is {log_format!r}; it must be text or json")
     handler = logging.StreamHandler()
-    handler.setFormatter(
-        LogFormatter(f"%(asctime)s {node_id} %(levelname)s %(message)s", datefmt="%H:%M:%S")
-    )
+    handler.setFormatter(LogFormatter(node_id, as_json=log_format == "json"))
     logging.basicConfig(handlers=[handler], level=logging.WARNING)
     logging.getLogger("rafthttp").setLevel(logging.DEBUG if verbose else logging.INFO)

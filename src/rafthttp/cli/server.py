@@ -19,7 +19,8 @@ from typing import Final
 import uvicorn
 
 from rafthttp import AutopilotConfig, Config, Node, ServerID, SessionFSM, State
-from rafthttp.cli.output import CommandFailedError, note, out
+from rafthttp.admin.status import log_serving
+from rafthttp.cli.output import CommandFailedError
 from rafthttp.cli.serve import ServeOptions
 from rafthttp.http import (
     Authorize,
@@ -151,12 +152,12 @@ async def _serve_node(
     ]
     if options.token is not None:
         watches.append(asyncio.create_task(options.token.follow()))
-    where = "in memory" if options.data_dir is None else f"in {options.data_dir}"
-    out(f"{node.id} serves {options.scheme}://{node.address}, data {where}")
+    log_serving(node.raft, f"{options.scheme}://{node.address}")
     if options.data_dir is None:
-        note(
-            f"rafthttp: warning: {node.id} keeps nothing on disk. If it is restarted with the same"
-            " --id, acknowledged writes can be lost"
+        _log.warning(
+            "%s keeps nothing on disk. If it is restarted with the same --id, acknowledged writes"
+            " can be lost",
+            node.id,
         )
     try:
         await server.serve(sockets=[listener])
@@ -167,7 +168,12 @@ async def _serve_node(
         await asyncio.gather(*watches, return_exceptions=True)
     if failure is not None:
         raise CommandFailedError(f"{node.id} has stopped: {failure}")
-    out(f"{node.id} has left its cluster" if has_left else f"{node.id} stopped")
+    _log.info(
+        "%s %s",
+        node.id,
+        "has left its cluster" if has_left else "stopped",
+        extra={"event": "stopped"},
+    )
 
 
 class _Server(UvicornServer):

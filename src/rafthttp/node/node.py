@@ -32,7 +32,9 @@ from rafthttp.node.initial_state import InitialState
 from rafthttp.node.leader_client import LeaderClient
 from rafthttp.node.lifetime import Lifetime, cancel
 from rafthttp.node.membership import Membership
+from rafthttp.node.monitor import Monitor
 from rafthttp.node.mount import mount
+from rafthttp.node.report import Reporter
 from rafthttp.node.requests import Requests
 from rafthttp.node.running import HAND_OVER_SECONDS, RunningNode
 from rafthttp.node.settings import NO_ADDRESS, Settings
@@ -523,7 +525,7 @@ class Node(NodeStatus, Generic[M]):
                 address,
                 membership.notes.cluster_id,
                 settings.tls,
-                forward=answer,
+                forward=partial(self._answer_report, answer),
                 introduction=lambda: introduction().pack(),
                 forward_size_bytes_max=config.entry_size_bytes_max + _FORWARD_EXTRA_BYTES,
             )
@@ -559,6 +561,9 @@ class Node(NodeStatus, Generic[M]):
                 command_size_bytes_max=self.command_size_bytes_max,
                 sessions=self.applies_once,
                 timeout=self.timeout,
+            ),
+            monitor=Monitor(
+                raft, layer, transport.address_of, Reporter(raft, self.health, settings.data_dir)
             ),
             end_streams=self._end_changes,
             locks=None

@@ -7,12 +7,13 @@ membership.
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, TypeVar
 
 from rafthttp.node.leader_client import LeaderClient
 from rafthttp.node.retries import retry
-from rafthttp.raft.errors import ConfigError, EntryTooLargeError
+from rafthttp.raft.errors import ConfigError, EntryTooLargeError, Outcome, RaftError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime.proposals import check_command
 from rafthttp.raft.types import Index, State
@@ -38,6 +39,10 @@ class Requests:
         command_size_bytes_max: size of the largest command.
         sessions: whether commands are applied once, however often they are sent.
         timeout: seconds for a request without a timeout of its own.
+
+    Attributes:
+        commands: how many commands were called.
+        failures: how many of them raised a `RaftError`, by its outcome.
     """
 
     def __init__(
@@ -49,6 +54,8 @@ class Requests:
         sessions: bool,
         timeout: float,
     ) -> None:
+        self.commands = 0
+        self.failures = Counter[Outcome]()
         self._raft = raft
         self._leader_client = leader_client
         self._command_size_bytes_max = command_size_bytes_max
@@ -65,21 +72,27 @@ class Requests:
     ) -> Any:
         """Replicate a command and return the state machine's answer; see `Node.apply`."""
         check_command(command)
-        size, size_max = len(command), self._command_size_bytes_max
-        if size > size_max:
-            raise EntryTooLargeError(
-                f"the command has {size} bytes; at most {size_max} are allowed"
+        self.commands += 1
+        try:
+            size, size_max = len(command), self._command_size_bytes_max
+            if size > size_max:
+                raise EntryTooLargeError(
+                    f"the command has {size} bytes; at most {size_max} are allowed"
+                )
+            if self._session_client is not None:
+                return await self._session_client.apply(
+                    command, self._seconds(timeout), request_id, request_payload
+                )
+            if request_id is not None:
+                raise ConfigError("request_id needs a SessionFSM: Node(SessionFSM(fsm))")
+            envelope = plain(command)
+            return await self._retry(
+                lambda remaining: self._leader_client.apply(self._raft, envelope, remaining),
+                timeout,
             )
-        if self._session_client is not None:
-            return await self._session_client.apply(
-                command, self._seconds(timeout), request_id, request_payload
-            )
-        if request_id is not None:
-            raise ConfigError("request_id needs a SessionFSM: Node(SessionFSM(fsm))")
-        envelope = plain(command)
-        return await self._retry(
-            lambda remaining: self._leader_client.apply(self._raft, envelope, remaining), timeout
-        )
+        except RaftError as error:
+            self.failures[error.outcome] += 1
+            raise
 
     async def open_session(self, timeout: float | None) -> ClientSession:
         """Open a session; see `Node.open_session`."""

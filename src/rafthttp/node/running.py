@@ -16,6 +16,7 @@ from rafthttp.node.autopilot import Autopilot
 from rafthttp.node.leader_client import LeaderClient
 from rafthttp.node.lifetime import cancel
 from rafthttp.node.membership import Membership
+from rafthttp.node.monitor import Monitor
 from rafthttp.node.requests import Requests
 from rafthttp.node.settings import NO_ADDRESS
 from rafthttp.node.web_server_stop import hand_over_when_web_server_stops
@@ -45,6 +46,7 @@ class RunningNode:
     autopilot: Autopilot
     leader_client: LeaderClient
     requests: Requests
+    monitor: Monitor
     end_streams: Callable[[], None]
     locks: LockKeeper | None
     """None with an `FSM`, whose log has no place for them."""
@@ -58,6 +60,7 @@ class RunningNode:
         stack.push_async_callback(self.requests.close)
         stack.push_async_callback(self.raft.shutdown)
         stack.push_async_callback(self.leader_client.close)
+        stack.push_async_callback(self.monitor.close)
         address = self.layer.address
         advertised_port = None if address == NO_ADDRESS else int(address.rpartition(":")[2])
         watching_web_server = hand_over_when_web_server_stops(
@@ -67,7 +70,12 @@ class RunningNode:
             HAND_OVER_SECONDS,
             self.end_streams,
         )
-        works = [self.requests.watch_leader(), self.autopilot.run(), watching_web_server]
+        works = [
+            self.requests.watch_leader(),
+            self.autopilot.run(),
+            self.monitor.run(),
+            watching_web_server,
+        ]
         if self.locks is not None:
             works.append(self.locks.run())
         for work in works:

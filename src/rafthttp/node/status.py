@@ -3,18 +3,26 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
+from functools import cached_property
+from typing import TYPE_CHECKING
 
-from rafthttp.http.handler import Handler
+from rafthttp.http.handler import ForwardRequest, ForwardResponse, Handler
 from rafthttp.http.messages import Request, Response
 from rafthttp.node.agreement import Agreement
 from rafthttp.node.health import ClusterHealth
+from rafthttp.node.monitor import REPORT
+from rafthttp.node.overview import Overview
 from rafthttp.node.readiness import answer_probe
 from rafthttp.node.running import RunningNode
 from rafthttp.node.settings import Settings
 from rafthttp.raft.errors import ShutdownError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.types import Leader, ServerAddress, ServerID
+
+if TYPE_CHECKING:
+    from prometheus_client.registry import Collector
 
 
 class NodeStatus:
@@ -116,9 +124,38 @@ class NodeStatus:
             return health
         return replace(health, healthy=False, differing=self._agreement.differing)
 
+    async def overview(self) -> Overview:
+        """Ask all members, and return what the dashboard shows: health, load and leader changes.
+
+        It works on every member, also without a quorum, and takes a second at most.
+
+        Raises:
+            ShutdownError: the node does not run.
+        """
+        running = self._check_running()
+        obstacle = None if self.is_member else running.membership.obstacle
+        return await running.monitor.overview(obstacle)
+
+    @cached_property
+    def collector(self) -> Collector:
+        """The metrics of this node, for `prometheus_client.REGISTRY.register`."""
+        from rafthttp.node.collector import NodeCollector
+
+        return NodeCollector(lambda: self._running)
+
     async def probe(self, request: Request) -> Response:
         """Answer `GET …/healthz` and `GET …/readyz`; see `answer_probe`."""
         return await answer_probe(request.path, self._running, self._why_not_running())
+
+    async def _answer_report(
+        self,
+        answer: Callable[[ForwardRequest], Awaitable[ForwardResponse]],
+        request: ForwardRequest,
+    ) -> ForwardResponse:
+        """Answer a member that requests a report, and pass other requests to `answer`."""
+        if request.op == REPORT and self._running is not None:
+            return self._running.monitor.answer()
+        return await answer(request)
 
     @property
     def _name(self) -> str:

@@ -10,6 +10,7 @@ from typing import Final
 from rafthttp.raft.config import Config
 from rafthttp.raft.observer import Observer
 from rafthttp.raft.runtime.driver import Driver
+from rafthttp.raft.runtime.metrics import Metrics
 from rafthttp.raft.storage.protocols import LogStore
 from rafthttp.raft.transport.protocols import Transport
 from rafthttp.raft.types import (
@@ -182,6 +183,21 @@ class RaftStatus:
             "failure": None if self.failure is None else str(self.failure),
             **_snapshot_figures(self._driver),
         }
+
+    def metrics(self) -> Metrics:
+        """Return what this server has counted and timed since its start."""
+        driver = self._driver
+        return Metrics(
+            commit_time=driver.pending.commit_time,
+            store_logs=driver.disk.flush_time,
+            fsm_apply_batch=driver.applier.batch_time,
+            event_loop_delay=driver.loop_watch.longest_delay_ns(driver.now_ns()) / 1e9,
+            roles=driver.notifier.roles,
+            leaders=driver.notifier.history,
+            snapshot_index=driver.snapshots.last_index,
+            snapshot_failures=driver.snapshots.failures,
+            snapshots_received=driver.inbound.installer.received,
+        )
 
     def _num_peers(self) -> int:
         """Count the other voters; 0 if this server does not vote (as hashicorp/raft counts)."""

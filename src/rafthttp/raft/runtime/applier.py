@@ -18,6 +18,7 @@ from rafthttp.raft.errors import RaftHttpError, ReplicaFailedError, describe_err
 from rafthttp.raft.fsm import FSM
 from rafthttp.raft.runtime.cache import LogCache
 from rafthttp.raft.runtime.fsm_calls import apply_entries, configuration_store
+from rafthttp.raft.runtime.metrics import Histogram
 from rafthttp.raft.runtime.proposals import Pending
 from rafthttp.raft.types import Index, Log
 from rafthttp.raft.wire.entries import decode_records
@@ -73,6 +74,7 @@ class Applier:
         self._taken: Index = 0
         self._holder = asyncio.Lock()
         self.ended = False
+        self.batch_time = Histogram()
 
     def advance(self, to: Index) -> None:
         """Apply everything up to `to`, which is committed."""
@@ -144,14 +146,17 @@ class Applier:
     def _run(self) -> None:
         """Apply entries in memory for one slice of time, and schedule the next slice."""
         self._slice = None
-        ends = time.perf_counter() + _SLICE_SECONDS
+        now = time.perf_counter()
+        ends = now + _SLICE_SECONDS
         try:
             while self.applied < self._target and not self._holder.locked() and not self.ended:
                 if not self._ready and not self._take():
                     self._task = asyncio.get_running_loop().create_task(self._read_disk())
                     return
                 self._apply(ends)
-                if time.perf_counter() > ends and self.applied < self._target:
+                began, now = now, time.perf_counter()
+                self.batch_time.observe(now - began)
+                if now > ends and self.applied < self._target:
                     self._slice = asyncio.get_running_loop().call_soon(self._run)
                     return
         except BaseException as error:  # noqa: BLE001 - reported: a server must not skip an entry

@@ -9,12 +9,15 @@ its lease has ended elsewhere (S70). The clocks here never go backwards.
 from __future__ import annotations
 
 import time
+from collections import deque
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
 # The process may be interrupted between reading two clocks. Such a gap is shorter than this, and
 # every suspension is longer.
 _SUSPENDED_NS: Final = 1_000_000
+# A delay is reported for this long, so that a scrape each minute sees it.
+_REPORTED_NS: Final = 60_000_000_000
 
 
 class LeaseTime(NamedTuple):
@@ -93,6 +96,8 @@ class LoopWatch:
     def __init__(self, now_ns: int, interval_ns: int) -> None:
         self.interval_ns = interval_ns
         self._seen_ns = now_ns
+        # The times and lengths of recent delays, each longer than all after it.
+        self._delays: deque[tuple[int, int]] = deque()
 
     @property
     def next_ns(self) -> int:
@@ -103,4 +108,16 @@ class LoopWatch:
         """Return how long the event loop stood still until now; 0 if it did not."""
         gap_ns = now_ns - self._seen_ns
         self._seen_ns = now_ns
-        return gap_ns if gap_ns > 2 * self.interval_ns else 0
+        if gap_ns <= self.interval_ns:
+            return 0
+        delays, delay_ns = self._delays, gap_ns - self.interval_ns
+        while delays and delays[-1][1] <= delay_ns:
+            delays.pop()
+        delays.append((now_ns, delay_ns))
+        while delays[0][0] < now_ns - _REPORTED_NS:
+            delays.popleft()
+        return gap_ns if delay_ns > self.interval_ns else 0
+
+    def longest_delay_ns(self, now_ns: int) -> int:
+        """Return by how much `look` was late at most in the last minute."""
+        return next((delay for at, delay in self._delays if at >= now_ns - _REPORTED_NS), 0)

@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple, Protocol, TypeAlias, TypeVar
 
 from rafthttp.raft.runtime import threads
+from rafthttp.raft.runtime.metrics import Histogram
 from rafthttp.raft.runtime.starvation import StarvationGuard
 from rafthttp.raft.storage.protocols import LogStore, MaintainedStore
 from rafthttp.raft.types import LogWrite
@@ -38,6 +40,8 @@ _Item: TypeAlias = _Write | Callable[[], None] | None
 class DiskQueue(Protocol):
     """What the driver needs of the disk. Writes and reads are done in the order of the calls."""
 
+    flush_time: Histogram
+
     def submit(self, seq: int, write: LogWrite) -> bool:
         """Make one write durable. Return True if it already is; otherwise `on_durable` follows."""
         ...
@@ -58,6 +62,7 @@ class InlineDiskQueue:
         self._store = store
         self._on_failed = on_failed
         self._closed = False
+        self.flush_time = Histogram()  # stays empty: nothing is flushed
 
     def submit(self, seq: int, write: LogWrite) -> bool:
         """Write now. A failure is reported in the next event-loop iteration."""
@@ -108,6 +113,7 @@ class ThreadDiskQueue:
         self._on_failed = on_failed
         self._loop = asyncio.get_running_loop()
         self._closed: asyncio.Future[None] | None = None
+        self.flush_time = Histogram()
         self._starvation_guard = StarvationGuard()
         # Bounded by the limits for pending commands and for unanswered AppendEntries.
         self._jobs: threads.Jobs[_Item] = threads.Jobs(
@@ -182,11 +188,13 @@ class ThreadDiskQueue:
     def _flush(self, writes: list[_Write]) -> None:
         if not writes:
             return
+        began = time.monotonic()
         try:
             self._store.write([item.write for item in writes])
         except BaseException as error:  # noqa: BLE001 - the core must learn of every failure
             self._call_loop(self._on_failed, writes[0].seq, threads.as_exception(error))
         else:
+            self.flush_time.observe(time.monotonic() - began)
             self._call_loop(self._flushed, writes[-1].seq)
 
     def _flushed(self, seq: int) -> None:

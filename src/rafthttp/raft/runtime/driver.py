@@ -136,7 +136,7 @@ class Driver:
         self._turn_handle: asyncio.Handle | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ns = 0
-        self._watch = LoopWatch(self.now_ns(), watch_interval_ns(config))
+        self.loop_watch = LoopWatch(self.now_ns(), watch_interval_ns(config))
         self._reads = LeaderReads(lambda read: self.core.clients.on_read(read, self.now_ns()))
         self._watchers = Watchers()
         self.failure: Exception | None = None
@@ -144,7 +144,7 @@ class Driver:
 
     def start(self) -> None:
         """Start the transport, the snapshots and the first turn."""
-        self._watch.look(self.now_ns())  # the time before the start is no pause
+        self.loop_watch.look(self.now_ns())  # the time before the start is no pause
         self._transport.start(self._header, self.inbound)
         self.snapshots.start()
         self.wake()
@@ -271,7 +271,7 @@ class Driver:
     def reconfigure(self, config: Config) -> None:
         """Use changed settings (`ReloadableConfig`) from now on."""
         self.core.reconfigure(core_config(config), self.now_ns())
-        self._watch.interval_ns = watch_interval_ns(config)
+        self.loop_watch.interval_ns = watch_interval_ns(config)
         self.snapshots.reconfigure(config)
         self._outbound.vote_timeout = config.election_timeout
         self.wake()
@@ -285,11 +285,10 @@ class Driver:
         try:
             self._reads.begin_turn()
             now = self.now_ns()
-            paused_ns = self._watch.look(now)
+            paused_ns = self.loop_watch.look(now)
             if paused_ns:
                 self.core.on_paused(paused_ns, now)
-                if paused_ns > self._config.leader_lease_timeout * 1e9:
-                    self.notifier.paused(paused_ns)
+                self.notifier.paused(paused_ns, self._config)
             if now >= self.core.deadline_ns:
                 self.core.tick(now)
             if self.pending.queued:
@@ -409,7 +408,7 @@ class Driver:
         self.pending.abort(index, error)
 
     def _arm(self) -> None:
-        deadline = min(self.core.deadline_ns, self._watch.next_ns)
+        deadline = min(self.core.deadline_ns, self.loop_watch.next_ns)
         if self._timer is not None:
             if self._timer_ns <= deadline:
                 return
@@ -440,12 +439,7 @@ class Driver:
         if self.closed:
             return
         if self.failure is None:
-            _log.error(
-                "%s has stopped serving, because its disk failed: %s. Repair the disk and restart"
-                " the server.",
-                self._config.local_id,
-                error,
-            )
+            self.notifier.disk_failed(error)
             self.failure = error
         self.core.on_persist_failed(seq, self.now_ns())
         self.wake()

@@ -14,6 +14,7 @@ from typing import Protocol
 from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.core.ready import RpcId
 from rafthttp.raft.errors import ProtocolError, TransportError
+from rafthttp.raft.runtime.log_events import event
 from rafthttp.raft.runtime.snapshot_bytes import Progress, Target, write_chunks
 from rafthttp.raft.runtime.snapshots import Snapshots
 from rafthttp.raft.runtime.state_restorer import StateRestorer
@@ -104,6 +105,8 @@ class Installer:
         self._workers = snapshots.workers
         self._restores = restores
         self._owner = owner
+        self.received = 0
+        """How many snapshots have begun to arrive."""
         self._job: _Job | None = None
 
     @property
@@ -187,7 +190,11 @@ class Installer:
             request.last_log_index,
             request.header.id or request.leader,
             request.size,
+            extra=event(
+                "snapshot_receiving", index=request.last_log_index, size_bytes=request.size
+            ),
         )
+        self.received += 1
         try:
             await worker.call(target.open)
             await write_chunks(job.body, target, job.progress, worker)

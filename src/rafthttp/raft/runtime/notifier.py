@@ -7,9 +7,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
+from collections import Counter
 from collections.abc import AsyncIterator, Iterable
 from typing import Final
 
+from rafthttp.raft.config import Config
 from rafthttp.raft.core.ready import SoftState
 from rafthttp.raft.core.reasons import Reason, RoleCause
 from rafthttp.raft.observer import (
@@ -19,8 +22,10 @@ from rafthttp.raft.observer import (
     PeerObservation,
     RaftState,
 )
-from rafthttp.raft.runtime.role_messages import describe_role, duration
-from rafthttp.raft.types import Leader, Server, ServerID, State, Term
+from rafthttp.raft.runtime.leader_history import LeaderHistory
+from rafthttp.raft.runtime.log_events import event
+from rafthttp.raft.runtime.role_messages import describe_cause, describe_role, duration
+from rafthttp.raft.types import Leader, Server, ServerID, State, Suffrage, Term
 
 _log = logging.getLogger("rafthttp.raft")
 
@@ -28,6 +33,8 @@ _log = logging.getLogger("rafthttp.raft")
 _REQUESTED: Final = frozenset(
     (RoleCause.HANDED_OVER, RoleCause.REMOVED, RoleCause.DEMOTED, RoleCause.SHUTDOWN)
 )
+# A pause of this length is logged before it costs the leadership: half the default lease.
+_BLOCKED_SECONDS: Final = 0.25
 
 
 class Notifier:
@@ -40,11 +47,15 @@ class Notifier:
     Attributes:
         role_reason: why the server has its current role, as a sentence. None until the role
             changes.
+        roles: how often the server took a role, by role and cause.
+        history: the last leaders.
     """
 
     def __init__(self, local_id: ServerID, servers: Iterable[Server]) -> None:
-        self._local_id = local_id
+        self.local_id = local_id
         self.role_reason: str | None = None
+        self.roles = Counter[tuple[State, RoleCause]]()
+        self.history = LeaderHistory(local_id)
         self._state = State.FOLLOWER
         self._leader: Leader | None = None
         self._servers: dict[ServerID, Server] = {s.id: s for s in servers}
@@ -73,11 +84,18 @@ class Notifier:
 
     def soft_state(self, soft: SoftState, leader: Leader | None) -> None:
         """Report a change of role, term or leader."""
-        sentence = describe_role(self._local_id, soft)
+        sentence = describe_role(self.local_id, soft)
         reason = soft.reason
         lost = reason is not None and reason.role is State.LEADER and reason.cause not in _REQUESTED
-        _log.log(logging.WARNING if lost else logging.INFO, "%s", sentence)
+        cause = None if reason is None else reason.cause.value
+        extra = event(
+            "role", state=soft.state.value, term=soft.term, leader=soft.leader, reason=cause
+        )
+        _log.log(logging.WARNING if lost else logging.INFO, "%s", sentence, extra=extra)
+        why = None if reason is None else describe_cause(reason, soft)
+        self.history.changed(time.monotonic(), soft.term, soft.leader, why)
         if reason is not None:
+            self.roles[soft.state, reason.cause] += 1
             self._state, self.role_reason = soft.state, sentence
             self.observe(RaftState(soft.state, soft.term, reason.cause, sentence))
         if leader != self._leader:
@@ -85,14 +103,26 @@ class Notifier:
             self.observe(LeaderObservation(leader))
             self._wake()
 
-    def paused(self, pause_ns: int) -> None:
-        """Log that the event loop stood still for so long that leadership may be lost."""
-        _log.warning(
-            "The event loop of %s stood still for %s: the process was stopped, or a callback"
-            " blocked the loop. If a leader is silent for longer than heartbeat_timeout, another"
-            " server takes over. Find what blocks with asyncio's debug mode.",
-            self._local_id,
-            duration(pause_ns),
+    def paused(self, pause_ns: int, config: Config) -> None:
+        """Log that the event loop stood still, if that puts the leadership at risk."""
+        if pause_ns / 1e9 > min(_BLOCKED_SECONDS, config.leader_lease_timeout):
+            _log.warning(
+                "%s was blocked for %s: a handler held the event loop, or the process did not run."
+                " From %g s on the leader may change",
+                self.local_id,
+                duration(pause_ns),
+                config.heartbeat_timeout,
+                extra=event("blocked", seconds=round(pause_ns / 1e9, 3)),
+            )
+
+    def disk_failed(self, error: Exception) -> None:
+        """Log that a write failed."""
+        _log.error(
+            "%s has stopped serving, because its disk failed: %s. Free space or repair the disk,"
+            " then start it again",
+            self.local_id,
+            error,
+            extra=event("disk_failed", error=str(error)),
         )
 
     def configuration(self, servers: Iterable[Server]) -> None:
@@ -101,9 +131,33 @@ class Notifier:
         for server_id, server in self._servers.items():
             if seen.get(server_id) != server:
                 self.observe(PeerObservation(server, removed=False))
+                self._log_member("changed" if server_id in seen else "added", server)
         for server_id, server in seen.items():
             if server_id not in self._servers:
                 self.observe(PeerObservation(server, removed=True))
+                self._log_member("removed", server)
+
+    def _log_member(self, verb: str, server: Server) -> None:
+        if self._state is not State.LEADER:
+            return
+        voters = sum(one.suffrage is Suffrage.VOTER for one in self._servers.values())
+        role = "a voter" if server.suffrage is Suffrage.VOTER else "a member without a vote"
+        _log.info(
+            "%s %s %s at %s%s; %s",
+            self.local_id,
+            verb,
+            server.id,
+            server.address,
+            {"added": f" as {role}", "changed": f" to {role}", "removed": ""}[verb],
+            "1 voter" if voters == 1 else f"{voters} voters",
+            extra=event(
+                f"member_{verb}",
+                peer=server.id,
+                address=server.address,
+                suffrage=server.suffrage.name.lower(),
+                voters=voters,
+            ),
+        )
 
     async def leaders(self) -> AsyncIterator[Leader | None]:
         """Iterate over the leaders: the current one first, then each change.

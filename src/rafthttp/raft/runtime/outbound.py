@@ -95,7 +95,7 @@ class Outbound:
         self._snapshots = snapshots
         self._owner = owner
         self._senders: dict[ServerID, PeerSender] = {}
-        self._reachability = Reachability(owner.notifier)
+        self._reachability = Reachability(core, owner.notifier)
         self._tasks: set[asyncio.Task[None]] = set()
         self._closed = False
 

@@ -6,6 +6,8 @@ The number and the size of pending commands are limited.
 from __future__ import annotations
 
 import asyncio
+import time
+from collections import deque
 from collections.abc import Sequence
 from typing import Any
 
@@ -18,6 +20,7 @@ from rafthttp.raft.errors import (
     UnknownLeaderError,
 )
 from rafthttp.raft.runtime.fsm_calls import Raised
+from rafthttp.raft.runtime.metrics import Histogram
 from rafthttp.raft.types import Index, Leader, Log, LogType, Term
 
 
@@ -82,6 +85,9 @@ class Pending:
     def __init__(self, count_max: int, bytes_max: int, entry_size_bytes_max: int) -> None:
         self.queued: dict[asyncio.Future[tuple[Index, Any]], Proposal] = {}
         self._waiting: dict[Index, Proposal] = {}
+        self.commit_time = Histogram()
+        # The last index, the size and the time of each batch in `_waiting`.
+        self._batches: deque[tuple[Index, int, float]] = deque()
         self._bytes = 0
         self._queued_bytes = 0
         self._count_max = count_max
@@ -155,6 +161,8 @@ class Pending:
         for index, proposal in enumerate(proposals, first):
             proposal.term = term
             waiting[index] = proposal
+        count = len(proposals)
+        self._batches.append((first + count - 1, count, time.monotonic()))
 
     def answer(self, logs: Sequence[Log], results: Sequence[Any]) -> None:
         """Give the results of applied entries to the clients that wait for them.
@@ -164,8 +172,12 @@ class Pending:
             results: one for each entry. The error in a `Raised` is raised in the client's call.
         """
         waiting = self._waiting
-        if not waiting:
+        if not waiting or not logs:
             return
+        batches = self._batches
+        while batches and batches[0][0] <= logs[-1].index:
+            _, count, began = batches.popleft()
+            self.commit_time.observe(time.monotonic() - began, count)
         for log, result in zip(logs, results, strict=True):
             proposal = waiting.pop(log.index, None)
             if proposal is None:
@@ -185,6 +197,8 @@ class Pending:
         waiting = self._waiting
         while waiting and next(reversed(waiting)) >= index:
             self._fail(waiting.popitem()[1], error)
+        while self._batches and self._batches[-1][0] >= index:
+            self._batches.pop()
 
     def refuse_queued(self, error: RaftError) -> None:
         """Fail the commands that are not proposed yet."""

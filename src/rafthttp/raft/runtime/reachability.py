@@ -6,8 +6,10 @@ import asyncio
 import logging
 from typing import Final
 
+from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.errors import PeerUnreachableError, RaftHttpError, RemoteError
 from rafthttp.raft.observer import FailedHeartbeatObservation, ResumedHeartbeatObservation
+from rafthttp.raft.runtime.log_events import event
 from rafthttp.raft.runtime.notifier import Notifier
 from rafthttp.raft.types import Server, ServerID
 
@@ -18,6 +20,18 @@ ENTRIES_SECONDS: Final = 5.0
 a warning is logged. A member that restarts accepts entries again sooner."""
 
 
+def root_cause(error: BaseException) -> str:
+    """Return why a request failed: "connection refused" or the like, or else the error's text."""
+    cause: BaseException | None = error
+    while cause is not None:
+        if isinstance(cause, TimeoutError):
+            return "timed out"
+        if isinstance(cause, ConnectionRefusedError):
+            return "connection refused"
+        cause = cause.__cause__
+    return str(error)
+
+
 class Reachability:
     """Tracks which members do not answer heartbeats or vote requests, or accept no entries.
 
@@ -26,7 +40,8 @@ class Reachability:
             the event loop's time of the first failure.
     """
 
-    def __init__(self, notices: Notifier) -> None:
+    def __init__(self, core: Consensus, notices: Notifier) -> None:
+        self._core = core
         self._notices = notices
         self._loop = asyncio.get_running_loop()
         self._lost_since: dict[ServerID, float] = {}
@@ -41,9 +56,26 @@ class Reachability:
         self._lost_since[server.id] = self._loop.time()
         if server.id not in self._refusing:
             self.failing.pop(server.id, None)
-        what = "refuses heartbeats" if isinstance(error, RemoteError) else "is unreachable"
+        voters = self._core.configuration.voters
+        replying = sum(voter.id not in self._lost_since for voter in voters)
+        spare = replying - (len(voters) // 2 + 1)
         _log.warning(
-            "%s at %s %s: %s. The leader keeps trying.", server.id, server.address, what, error
+            "%s %s %s at %s: %s. %d of %d voters reply; %s",
+            self._notices.local_id,
+            "is refused by" if isinstance(error, RemoteError) else "cannot reach",
+            server.id,
+            server.address,
+            root_cause(error),
+            replying,
+            len(voters),
+            "that is no quorum" if spare < 0 else f"{spare or 'no'} more may fail",
+            extra=event(
+                "peer_unreachable",
+                peer=server.id,
+                error=str(error),
+                replying=replying,
+                voters=len(voters),
+            ),
         )
         self._notices.observe(FailedHeartbeatObservation(server.id, str(error)))
 
@@ -52,7 +84,17 @@ class Reachability:
         since = self._lost_since.pop(server.id, None)
         if since is not None:
             lost = self._loop.time() - since
-            _log.info("%s at %s answers again, after %.1f s.", server.id, server.address, lost)
+            # The member may have more entries than it has confirmed to this leader.
+            lag = self._core.last_index - self._core.match_index(server.id)
+            _log.info(
+                "%s reaches %s again after %.1f s; %s is up to %d entries behind",
+                self._notices.local_id,
+                server.id,
+                lost,
+                server.id,
+                lag,
+                extra=event("peer_reachable", peer=server.id, seconds=round(lost, 3), lag=lag),
+            )
             self._notices.observe(ResumedHeartbeatObservation(server.id))
 
     def append_failed(self, server: Server, error: Exception) -> None:
@@ -92,6 +134,7 @@ class Reachability:
                 server.id,
                 server.address,
                 text,
+                extra=event("vote_failed", peer=server.id, error=text),
             )
 
     def vote_answered(self, peer: ServerID) -> None:

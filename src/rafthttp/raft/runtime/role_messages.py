@@ -47,7 +47,12 @@ def describe_role(server: ServerID, soft: SoftState) -> str:
         what = f"stepped down in term {reason.term}"
     else:
         what = f"ended its campaign in term {reason.term}"
-    text = f"{server} {what}: {_cause(reason, soft)}"
+    return f"{server} {what}: {describe_cause(reason, soft)}"
+
+
+def describe_cause(reason: Reason, soft: SoftState) -> str:
+    """Return why the role of a server changed."""
+    text = _cause(reason, soft)
     if reason.paused_ns:
         text += f"; its event loop had just stood still for {duration(reason.paused_ns)}"
     return text

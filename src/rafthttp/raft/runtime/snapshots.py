@@ -26,6 +26,7 @@ from rafthttp.raft.errors import (
 from rafthttp.raft.fsm import FSM, FSMSnapshot
 from rafthttp.raft.runtime import snapshot_bytes
 from rafthttp.raft.runtime.applier import Applier
+from rafthttp.raft.runtime.log_events import event
 from rafthttp.raft.runtime.requested_snapshots import RequestedSnapshots
 from rafthttp.raft.runtime.snapshot_bytes import Progress, Target
 from rafthttp.raft.runtime.worker import Worker, Workers, forget
@@ -106,6 +107,7 @@ class Snapshots:
         last_index: the index of the newest snapshot, taken here or received.
         last_term: its term.
         error: why the last attempt failed, until one succeeds.
+        failures: how many attempts failed or hung.
         persisting: the progress of the snapshot that is being written.
         requested: takes the place of own snapshots if the state machine takes none.
     """
@@ -123,6 +125,7 @@ class Snapshots:
         self.config = config
         self.last_index, self.last_term = last_index, last_term
         self.error: str | None = None
+        self.failures = 0
         self.persisting: Progress | None = None
         self.store = store
         self.workers = Workers()
@@ -271,6 +274,7 @@ class Snapshots:
                         "%s. The server goes on, and tries again after the next interval.",
                         error,
                         exc_info=error.__cause__,
+                        extra=event("snapshot_failed", error=str(error)),
                     )
 
     def _schedule_ended(self, task: asyncio.Task[None]) -> None:
@@ -309,7 +313,13 @@ class Snapshots:
                 self.persisting = None
         self.error = None
         self._is_lost = False
-        _log.info("Took snapshot %s up to index %d (%d bytes).", meta.id, meta.index, meta.size)
+        _log.info(
+            "Took snapshot %s up to index %d (%d bytes).",
+            meta.id,
+            meta.index,
+            meta.size,
+            extra=event("snapshot_taken", index=meta.index, size_bytes=meta.size),
+        )
         if meta.index >= self.last_index:
             self.last_index, self.last_term = meta.index, meta.term
             await self.compact(meta.index)
@@ -345,6 +355,7 @@ class Snapshots:
             " FSMSnapshot.persist waits for something. The log grows until a snapshot is complete"
         )
         _log.error("%s", self.error)
+        self.failures += 1
         taking.hangs.set_result(None)
         if self._hanging is None:
             self._hanging, self._taking = taking, None
@@ -413,6 +424,7 @@ class Snapshots:
 
     def _failed(self, index: Index, error: Exception) -> SnapshotError:
         if not isinstance(error, NotImplementedError):
+            self.failures += 1
             self.error = f"{type(error).__name__}: {error}"
         return SnapshotError(f"the snapshot at index {index} could not be taken: {error}")
 

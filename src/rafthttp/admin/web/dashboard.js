@@ -1,0 +1,216 @@
+// Shows the answer of `GET servers`, once a second. The server judges; this file only draws.
+// Text enters the page as text, never as HTML. All times are by the server's clock.
+
+const REFRESH_MS = 1000;
+const TIMEOUT_MS = 4000;
+const POINTS_MIN = 10;
+const POINTS_MAX = 120;
+const TIMELINE_SECONDS_MAX = 3600;
+const NONE = "–";
+
+// -- elements
+
+const find = (selector) => document.querySelector(selector);
+
+function fill(element, attributes = {}, ...children) {
+  for (const [name, value] of Object.entries(attributes)) element.setAttribute(name, value);
+  element.append(...children.filter(Boolean));
+  return element;
+}
+
+const html = (tag, ...rest) => fill(document.createElement(tag), ...rest);
+const svg = (tag, ...rest) => fill(document.createElementNS("http://www.w3.org/2000/svg", tag), ...rest);
+const small = (text) => text && html("small", {}, text);
+
+// Changes only what differs, so that selected text stays selected and screen readers stay quiet.
+function update(old, fresh) {
+  if (old.isEqualNode(fresh)) return;
+  const children = [...fresh.childNodes];
+  if (old.childNodes.length !== children.length || !old.cloneNode().isEqualNode(fresh.cloneNode())) {
+    old.replaceWith(fresh);
+  } else {
+    children.forEach((child, at) => update(old.childNodes[at], child));
+  }
+}
+
+function show(selector, ...children) {
+  const element = find(selector);
+  update(element, fill(element.cloneNode(), {}, ...children));
+}
+
+// -- numbers
+
+const count = (value) => (value == null ? NONE : value.toLocaleString("en"));
+const rounded = (value) => count(Number(value.toFixed(value < 10 ? 1 : 0)));
+
+function withUnit(value, units) {
+  if (value == null) return NONE;
+  const [unit, factor] = Object.entries(units).findLast(([, least], at) => !at || value >= least);
+  return `${rounded(value / factor)} ${unit}`;
+}
+
+const duration = (seconds) => withUnit(seconds, { ms: 0.001, s: 1, min: 60, h: 3600, d: 86400 });
+const size = (bytes) => withUnit(bytes, { kB: 1e3, MB: 1e6, GB: 1e9, TB: 1e12 });
+const utc = (seconds) => `${new Date(seconds * 1000).toISOString().slice(0, 19).replace("T", " ")} UTC`;
+
+// -- panels
+
+const toneOf = ({ healthy }) => (healthy == null ? "unknown" : healthy ? "good" : "bad");
+
+function showHeadline(tone, headline, detail) {
+  document.body.className = tone;
+  document.title = `${tone === "good" ? "✓" : "✗"} ${headline} – raft-http`;
+  show("h1", headline);
+  show("#detail", detail);
+}
+
+function showCluster({ servers, leader }) {
+  const radius = servers.length > 1 ? 27 : 0;
+  const places = servers.map((server, at) => {
+    const angle = (2 * Math.PI * at) / servers.length;
+    return { id: server.id, tone: toneOf(server), x: radius * Math.sin(angle), y: -radius * Math.cos(angle) };
+  });
+  const from = places.find(({ id }) => id === leader);
+  const line = ({ tone, x, y }) => from && svg("line", { class: tone, x1: from.x, y1: from.y, x2: x, y2: y });
+  const circle = ({ id, tone, x, y }) =>
+    svg("circle", { class: id === leader ? `${tone} leader` : tone, cx: x, cy: y, r: id === leader ? 10 : 7 });
+  show("#cluster", ...places.map(line), ...places.map(circle));
+}
+
+const loads = []; // the leader's last reports, with nothing for a second without a leader
+
+function showFigure(selector, value, remark, values, peaks = []) {
+  const top = Math.max(...values, ...peaks) || 1;
+  const x = (at) => 100 - (100 * (values.length - 1 - at)) / (Math.max(values.length, POINTS_MIN) - 1);
+  const points = (series) => series.map((one, at) => `${x(at)},${38 - (34 * one) / top}`).join(" ");
+  show(`${selector} b`, value);
+  show(`${selector} span`, remark);
+  show(
+    `${selector} svg`,
+    svg("polygon", { points: `${x(0)},40 ${points(values)} 100,40` }),
+    svg("polyline", { points: points(values) }),
+    svg("polyline", { class: "p99", points: points(peaks) }),
+  );
+}
+
+function showLoad({ servers, leader }) {
+  const report = servers.find(({ id, answers }) => id === leader && answers)?.report;
+  if (loads.push(report) > POINTS_MAX) loads.shift();
+  const rates = loads.map((load) => load?.commits_per_second ?? 0);
+  showFigure("#rate", report ? rounded(rates.at(-1)) : NONE, "per second", rates);
+  for (const [selector, name] of [["#commit", "commit_time"], ["#flush", "store_logs"]]) {
+    const times = report?.[name];
+    const series = (percentile) => loads.map((load) => load?.[name]?.[percentile] ?? 0);
+    const remark = times ? `99 % within ${duration(times.p99)}` : report ? "no recent writes" : "not known";
+    showFigure(selector, duration(times?.median), remark, series("median"), series("p99"));
+  }
+}
+
+function memberRow(server, leader) {
+  const { id, report, answers } = server;
+  const tone = toneOf(server);
+  const role = id === leader ? "leader" : answers ? report.state : "unknown";
+  const lines = (text, remark) => [html("span", {}, text), small(remark)];
+  const cell = (label, ...texts) => html("td", { "data-label": label }, ...lines(...texts));
+  const health = { good: "Healthy", bad: "Not healthy", unknown: "Not known" }[tone];
+  const advice = server.may_stop ? "safe to restart" : "needed for the quorum";
+  const snapshot = report?.snapshot_index ? `snapshot ${count(report.snapshot_index)}` : "no snapshot";
+  return html(
+    "tr",
+    { class: answers ? tone : `${tone} outdated`, "data-id": id },
+    html("th", { scope: "row" }, ...lines(id, server.address !== id && server.address)),
+    html(
+      "td",
+      {},
+      html("span", { class: id === leader ? "role leader" : "role" }, role),
+      small(server.suffrage !== "voter" && "no vote"),
+    ),
+    html("td", { class: "health" }, ...lines(health, server.reason ?? advice)),
+    cell("Log position", count(report?.last_index), report && (answers ? snapshot : `${duration(server.report_age)} ago`)),
+    cell("Behind", id === leader ? NONE : count(server.lag)),
+    cell("Last contact", id === leader ? NONE : duration(server.last_contact)),
+    cell("Free disk", size(report?.disk_free_bytes), answers && report.store_logs && `flush ${duration(report.store_logs.median)}`),
+    cell("Version", report?.version ?? NONE),
+  );
+}
+
+function showTimeline({ servers, leaders, time }) {
+  const seconds = Math.min(Math.max(time - (leaders.at(-1)?.since ?? time), 1), TIMELINE_SECONDS_MAX);
+  const percent = (moment) => Math.max(0, 100 - (100 * (time - (moment ?? time))) / seconds);
+  const bar = ({ term, since, until }) => {
+    const width = Math.max(percent(until) - percent(since), 0.3);
+    const place = { x: `${percent(until) - width}%`, width: `${width}%`, height: "100%", rx: 5 };
+    return svg("rect", { class: until == null ? "current" : "", ...place }, svg("title", {}, `term ${term}`));
+  };
+  const row = ({ id }) => [small(id), svg("svg", {}, ...leaders.filter(({ leader }) => leader === id).map(bar))];
+  const axis = html("div", { class: "axis" }, small(`${duration(seconds)} ago`), small("now"));
+  show("#timeline", ...servers.flatMap(row), axis);
+}
+
+function leaderRow({ term, leader, since, until, reason, end_reason }, now) {
+  return html(
+    "li",
+    {},
+    small(utc(since)),
+    html("span", {}, html("b", {}, leader), ` ${until == null ? "leads" : "led"} term ${term}`),
+    html(
+      "span",
+      {},
+      reason ? `Elected because ${reason}` : "The reason is not known",
+      small(end_reason && `Stepped down: ${end_reason}`),
+    ),
+    small(`for ${duration((until ?? now) - since)}`),
+  );
+}
+
+function showAll(overview) {
+  const { healthy, leader } = overview;
+  showHeadline(healthy ? "good" : leader ? "warning" : "bad", overview.headline, overview.detail);
+  show("#source", `as ${overview.asked} sees it`);
+  showCluster(overview);
+  showLoad(overview);
+  show("#members", ...overview.servers.map((server) => memberRow(server, leader)));
+  showTimeline(overview);
+  show("#leaders", ...overview.leaders.map((change) => leaderRow(change, overview.time)));
+}
+
+// -- requests
+
+function showOffline(last, why) {
+  const detail = html("span", {}, why);
+  if (last) {
+    detail.append(`This page shows the state of ${utc(last.time)}, and keeps trying.`);
+    const others = last.servers.filter(({ id }) => id !== last.asked);
+    others.forEach(({ id, address }, at) => {
+      detail.append(at ? ", " : " Or open ", html("a", { href: `//${address}${location.pathname}` }, id));
+    });
+  }
+  showHeadline("offline", `No report from ${last?.asked ?? "this server"}`, detail);
+}
+
+async function request() {
+  // Not relative to the page's URL: `fetch` refuses one with a password in it.
+  const url = new URL("servers", location.origin + location.pathname);
+  try {
+    const response = await fetch(url, { cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
+    if (response.ok) return { overview: await response.json() };
+    const { error } = await response.json().catch(() => ({}));
+    return { why: `It answers ${response.status}: ${error ?? response.statusText}. ` };
+  } catch {
+    return { why: "The browser cannot reach it. " };
+  }
+}
+
+async function run() {
+  let last;
+  for (;;) {
+    const next = new Promise((resolve) => setTimeout(resolve, REFRESH_MS));
+    const { overview, why } = await request();
+    last = overview ?? last;
+    if (overview) showAll(overview);
+    else showOffline(last, why);
+    await next;
+  }
+}
+
+run();

@@ -16,5 +16,6 @@ class MypycLicense(BuildHookInterface[Any]):
         if build_data["pure_python"]:
             return
         (text,) = (path for path in files("mypy") or () if path.match("licenses/LICENSE"))
-        licenses = f"raft_http-{self.metadata.version}.dist-info/licenses"
+        release = self.build_config.builder.project_id  # name and version
+        licenses = f"{release}.dist-info/licenses"
         build_data["force_include"][str(text.locate())] = f"{licenses}/LICENSE.mypyc"

@@ -25,7 +25,7 @@ INTEROP := build/interop/rafthttp-interop
 COMPILED := build/compiled
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-all test-compiled compiled dist site docs interop soak mutants fuzz bench verify fix clean
+.PHONY: help run test test-all test-compiled compiled dist site test-site docs interop soak mutants fuzz bench verify fix clean
 
 help:  ## list the commands
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -89,6 +89,9 @@ dist: $(CHECKERS)  ## build the source distribution and all wheels into dist, an
 
 site: $(SITE_TOOLS)  ## build the documentation into build/site; a warning is an error
 	$(BIN)/python -m tools.docs
+
+test-site: site $(CHECKERS)  ## check the built documentation in Chromium
+	$(BIN)/python -m pytest tests/docs/check_site.py
 
 docs: site  ## build the documentation, and serve it on this machine (DOCS_PORT=8080)
 	@$(BIN)/python -m http.server --bind 127.0.0.1 --directory build/site $(or $(DOCS_PORT),8080)

@@ -49,6 +49,7 @@ plugins:
 nav:
   - Home: index.md
   - Tutorial:
+      - tutorial/cluster.md
       - tutorial/application.md
       - tutorial/three-hosts.md
   - Applications:

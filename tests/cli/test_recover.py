@@ -16,6 +16,7 @@ from typing import Any
 
 import pytest
 
+from harness.pages import blocks
 from harness.servers.processes import command
 from rafthttp import Config, Configuration, Server, ServerAddress, ServerID, SessionFSM, cli
 from rafthttp.kv.commands import Command, Operation, encode
@@ -244,8 +245,7 @@ def test_a_recovery_that_is_killed_can_be_repeated(
 def test_the_program_in_the_documentation_runs(
     data_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    page = (Path(__file__).parents[2] / "docs" / "how-to" / "recover.md").read_text("utf-8")
-    (program,) = re.findall(r"^```python\n(.*?)^```$", page, re.DOTALL | re.MULTILINE)
+    (program,) = blocks("docs/how-to/recover.md", "python")
     peers(tmp_path / "peers.json", {"id": "n1", "address": "10.0.0.1:8101"})
     monkeypatch.chdir(tmp_path)
     exec(program, {"fsm": SessionFSM(KVStateMachine())})

@@ -14,6 +14,7 @@ from typing import Final
 import httpx
 import pytest
 
+from harness.pages import assert_shows, block
 from harness.servers.processes import ServeCluster, ServeProcess
 from harness.waiting import wait_until
 
@@ -129,7 +130,7 @@ def test_a_node_with_a_full_disk_stops_and_comes_back(
         if not node.running:
             break
         writing.do(f"full-{number}", 1, others)
-    assert "full" in has_ended(node)
+    assert_shows(block("docs/how-to/full-disk.md", "has stopped"), has_ended(node))
     writing.do("without", 60, others)
 
     # Nothing was done about it: it says so once more, or, where the others have compacted what it

@@ -10,24 +10,19 @@ from pathlib import Path
 
 import pytest
 
+from harness.pages import block, blocks
 from harness.servers.processes import ServeCluster, run_cli
 from harness.waiting import wait_until
 
 pytestmark = pytest.mark.process
 
-PAGE = (Path(__file__).parents[2] / "docs" / "how-to" / "recover.md").read_text("utf-8")
-
-
-def block(language: str, number: int = 0) -> str:
-    found = re.findall(rf"^( *)```{language}\n(.*?)^ *```$", PAGE, re.DOTALL | re.MULTILINE)
-    indent, text = found[number]
-    return "".join(line.removeprefix(indent) for line in text.splitlines(keepends=True))
+PAGE = "docs/how-to/recover.md"
 
 
 def commands(cluster: ServeCluster, peers: Path) -> list[list[str]]:
     """The page's command lines, with n1's data."""
     known = {"data": str(cluster["n1"].data_dir), "peers.json": str(peers)}
-    lines = re.findall(r"^ *\$ rafthttp (.*)$", PAGE, re.MULTILINE)
+    lines = re.findall(r"^ *\$ rafthttp (.*)$", "".join(blocks(PAGE, "console")), re.MULTILINE)
     return [[known.get(word, word) for word in shlex.split(line)] for line in lines]
 
 
@@ -59,7 +54,7 @@ def test_the_commands_of_the_recovery_page_work(cluster: ServeCluster, tmp_path:
     wanted = lose_two(cluster)
     n1, n2 = cluster["n1"], cluster["n2"]
     peers = tmp_path / "peers.json"
-    peers.write_text(block("json").replace("10.0.0.1:8101", n1.address))
+    peers.write_text(block(PAGE, '"address"').replace("10.0.0.1:8101", n1.address))
     dry_run, recover = commands(cluster, peers)
 
     refused = run_cli(*recover)
@@ -69,7 +64,7 @@ def test_the_commands_of_the_recovery_page_work(cluster: ServeCluster, tmp_path:
 
     said = run_cli(*dry_run)
     assert said.returncode == 0, said.stderr
-    shown = block("console").splitlines()[1:]
+    shown = block(PAGE, "--dry-run").splitlines()[1:]
     for ours, page in zip(said.stdout.splitlines(), shown, strict=True):
         pattern = re.escape(page)
         for number in (1, 2, 3):

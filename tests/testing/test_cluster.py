@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
-import re
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 from harness.memory_cluster import Recorder
+from harness.pages import blocks
 from rafthttp.testing import Cluster
 
-PAGE = Path(__file__).parents[2] / "docs" / "how-to" / "test-your-state-machine.md"
+PAGE = "docs/how-to/test-your-state-machine.md"
 
 
 async def test_the_example_of_the_page_runs() -> None:
-    first, second = re.findall(r"```python\n(.*?)```", PAGE.read_text("utf-8"), re.DOTALL)
+    first, second = blocks(PAGE, "python")
     names: dict[str, Any] = {"__name__": "page"}
     exec(first + second, names)  # a page is run as it stands
     await names["test_nothing_is_lost_with_the_leader"]()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import re
 import sys
 import time
 from importlib import import_module
@@ -14,6 +13,7 @@ import httpx
 import pytest
 from fastapi import FastAPI, HTTPException
 
+from harness.pages import blocks
 from rafthttp import Node, StateMachine, command
 from rafthttp.testing import TestCluster
 
@@ -140,8 +140,7 @@ async def test_an_application_that_does_not_start_is_reported_with_its_last_line
 
 @pytest.mark.filterwarnings("ignore:Using `httpx`")  # newer releases of Starlette want another one
 async def test_the_examples_of_the_page_run(monkeypatch: pytest.MonkeyPatch) -> None:
-    page = ROOT / "docs" / "how-to" / "test-your-application.md"
-    alone, several = re.findall(r"```python\n(.*?)```", page.read_text("utf-8"), re.DOTALL)
+    alone, several = blocks("docs/how-to/test-your-application.md", "python")
     monkeypatch.setattr(sys, "path", [str(ROOT / "examples"), *sys.path])
     names: dict[str, Any] = {"app": import_module("seats").app}
     exec(alone + several, names)  # a page is run as it stands

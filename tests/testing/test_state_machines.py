@@ -6,16 +6,16 @@ import json
 import random
 import re
 import time
-from pathlib import Path
 from typing import Any, BinaryIO
 
 import pytest
 
+from harness.pages import blocks
 from rafthttp import FSM, BytesSnapshot, ConfigError, Configuration, FSMSnapshot, Log
 from rafthttp.raft import Index
 from rafthttp.testing import simulate
 
-PAGE = Path(__file__).parents[2] / "docs" / "how-to" / "test-your-state-machine.md"
+PAGE = "docs/how-to/test-your-state-machine.md"
 
 
 class Stock(FSM):
@@ -202,7 +202,7 @@ def test_other_objects_than_state_machines_are_refused() -> None:
 
 def test_the_example_of_the_page_runs() -> None:
     """docs/how-to/test-your-state-machine.md: its first program, as it stands there."""
-    program, *_ = re.findall(r"```python\n(.*?)```", PAGE.read_text("utf-8"), re.DOTALL)
+    program, *_ = blocks(PAGE, "python")
     names: dict[str, Any] = {"__name__": "page"}
     exec(program, names)  # a page is run as it stands
     names["test_stock"]()

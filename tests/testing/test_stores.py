@@ -2,23 +2,23 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from harness.pages import blocks
 from rafthttp.raft.storage.memory import MemorySnapshotStore, MemoryStore
 from rafthttp.raft.storage.protocols import SnapshotMeta
 from rafthttp.raft.types import Index, LogWrite
 from rafthttp.testing.stores import LogStoreTests, SnapshotStoreTests
 
-PAGE = Path(__file__).parents[2] / "docs" / "how-to" / "write-a-log-store.md"
+PAGE = "docs/how-to/write-a-log-store.md"
 
 
 def program_of_the_page() -> dict[str, Any]:
-    (program,) = re.findall(r"```python\n(.*?)```", PAGE.read_text("utf-8"), re.DOTALL)
+    (program,) = blocks(PAGE, "python")
     names: dict[str, Any] = {"__name__": "page"}
     exec(program, names)  # a page is run as it stands
     return names

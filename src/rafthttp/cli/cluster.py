@@ -268,7 +268,8 @@ def _print_introduction(children: list[_Child], leader: str) -> None:
     out(f"{leader} leads a cluster of {len(children)}.")
     out()
     for child in children:
-        out(f"  {child.node_id}  {child.url}{'  leader' if child.node_id == leader else ''}")
+        role = "  leader" if child.node_id == leader else ""
+        out(f"  {child.node_id}  {child.url}  pid {child.process.pid}{role}")
     first, second, third = (children[i % len(children)].url for i in range(3))
     out()
     out("Any node answers:")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import shutil
 import signal
 import subprocess
@@ -16,6 +15,7 @@ from typing import Any
 import httpx
 import pytest
 
+from harness.pages import block
 from harness.servers.ports import free_ports
 from harness.servers.web_servers import COMMANDS, without
 from harness.waiting import wait_until
@@ -23,7 +23,7 @@ from rafthttp import form_cluster
 
 pytestmark = pytest.mark.slow
 
-PAGE = Path(__file__).parents[3] / "docs" / "reference" / "servers.md"
+PAGE = "docs/reference/servers.md"
 
 SETTINGS = """
 ALLOWED_HOSTS = ["127.0.0.1"]
@@ -66,8 +66,7 @@ urlpatterns = [path("put", put), path("get", get), path("state", state)]
 
 
 def recipe() -> str:
-    (code,) = re.findall(r"```python\n(# project/asgi\.py\n.*?)```", PAGE.read_text(), re.DOTALL)
-    return str(code)
+    return block(PAGE, "# project/asgi.py")
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ import typer
 from rafthttp.cli.app import app
 from rafthttp.cli.plain import PLAIN_COMMANDS, parser_of
 
-ROOT = Path(__file__).parents[1]
+ROOT = Path(__file__).parents[2]
 PACKAGES = ("rafthttp", "harness", "bench", "fuzz")
 PUBLIC_NAMES: dict[str, object] = {
     name: getattr(package, name)
@@ -179,11 +179,3 @@ def test_the_page_of_the_command_line_has_exactly_the_options_there_are() -> Non
     existing = options(typer.main.get_command(app)) - on_by_default | {"--help"}
     existing.update(*(option.findall(parser_of(name).format_help()) for name in PLAIN_COMMANDS))
     assert documented == existing
-
-
-def test_the_page_about_other_clusters_shows_the_whole_example() -> None:
-    """`tests/interop/test_over_tcp.py` runs it."""
-    page = text_of(ROOT / "docs" / "how-to" / "join-another-cluster.md")
-    shown = re.search(r"^```python\n(.*?)^```", page, re.DOTALL | re.MULTILINE)
-    assert shown is not None
-    assert text_of(ROOT / "examples" / "follow_cluster.py").endswith(shown[1])

@@ -1,0 +1,51 @@
+"""The built site has its API reference, and a browser draws its diagrams without other servers.
+
+The site must be built first, so pytest does not collect this file by itself: `make test-site`.
+"""
+
+from __future__ import annotations
+
+import re
+import shutil
+from collections.abc import Iterator
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from importlib import import_module
+from threading import Thread
+
+import pytest
+from playwright.sync_api import Page, expect, sync_playwright
+
+from harness.pages import ROOT, blocks
+
+SITE = ROOT / "build" / "site"
+
+
+@pytest.fixture
+def browser() -> Iterator[Page]:
+    """Open the site in Chromium. A request to another server is blocked, and fails the test."""
+    chromium = shutil.which("chromium") or pytest.skip("Chromium is not installed")
+    handler = partial(SimpleHTTPRequestHandler, directory=str(SITE))
+    with ThreadingHTTPServer(("127.0.0.1", 0), handler) as server, sync_playwright() as playwright:
+        Thread(target=server.serve_forever, daemon=True).start()
+        url = f"http://127.0.0.1:{server.server_port}/"
+        page = playwright.chromium.launch(executable_path=chromium).new_page(base_url=url)
+        foreign: list[str] = []
+        page.route(re.compile(f"^(?!{url})"), lambda route: foreign.append(route.request.url))
+        yield page
+        server.shutdown()
+    assert not foreign
+
+
+def test_every_diagram_is_drawn(browser: Page) -> None:
+    for path in (ROOT / "docs").rglob("*.md"):
+        if diagrams := blocks(str(path), "mermaid"):
+            browser.goto(f"{path.relative_to(ROOT / 'docs').with_suffix('')}/")
+            expect(browser.locator("div.mermaid")).to_have_count(len(diagrams), timeout=60_000)
+
+
+@pytest.mark.parametrize("package", sorted(path.name for path in (SITE / "api").iterdir()))
+def test_the_api_reference_has_every_public_name(package: str) -> None:
+    html = (SITE / "api" / package / "index.html").read_text("utf-8")
+    names = import_module(package).__all__
+    assert [name for name in names if f'id="{package}.{name}"' not in html] == []

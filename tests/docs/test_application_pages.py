@@ -1,0 +1,187 @@
+"""The Python code of the pages about applications runs on a real node, and does what they say."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import sqlite3
+import subprocess
+import sys
+from contextlib import closing
+from datetime import UTC, date, datetime
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Annotated, Any
+
+import fastapi
+import httpx
+import pytest
+import trustme
+from pydantic import BaseModel
+
+import rafthttp
+from harness.pages import ROOT, Terminal, assert_shows, block, blocks, run_python
+from harness.servers.typed_nodes import Empty, EmptyFSM
+from harness.simulator import Faults, simulate_core
+from harness.waiting import until
+from rafthttp import Log, Node, SessionFSM, TimedOutError
+from rafthttp.http import new_secret, write_secret
+from rafthttp.raft import TCPStreamLayer
+
+JOINING = "docs/explanation/how-a-node-joins.md"
+RETRY = "docs/how-to/retry-safely.md"
+# The pages leave out the imports of these.
+NAMES: dict[str, Any] = {name: getattr(rafthttp, name) for name in rafthttp.__all__}
+
+
+class Counter(EmptyFSM):
+    count = 0
+
+    def apply(self, log: Log) -> Any:
+        self.count += 1
+        return self.count
+
+
+class Payment(BaseModel):
+    cents: int
+
+
+async def test_shared_state_has_commands_and_queries() -> None:
+    page = await run_python(block("docs/how-to/share-state.md", "class Booking"))
+    async with page.node as node:
+        assert (await node.call(page.Seats.book, "A1", user="ann")).user == "ann"
+        with pytest.raises(ValueError, match="A1 is taken"):
+            await node.call(page.Seats.book, "A1", user="bob")
+        assert await node.call(page.Seats.of, "ann") == ["A1"]
+
+
+def test_the_event_stream_is_that_of_the_example() -> None:
+    """`tests/state/test_changes.py` runs the example."""
+    example = (ROOT / "examples" / "live_seats.py").read_text("utf-8")
+    assert block("docs/how-to/share-state.md", '"/live"') in example
+
+
+async def test_the_rule_of_the_new_version_applies() -> None:
+    page = await run_python(block("docs/how-to/release-a-change.md", "version = 2"), **NAMES)
+    node: Node = Node(page.Seats)
+    async with node:
+        await node.call(page.Seats.book, "a1", "ann")
+        assert (await node.read()).taken == {"A1": "ann"}
+
+
+async def test_the_invoice_is_sent_under_the_lock() -> None:
+    sent: list[int] = []
+
+    async def send(number: int) -> None:
+        with pytest.raises(TimedOutError):
+            async with node.lock("invoice/7", timeout=0):
+                pass
+        sent.append(number)
+
+    async with Node(Empty) as node:
+        code = block("docs/how-to/take-a-lock.md", "send_invoice")
+        await run_python(code, node=node, send_invoice=send)
+    assert sent == [7]
+
+
+async def test_a_database_refuses_the_fence_of_an_earlier_holder() -> None:
+    code = block("docs/how-to/take-a-lock.md", "database.execute")
+    changed: list[int] = []
+
+    async def execute(statement: str, fence: int) -> None:
+        changed.append(invoices.execute(statement, {"1": fence}).rowcount)
+
+    with closing(sqlite3.connect(":memory:")) as invoices:
+        invoices.create_function("now", 0, lambda: "now")
+        invoices.execute("create table invoices as select 7 id, null sent, 0 fence")
+        async with Node(Empty) as node:
+            await run_python(code, node=node, database=SimpleNamespace(execute=execute))
+            invoices.execute("update invoices set fence = fence + 1000")  # a later holder
+            await run_python(code, node=node, database=SimpleNamespace(execute=execute))
+    assert changed == [1, 0]
+
+
+async def test_the_report_is_written_when_it_is_due() -> None:
+    code = block("docs/how-to/run-a-job.md", "write_report")
+    await run_python(code, node=Node(Empty))  # accepts the schedule
+    node, written = Node(Empty), asyncio.Queue[date]()
+    sooner = code.replace('cron="0 3 * * *"', "every=1")
+    await run_python(sooner, node=node, write_report=written.put)
+    async with node:
+        assert abs(await written.get() - datetime.now(UTC).date()).days <= 1
+
+
+async def test_a_repeated_payment_is_made_once() -> None:
+    app = fastapi.FastAPI()
+    names = {**vars(fastapi), **NAMES, "Annotated": Annotated, "Payment": Payment}
+    async with (
+        Node(SessionFSM(Counter())) as node,
+        httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://app") as client,
+    ):
+        await run_python(block(RETRY, '"/pay"'), **names, app=app, node=node)
+        first, again, other = [
+            await client.post("/pay", json={"cents": cents}, headers={"Idempotency-Key": "k"})
+            for cents in (5, 5, 6)
+        ]
+        assert (first.json(), again.json(), other.status_code) == (1, 1, 422)
+        page = await run_python(block(RETRY, "open_session"), node=node, command=b"pay")
+        assert page.answer == 2
+
+
+NODES = {
+    "joining": block(JOINING, "Node("),
+    "sessions": block(RETRY, "Node("),
+    "autopilot": block("docs/how-to/autopilot.md", "Node("),
+    "go": block("docs/how-to/go-members.md", "Node("),
+    "tls": block("docs/how-to/tls.md", "Node("),
+}
+
+
+@pytest.mark.parametrize("name", NODES)
+async def test_a_node_with_these_settings_starts_and_looks_for_its_members(
+    name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    caplog.set_level(logging.INFO, "rafthttp")
+    write_secret(tmp_path / "secret", new_secret())
+    authority = trustme.CA()
+    authority.cert_pem.write_to_path("members-ca.pem")
+    certificate = authority.issue_cert("127.0.0.1")
+    certificate.cert_chain_pems[0].write_to_path("n1.pem")
+    certificate.private_key_pem.write_to_path("n1.key")
+    with Terminal(tmp_path, {f"n{n}.example": f"10.0.0.{n}" for n in (1, 2, 3)}) as terminal:
+        code = terminal.local(NODES[name])
+    page = await run_python(code, **NAMES, fsm=Counter(), Accounts=Counter)
+    async with page.node:
+        await until(lambda: "no answer from" in caplog.text, "the node logs why it waits")
+    if name == "joining":
+        assert_shows(block(JOINING, "waiting to form"), caplog.text)
+
+
+async def test_a_node_reads_by_lease() -> None:
+    code = "config = " + block("docs/explanation/reads.md", "lease_reads")
+    page = await run_python(code, **NAMES, node_id="n1")
+    async with Node(Empty, config=page.config) as node:
+        assert await node.read_index() > 0
+
+
+async def test_the_line_that_the_simulator_prints_is_a_test() -> None:
+    (code,) = blocks("docs/explanation/the-simulator.md")
+    (await run_python(code, simulate_core=simulate_core, Faults=Faults)).test_seed_3()
+
+
+def test_the_garbage_collector_passes_over_what_existed_at_the_start() -> None:
+    code = block("docs/performance.md", "gc.freeze")
+    program = f"import gc\n{code}assert gc.get_freeze_count() > len(gc.get_objects())"
+    subprocess.run([sys.executable, "-c", program], check=True)
+
+
+async def test_a_layer_with_a_header_closes_connections_of_other_protocols(tmp_path: Path) -> None:
+    with Terminal(tmp_path, {"7000": "8000"}) as terminal:
+        code = terminal.local(block("docs/how-to/join-another-cluster.md", "header="))
+        page = await run_python(code, TCPStreamLayer=TCPStreamLayer)
+        reader, writer = await asyncio.open_connection("127.0.0.9", terminal.local("8000"))
+    with closing(writer):
+        writer.write(b"\x02")
+        assert await reader.read() == b""
+    await page.layer.close()

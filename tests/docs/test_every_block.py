@@ -1,0 +1,56 @@
+"""A test takes every code block of the documentation, and the site lists every page."""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections.abc import Iterator
+
+from harness.pages import ROOT, block, blocks
+
+PAGES = [str(path.relative_to(ROOT)) for path in sorted((ROOT / "docs").rglob("*.md"))]
+
+
+def taken_by(source: str) -> Iterator[tuple[str, str]]:
+    """Yield page and code for the calls of `block` and `blocks` whose arguments are constants."""
+    constants = dict(re.findall(r'^(\w+)(?:: Final)? = "(.*)"$', source, re.MULTILINE))
+    for node in ast.walk(ast.parse(source)):
+        match node:
+            case ast.Call(ast.Name("block" | "blocks" as name), arguments):
+                values = [
+                    one.value if isinstance(one, ast.Constant) else constants.get(ast.unparse(one))
+                    for one in arguments
+                ]
+                if None not in values:
+                    page, *rest = map(str, values)
+                    found = [block(page, *rest)] if name == "block" else blocks(page, *rest)
+                    yield from ((page, code) for code in found)
+            case _:
+                pass
+
+
+def test_every_code_block_is_taken_by_a_test() -> None:
+    """CONTRIBUTING.md says how to add one. `check_site.py` draws the diagrams in a browser."""
+    sources = (path.read_text("utf-8") for path in (ROOT / "tests").rglob("*.py"))
+    taken = {one for source in sources if "harness.pages" in source for one in taken_by(source)}
+    untested = [
+        f"{page}: {code.splitlines()[0]}"
+        for page in ("README.md", "CONTRIBUTING.md", *PAGES)
+        for code in blocks(page)
+        if (page, code) not in taken and code not in blocks(page, "mermaid")
+    ]
+    assert not untested, "\n".join(untested)
+
+
+def test_every_page_for_users_is_in_the_navigation() -> None:
+    listed = re.findall(r"- .*?(\S+\.md)$", (ROOT / "mkdocs.yml").read_text("utf-8"), re.MULTILINE)
+    pages = {page.removeprefix("docs/") for page in PAGES if not page.startswith("docs/adr/")}
+    assert pages - {"design.md", "scenarios.md"} == {
+        page for page in listed if not page.startswith(("index.md", "api/"))
+    }
+
+
+def test_the_readme_is_short_and_begins_with_the_two_commands() -> None:
+    lines = (ROOT / "README.md").read_text("utf-8").splitlines()
+    assert len(lines) <= 150
+    assert re.search(r"\$ make run.*\n\$ make test", "\n".join(lines[:20]))

@@ -1,0 +1,109 @@
+"""The README and the tutorial, followed step by step with real processes."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import shutil
+import signal
+from pathlib import Path
+
+import pytest
+
+from harness.pages import ROOT, Terminal, block, blocks, run_python
+
+pytestmark = [pytest.mark.slow, pytest.mark.process]
+
+CLUSTER = "docs/tutorial/cluster.md"
+APPLICATION = "docs/tutorial/application.md"
+HOSTS = "docs/tutorial/three-hosts.md"
+
+
+def make_run(terminal: Terminal, code: str) -> None:
+    """Start the cluster. Then swap the ports as the pages say, so that the leader is the first."""
+    terminal.run(code, started=lambda: terminal.servers[0].wait_for("Ctrl-C stops them."))
+    servers = re.findall(r"(http://\S+)  pid (\d+)(  leader)?", terminal.servers[0].output())
+    servers.sort(key=lambda server: not server[2])
+    for port, (url, _, _) in enumerate(servers, 8101):
+        terminal.replace[f"http://127.0.0.1:{port}"] = url
+    for name, (_, pid, _) in zip(("LEADER_PID", "SECOND_PID"), servers, strict=False):
+        terminal.environment[name], terminal.replace[name] = pid, f"${name}"
+
+
+def test_the_key_of_the_readme_survives_the_leader() -> None:
+    with Terminal(ROOT, {"make test": "make --dry-run test"}) as terminal:
+        make_run(terminal, block("README.md", "make run"))
+        terminal.run(block("README.md", "kill -9"))
+
+
+def test_the_application_of_the_readme_sells_a_seat_once() -> None:
+    example = (ROOT / "examples" / "seats.py").read_text("utf-8")
+    assert example.endswith(block("README.md", "class Seats"))
+    with Terminal(ROOT, {"seats:app": "seats:app --port 8000"}) as terminal:
+        terminal.run(block("README.md", "rafthttp dev"))
+        terminal.servers[0].wait_for("Ctrl-C stops them.")
+        terminal.run(block("README.md", "user=bob"))
+
+
+def test_a_cluster_in_five_minutes() -> None:
+    start, *steps = blocks(CLUSTER)
+    with Terminal(ROOT) as terminal:
+        make_run(terminal, start)
+        for step in steps:
+            terminal.run(step)
+
+
+def test_your_own_application_from_a_new_environment_to_a_killed_process(tmp_path: Path) -> None:
+    state, test, program = blocks(APPLICATION, "python")
+    install, alone, sell, first, second, third, book, go_on = blocks(APPLICATION, "console")
+    asyncio.run(run_python(state + test)).test_a_seat_is_sold_once()
+    for name in ("src", "tools"):
+        shutil.copytree(ROOT / name, tmp_path / name)
+    for name in ("pyproject.toml", "README.md", "LICENSE"):
+        shutil.copy(ROOT / name, tmp_path)
+    (tmp_path / "seats.py").write_text(program)
+    with Terminal(tmp_path) as terminal:
+        terminal.run(install)
+        terminal.run(alone)
+        terminal.ready("127.0.0.1:8000", path="/raft/healthz")
+        terminal.run(sell)
+        terminal.run(block("docs/reference/servers.md", "runs alone"))
+        terminal.servers[0].stop(signal.SIGINT)
+
+        terminal.run(first + second + third)
+        terminal.ready("127.0.0.1:8001", "127.0.0.1:8002", "127.0.0.1:8003")
+        terminal.run(book)
+        terminal.servers[1].stop(signal.SIGKILL)
+        terminal.run(go_on)
+        terminal.run(first)
+        terminal.ready("127.0.0.1:8001")
+        assert '"C3":"bob"' in terminal.run("$ curl http://127.0.0.1:8001/seats")
+
+
+def test_three_hosts(tmp_path: Path) -> None:
+    secret, start, check, wipe, read = blocks(HOSTS)
+    assert block("README.md", "ADDRESS=") == start
+    hosts = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
+    with Terminal(tmp_path) as terminal:
+        terminal.run(secret)
+        for host in hosts:
+            terminal.directory = tmp_path / host
+            terminal.directory.mkdir()
+            shutil.copy(tmp_path / "secret.txt", terminal.directory)
+            (terminal.directory / "seats.py").write_text(block(APPLICATION, "FastAPI()"))
+            terminal.run(start.replace(hosts[0], host, 1))
+        terminal.ready(*(f"{host}:8000" for host in hosts))
+        terminal.run(check)
+        terminal.servers[2].stop(signal.SIGINT)
+        terminal.run(wipe)
+        terminal.run(start.replace(hosts[0], hosts[2], 1))
+        terminal.ready("10.0.0.3:8000")
+        terminal.run(read)
+
+
+def test_the_commands_that_start_the_test_suite_exist() -> None:
+    """Only as dry runs, because the suite cannot run itself."""
+    dry = {"$ make": "$ make --dry-run", ".venv/bin/python -m pytest": "pytest --collect-only"}
+    with Terminal(ROOT, dry) as terminal:
+        terminal.run(block("CONTRIBUTING.md", "make verify"))
+        terminal.run(block("docs/reliability.md", "make soak"))

@@ -45,6 +45,8 @@ $(SERVER): pyproject.toml
 
 $(STAMP): pyproject.toml
 	$(call install,test$(COMMA)speed)
+	@# Compile the tests and their imports once. Otherwise every worker of the first run does it.
+	@$(BIN)/python -m pytest --collect-only >/dev/null || true
 	@touch $@ $(SERVER)
 
 $(CHECKERS): $(STAMP)
@@ -65,8 +67,8 @@ test: $(STAMP)  ## run the quick tests, in 3 minutes (JOBS=6 at a time)
 test-all: $(STAMP)  ## run the slow tests, which `make test` leaves out
 	@# Without Go or its modules, pytest skips the tests that need them, and says so.
 	@if command -v $(GO) >/dev/null; then $(MAKE) --no-print-directory interop || true; fi
-	@# Only two at a time: a cluster of three processes needs most of a small machine.
-	$(BIN)/python -m pytest -m 'slow and not soak' $(if $(JOBS),-n 2)
+	@# Only three at a time: most of them start a cluster of three processes.
+	$(BIN)/python -m pytest -m 'slow and not soak' $(if $(JOBS),-n 3)
 
 compiled: $(COMPILED)/.built  ## build the package with its hot path compiled, into build/compiled
 
@@ -80,7 +82,7 @@ test-compiled: compiled  ## run the quick tests in TESTS (raft and the simulator
 	PYTHONPATH="$(CURDIR)/$(COMPILED)" $(BIN)/python -c \
 		'from rafthttp import raft; assert raft.IS_COMPILED, raft.__file__'
 	PYTHONPATH="$(CURDIR)/$(COMPILED)" RAFTHTTP_DIST=build/dist RAFTHTTP_INTEROP_GO="$(CURDIR)/$(INTEROP)" \
-		$(BIN)/python -m pytest -m 'not slow and not soak and not interpreted' \
+		$(BIN)/python -m pytest -m 'not slow and not soak and not interpreted' -k 'not tar.gz and not none-any' \
 		$(if $(JOBS),-n $(JOBS)) $(or $(TESTS),tests/release/check_dist.py tests/raft tests/testing)
 
 dist: $(CHECKERS)  ## build the source distribution and all wheels into dist, and run a cluster with each

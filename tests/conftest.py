@@ -7,10 +7,8 @@ must leave neither tasks nor open sockets behind. It waits for conditions with
 `make test` runs the tests that are not marked `slow`, and `make test-all` those that are. All tests
 of the directories in `CLUSTERS` start clusters of real processes, and are marked here.
 
-Each worker of `pytest -n` gets whole files. Clusters of three processes need most of a small
-machine, so at most two run at a time: the tests of `tests/process` go to one worker, one after the
-other, and those of `tests/proxy` and `tests/interop` to one other. The groups that take longest
-come first, so that no worker is left alone with one at the end: clusters, then the simulators.
+Each worker of `pytest -n` gets whole files. Those that take longest come first, so that no worker
+is left alone with one at the end: the simulators, then the clusters.
 """
 
 from __future__ import annotations
@@ -31,18 +29,7 @@ ASYNC_TEST_SECONDS_MAX: Final = 120.0
 # What asyncio itself begins, such as taking in an accepted connection, ends within milliseconds.
 _TASKS_END_SECONDS: Final = 5.0
 
-# By directory, the name of the group of tests that goes to one worker.
-CLUSTERS = {
-    "tests/process": "processes",
-    "tests/proxy": "proxies",
-    "tests/interop": "proxies",
-}
-
-
-def group(nodeid: str) -> str:
-    """The tests that must run on the same worker as this one have the same group."""
-    path = nodeid.partition("::")[0]
-    return CLUSTERS.get("/".join(path.split("/")[:2]), path)
+CLUSTERS: Final = ("tests/process/", "tests/proxy/", "tests/interop/")
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -87,20 +74,8 @@ def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.Tes
 @pytest.hookimpl(tryfirst=True)  # before `-m` selects
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     for item in items:
-        if group(item.nodeid) in CLUSTERS.values():
+        if item.nodeid.startswith(CLUSTERS):
             item.add_marker("slow")
     if hasattr(config, "workerinput"):
+        items.sort(key=lambda item: not item.nodeid.startswith((*CLUSTERS, "tests/docs/")))
         items.sort(key=lambda item: not item.nodeid.startswith("tests/harness/"))
-        items.sort(key=lambda item: group(item.nodeid) not in CLUSTERS.values())
-
-
-@pytest.hookimpl(optionalhook=True)
-def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> object:
-    from xdist.scheduler import LoadScopeScheduling  # type: ignore[import-untyped]  # has no types
-
-    class Groups(LoadScopeScheduling):  # type: ignore[misc]  # Any, without types
-        def _split_scope(self, nodeid: str) -> str:
-            return group(nodeid)
-
-    config.option.loadscopereorder = False  # by the number of tests, which says nothing of time
-    return Groups(config, log)

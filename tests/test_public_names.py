@@ -109,6 +109,7 @@ def test_importing_the_package_takes_hardly_longer_than_starting_python() -> Non
     assert with_package < 2.5 * empty
 
 
+@pytest.mark.slow
 def test_importing_a_node_takes_less_time_than_importing_a_web_framework() -> None:
     node, framework = cpu_seconds("from rafthttp import Node", "import fastapi")
     assert node < framework  # measured: 0.6 of it

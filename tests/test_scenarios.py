@@ -33,7 +33,10 @@ def carried() -> dict[int, set[str]]:
     found: dict[int, set[str]] = {}
     tests = ROOT / "tests"
     for path in tests.rglob("test_*.py"):
-        for node in ast.walk(ast.parse(path.read_text("utf-8"))):
+        text = path.read_text("utf-8")
+        if not numbers(text):
+            continue  # parsing all files takes seconds
+        for node in ast.walk(ast.parse(text)):
             if isinstance(node, ast.Module | ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef):
                 for number in numbers(ast.get_docstring(node) or ""):
                     found.setdefault(number, set()).add(path.name)

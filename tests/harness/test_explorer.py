@@ -22,6 +22,7 @@ pytestmark = pytest.mark.interpreted
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
+@pytest.mark.slow
 def test_random_walks_break_no_invariant(name: str) -> None:
     explorer = Explorer(SCENARIOS[name])
     begin = with_leader(explorer) if explorer.scenario.has_leader else explorer.start

@@ -28,7 +28,8 @@ EXPECTED_EVENTS = set(
     "seeds",
     [
         range(15),
-        *(pytest.param(range(at, at + 15), marks=pytest.mark.slow) for at in range(15, 105, 15)),
+        pytest.param(range(15, 30), marks=pytest.mark.slow),
+        *(pytest.param(range(at, at + 15), marks=pytest.mark.soak) for at in range(30, 105, 15)),
     ],
 )
 def test_no_seed_breaks_an_invariant(seeds: range) -> None:
@@ -102,6 +103,7 @@ def test_a_crash_keeps_some_of_several_writes_in_progress() -> None:
 
 
 @pytest.mark.parametrize("kind", ["raft", "node"])
+@pytest.mark.slow
 def test_without_faults_there_is_at_most_one_election(kind: str) -> None:
     """Without faults, only clients cause events."""
     report = simulate_servers(1, Faults(), kind=kind)

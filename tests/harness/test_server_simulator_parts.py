@@ -496,7 +496,7 @@ def test_every_error_says_how_to_repeat_it_and_the_other_seeds_still_run() -> No
 def test_shrinking_a_failure_leaves_only_the_faults_that_cause_it() -> None:
     """Only crashes fail here, and several kinds of fault cause a crash."""
     with mock.patch.object(Disk, "crash", _break):
-        seed = simulate_server_seeds(range(10)).failures[0].seed
+        seed = next(n for n in range(10) if simulate_server_seeds(range(n, n + 1)).failures)
         small = shrink_server_seed(seed)
         assert len(small.faults.kinds()) == 1
         assert "broken" in small.text

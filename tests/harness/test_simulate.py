@@ -108,6 +108,7 @@ def test_nonsense_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
         assert "must be at least 1" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_it_runs_as_a_module() -> None:
     done = subprocess.run(
         [sys.executable, "-m", "harness.simulate", "--seeds", "3"],

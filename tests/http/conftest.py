@@ -23,16 +23,23 @@ SERVERS = {
     "uvicorn-httptools": RaftHttpToolsProtocol,
     "uvicorn-h11": RaftH11Protocol,
 }
+# The quick tests have each server on its usual event loop. The other pairs are slow tests.
+USUAL = ("listener-asyncio", "uvicorn-httptools-uvloop", "uvicorn-h11-asyncio")
 
 
-@pytest.fixture(params=[f"{server}-{loop}" for server in SERVERS for loop in LOOPS])
+def kinds(*servers: str) -> list[object]:
+    names = (f"{server}-{loop}" for server in servers for loop in LOOPS)
+    return [pytest.param(name, marks=() if name in USUAL else pytest.mark.slow) for name in names]
+
+
+@pytest.fixture(params=kinds(*SERVERS))
 def kind(request: pytest.FixtureRequest) -> ServerKind:
     """Each web server with an adapter, on each event loop."""
     server, _, loop = str(request.param).rpartition("-")
     return ServerKind(request.param, SERVERS[server], LOOPS[loop])
 
 
-@pytest.fixture(params=[f"{s}-{loop}" for s in SERVERS if s != "listener" for loop in LOOPS])
+@pytest.fixture(params=kinds("uvicorn-httptools", "uvicorn-h11"))
 def uvicorn_kind(request: pytest.FixtureRequest) -> ServerKind:
     """Each uvicorn protocol class, on each event loop."""
     server, _, loop = str(request.param).rpartition("-")

@@ -327,7 +327,9 @@ def test_the_oldest_large_result_is_forgotten_first(tmp_path: Path) -> None:
     assert len(table.keys) == held + 200
 
 
-@pytest.mark.parametrize("seed", [0, 2, 3])
+@pytest.mark.parametrize(
+    "seed", [0, pytest.param(2, marks=pytest.mark.soak), pytest.param(3, marks=pytest.mark.soak)]
+)
 def test_random_entries_at_the_limits_have_the_same_results(tmp_path: Path, seed: int) -> None:
     """The table is full from the start."""
     table = SessionTable()

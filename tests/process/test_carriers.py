@@ -16,7 +16,11 @@ pytestmark = pytest.mark.process
 
 @pytest.mark.parametrize(
     ("carrier", "upgrades"),
-    [("raw", {"raft"}), ("websocket", {"websocket"}), ("auto", {"raft"})],
+    [
+        pytest.param("raw", {"raft"}, marks=pytest.mark.soak),
+        ("websocket", {"websocket"}),
+        ("auto", {"raft"}),
+    ],
 )
 def test_members_connect_by_the_chosen_carrier(
     tmp_path: Path, carrier: str, upgrades: set[str]

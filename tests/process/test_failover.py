@@ -123,7 +123,7 @@ def kill_the_leader(cluster: ServeCluster, load: Load, times: int) -> None:
 @pytest.mark.parametrize(
     "times",
     [
-        8,
+        4,
         pytest.param(100, marks=[pytest.mark.soak, pytest.mark.timeout(1200)]),
     ],
 )

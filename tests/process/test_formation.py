@@ -74,7 +74,7 @@ def test_a_fault_at_each_step_leaves_one_cluster(
 
 
 @pytest.mark.parametrize(
-    "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 200))]
+    "seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 200))]
 )
 def test_random_faults_leave_one_cluster(tmp_path: Path, seed: int) -> None:
     with forming(tmp_path, 3 if seed % 2 else 5) as servers:

@@ -103,7 +103,7 @@ def assert_level(cluster: ServeCluster, node: ServeProcess, keys: Sequence[str])
         assert (answer.status_code, answer.content) == (200, VALUE), key
 
 
-@pytest.mark.parametrize("who", ["follower", "leader"])
+@pytest.mark.parametrize("who", [pytest.param("follower", marks=pytest.mark.soak), "leader"])
 def test_a_node_with_a_full_disk_stops_and_comes_back(
     disk: Path, clusters: Callable[..., ServeCluster], who: str
 ) -> None:

@@ -56,7 +56,9 @@ class Uses:
         return next((use for use in self.all() if use.time > after and use.member != but), None)
 
 
-@pytest.mark.parametrize("error", [0, YEAR_SECONDS], ids=["right", "wrong"])
+@pytest.mark.parametrize(
+    "error", [pytest.param(0, marks=pytest.mark.soak), YEAR_SECONDS], ids=["right", "wrong"]
+)
 async def test_one_process_at_a_time_holds_a_lock_and_each_run_counts_once(
     tmp_path: Path, error: int
 ) -> None:

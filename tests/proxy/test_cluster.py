@@ -22,9 +22,9 @@ IDLE_SECONDS = 1
 
 PROXIES = [
     pytest.param("nginx.conf", "raw", id="nginx-raw"),
-    pytest.param("haproxy.cfg", "raw", id="haproxy-raw"),
+    pytest.param("haproxy.cfg", "raw", id="haproxy-raw", marks=pytest.mark.soak),
     pytest.param("haproxy-tcp.cfg", "raw", id="haproxy-tcp-raw"),
-    pytest.param("nginx.conf", "websocket", id="nginx-websocket"),
+    pytest.param("nginx.conf", "websocket", id="nginx-websocket", marks=pytest.mark.soak),
     pytest.param("haproxy.cfg", "websocket", id="haproxy-websocket"),
 ]
 Behind = Callable[..., tuple[ProxiedCluster, Proxy]]

@@ -17,8 +17,15 @@ Behind = Callable[..., tuple[ProxiedCluster, Proxy]]
 KEY = "a b//c%2Fd/é?#"
 
 
-@pytest.mark.parametrize("carrier", ["raw", "websocket"])
-@pytest.mark.parametrize("template", ["nginx.conf", "haproxy.cfg"])
+@pytest.mark.parametrize(
+    ("template", "carrier"),
+    [
+        ("nginx.conf", "websocket"),
+        ("haproxy.cfg", "raw"),
+        pytest.param("nginx.conf", "raw", marks=pytest.mark.soak),
+        pytest.param("haproxy.cfg", "websocket", marks=pytest.mark.soak),
+    ],
+)
 def test_members_join_and_clients_write_below_a_prefix(
     behind: Behind, template: str, carrier: str
 ) -> None:

@@ -14,8 +14,15 @@ pytestmark = pytest.mark.proxy
 Behind = Callable[..., tuple[ProxiedCluster, Proxy]]
 
 
-@pytest.mark.parametrize("template", ["nginx-tls.conf", "haproxy-tls.cfg"])
-@pytest.mark.parametrize("carrier", ["raw", "websocket"])
+@pytest.mark.parametrize(
+    ("template", "carrier"),
+    [
+        ("nginx-tls.conf", "websocket"),
+        ("haproxy-tls.cfg", "raw"),
+        pytest.param("nginx-tls.conf", "raw", marks=pytest.mark.soak),
+        pytest.param("haproxy-tls.cfg", "websocket", marks=pytest.mark.soak),
+    ],
+)
 def test_members_behind_a_tls_proxy_connect_by_https(
     behind: Behind, tmp_path: Path, template: str, carrier: str
 ) -> None:

@@ -140,6 +140,7 @@ def tell(process: subprocess.Popen[str]) -> None:
 @pytest.mark.parametrize(
     ("size_mib", "extra_mib_max"), [(64, 32), pytest.param(256, 64, marks=pytest.mark.soak)]
 )
+@pytest.mark.slow
 def test_a_large_snapshot_takes_bounded_memory_on_both_sides(
     tmp_path: Path, size_mib: int, extra_mib_max: int
 ) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from harness.pages import block
 from rafthttp.raft.core.ready import SoftState
 from rafthttp.raft.core.reasons import Reason, RoleCause
 from rafthttp.raft.runtime.role_messages import describe_role
@@ -90,3 +91,13 @@ def test_changes_of_term_and_leader_are_described_too() -> None:
 def test_every_cause_has_a_description(cause: RoleCause) -> None:
     reason = Reason(cause, LEADER, 7)
     assert describe_role(N2, SoftState(FOLLOWER, 8, None, reason)).startswith("n2 stepped down")
+
+
+def test_the_page_about_lost_leadership_shows_real_lines() -> None:
+    silent = ((N1, 1200 * MS), (N3, 900 * MS))
+    lost = Reason(RoleCause.QUORUM_SILENT, LEADER, 7, time_ns=500 * MS, silent=silent)
+    won = Reason(RoleCause.LEADER_GONE, FOLLOWER, 7, N2)
+    assert block("docs/how-to/lost-leadership.md", "stepped down").splitlines() == [
+        describe_role(N2, SoftState(FOLLOWER, 7, None, lost)),
+        describe_role(N3, SoftState(LEADER, 8, N3, won)),
+    ]

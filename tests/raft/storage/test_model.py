@@ -7,6 +7,7 @@ import tempfile
 from pathlib import Path
 from unittest import mock
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
@@ -150,3 +151,4 @@ LogMachine.TestCase.settings = settings(
     max_examples=80, stateful_step_count=25, deadline=None, derandomize=True
 )
 TestLog = LogMachine.TestCase
+pytestmark = pytest.mark.slow

@@ -169,6 +169,7 @@ def compact_and_go_on(store: SqliteStore) -> None:
         store.maintain()
 
 
+@pytest.mark.slow
 def test_the_log_can_be_compacted_on_a_full_disk(disk: Path) -> None:
     filled(disk).close()
     fill(disk / "filler")  # what closing has freed
@@ -199,6 +200,7 @@ def test_the_log_can_be_compacted_on_a_full_disk(disk: Path) -> None:
     store.close()
 
 
+@pytest.mark.slow
 def test_without_the_reserve_a_full_disk_prevents_compaction(disk: Path) -> None:
     """This checks the test above."""
     filled(disk).close()

@@ -31,7 +31,7 @@ from rafthttp.raft import TCPStreamLayer
 JOINING = "docs/explanation/how-a-node-joins.md"
 RETRY = "docs/how-to/retry-safely.md"
 # The pages leave out the imports of these.
-NAMES: dict[str, Any] = {name: getattr(rafthttp, name) for name in rafthttp.__all__}
+NAMES: dict[str, Any] = {name: getattr(rafthttp, name) for name in dir(rafthttp)}
 
 
 class Counter(EmptyFSM):

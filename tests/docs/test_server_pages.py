@@ -43,7 +43,7 @@ def test_members_form_a_cluster_lose_a_disk_and_restart(tmp_path: Path) -> None:
         def health_of(host: str) -> Any:
             return json.loads(terminal.run(f"{curl} {host}/status"))["health"]
 
-        health = wait_until(lambda: list(filter(None, map(health_of, HOSTS))))[0]
+        health = wait_until(lambda: [one for one in map(health_of, HOSTS) if one])[0]
         shown = json.loads(block("docs/how-to/autopilot.md", "failure_tolerance"))
         assert shown.keys() <= health.keys()
         assert shown["servers"][0].keys() <= health["servers"][0].keys()
@@ -83,7 +83,7 @@ def test_a_first_node_serves_and_waits_for_the_others(code: str, tmp_path: Path)
 def test_members_and_clients_use_tls(tmp_path: Path) -> None:
     authority, context = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     authority.cert_pem.write_to_path(tmp_path / "members-ca.pem")
-    authority.configure_trust(context)
+    context.load_verify_locations(tmp_path / "members-ca.pem")
     for name, host in {"n1": "127.0.0.1", "n2": "127.0.0.2", "me": "me.example"}.items():
         certificate = authority.issue_cert(host)
         certificate.cert_chain_pems[0].write_to_path(tmp_path / f"{name}.pem")

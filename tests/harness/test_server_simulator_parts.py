@@ -492,7 +492,7 @@ def test_every_error_says_how_to_repeat_it_and_the_other_seeds_still_run() -> No
     assert report.failures == [(0, "RuntimeError: broken"), (1, "RuntimeError: broken")]
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_shrinking_a_failure_leaves_only_the_faults_that_cause_it() -> None:
     """Only crashes fail here, and several kinds of fault cause a crash."""
     with mock.patch.object(Disk, "crash", _break):

@@ -43,6 +43,7 @@ plugins:
             show_root_full_path: false
             show_if_no_docstring: false
             show_attribute_values: false
+            show_bases: false
             show_source: false
 
 # The design, the decisions and the scenarios are for contributors. CONTRIBUTING.md links to them.
@@ -82,6 +83,7 @@ nav:
       - Python API:
           - Overview: reference/public-names.md
           - api/rafthttp.md
+          - api/rafthttp.admin.md
           - api/rafthttp.raft.md
           - api/rafthttp.http.md
           - api/rafthttp.testing.md

@@ -14,6 +14,7 @@ from importlib import import_module
 from threading import Thread
 
 import pytest
+from markdown_it import MarkdownIt
 from playwright.sync_api import Page, expect, sync_playwright
 
 from harness.pages import ROOT, blocks
@@ -49,3 +50,13 @@ def test_the_api_reference_has_every_public_name(package: str) -> None:
     html = (SITE / "api" / package / "index.html").read_text("utf-8")
     names = import_module(package).__all__
     assert [name for name in names if f'id="{package}.{name}"' not in html] == []
+
+
+def test_lists_and_tables_are_the_same_as_in_the_repository() -> None:
+    """The site needs an empty line before a list, and four spaces before a block in a list."""
+    for path in (ROOT / "docs").rglob("*.md"):
+        built = SITE / path.relative_to(ROOT / "docs").with_suffix("") / "index.html"
+        article = re.split("</?article", built.read_text("utf-8"))[1]
+        expected = MarkdownIt().enable("table").render(path.read_text("utf-8"))
+        for tag in ("<ol", "<li", "<table"):
+            assert article.count(tag) == expected.count(tag), f"{tag}> in {path}"

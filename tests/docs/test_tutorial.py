@@ -33,6 +33,7 @@ def make_run(terminal: Terminal, code: str) -> None:
 def test_the_key_of_the_readme_survives_the_leader() -> None:
     with Terminal(ROOT, {"make test": "make --dry-run test"}) as terminal:
         make_run(terminal, block("README.md", "make run"))
+        assert "<html" in terminal.run("$ curl --fail http://127.0.0.1:8101")
         terminal.run(block("README.md", "kill -9"))
 
 

@@ -19,11 +19,11 @@ import uvloop
 from uvicorn.server import ServerState
 
 from harness.waiting import until
-from rafthttp import Node, SessionFSM
+from rafthttp import Node
 from rafthttp.cli.server import collect_rarely
 from rafthttp.http import raft_protocol
 from rafthttp.kv.app import create_app
-from rafthttp.kv.fsm import KVStateMachine
+from rafthttp.kv.state import KeyValues
 
 _REQUESTS = {
     "put": b"PUT /kv/key%d HTTP/1.1\r\nHost: 127.0.0.1:8000\r\nContent-Length: 64\r\n\r\n"
@@ -63,11 +63,10 @@ class _Client(asyncio.Transport):
 
 async def measure(arguments: argparse.Namespace) -> float:
     """Return the seconds of processor time for one request in the best run."""
-    fsm = KVStateMachine()
-    node = Node(SessionFSM(fsm), id="n1", address="127.0.0.1:9")
+    node = Node(KeyValues, id="n1", address="127.0.0.1:9")
     protocol_class: Any = raft_protocol()
     config = uvicorn.Config(
-        create_app(node, fsm),
+        create_app(node),
         http=protocol_class,
         ws="none",
         access_log=False,

@@ -12,8 +12,7 @@ from typing import Any, Final
 
 from fuzz.targets.snapshots import image
 from fuzz.targets.target import Target
-from rafthttp.kv.commands import Command, Operation, encode
-from rafthttp.kv.fsm import KVStateMachine
+from harness.kv_entries import activated, delete_entry, put_entry
 from rafthttp.kv.idempotency import HEADER, IdempotencyKeyError, parse, render
 from rafthttp.raft.types import Log, LogType
 from rafthttp.state.sessions.envelope import MAGIC, SessionRequest, numbered, once, opening
@@ -52,14 +51,14 @@ def _one_by_one(fsm: SessionFSM, logs: Sequence[Log]) -> list[Any]:
 def check_commands(data: bytes) -> None:
     """Apply a log as one batch, entry by entry, and with a restore in the middle."""
     logs = list(_entries(data))
-    first, second, third = (SessionFSM(KVStateMachine()) for _ in range(3))
+    first, second, third = (SessionFSM(activated()) for _ in range(3))
     answers = list(map(_comparable, results_of(first, logs)))
     assert len(answers) == len(logs), "an entry has no result"
     others = list(map(_comparable, _one_by_one(second, logs)))
     assert answers == others, "the results depend on the batches"
     half = len(logs) // 2
     results_of(third, logs[:half])
-    restored = SessionFSM(KVStateMachine())
+    restored = SessionFSM(activated())
     restored.restore(io.BytesIO(image(third)))
     results_of(restored, logs[half:])
     assert image(first) == image(second) == image(restored), "replicas have diverged"
@@ -90,8 +89,8 @@ def _entry(command: bytes, step: int = 101) -> bytes:
 
 
 def _commands() -> list[bytes]:
-    put = encode(Command(Operation.PUT, "k", b"v"))
-    delete = encode(Command(Operation.DELETE, "k"))
+    put = put_entry("k", b"v")
+    delete = delete_entry("k")
     request = numbered(SessionRequest(_SESSION, 1, 0), None, put)
     later = numbered(SessionRequest(_SESSION, 5, 3), None, delete)
     single = [

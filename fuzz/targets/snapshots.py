@@ -10,8 +10,8 @@ import io
 from typing import Any, BinaryIO, Final, cast
 
 from fuzz.targets.target import HEAD_SIZE_BYTES, Target, choices
-from rafthttp.kv.commands import Command, Operation, encode
-from rafthttp.kv.fsm import KVStateMachine, SnapshotFormatError
+from harness.kv_entries import ACTIVATION, activated, delete_entry, put_entry
+from rafthttp import FSM, ReplicaFailedError
 from rafthttp.raft.errors import SessionFormatError
 from rafthttp.raft.storage.protocols import SnapshotMeta
 from rafthttp.raft.storage.snapshot_meta import (
@@ -58,9 +58,9 @@ def command(index: int, data: bytes) -> Log:
 
 def populated() -> SessionFSM:
     """Return a state machine with keys, a session with answers, and two remembered keys."""
-    fsm = SessionFSM(KVStateMachine())
-    put = encode(Command(Operation.PUT, "a/key", b"value"))
-    delete = encode(Command(Operation.DELETE, "gone"))
+    fsm = SessionFSM(activated())
+    put = put_entry("a/key", b"value")
+    delete = delete_entry("gone")
     datas = [
         put,
         opening(_SESSION),
@@ -73,7 +73,7 @@ def populated() -> SessionFSM:
     return fsm
 
 
-def image(fsm: SessionFSM | KVStateMachine) -> bytes:
+def image(fsm: FSM) -> bytes:
     """Return the snapshot of a state machine."""
     sink = io.BytesIO()
     snapshot = fsm.snapshot()
@@ -85,22 +85,23 @@ def image(fsm: SessionFSM | KVStateMachine) -> bytes:
 def check_restore(data: bytes) -> None:
     """Restore a snapshot, with or without sessions."""
     head, octets = choices(data)
-    fsm: SessionFSM | KVStateMachine
-    fsm = KVStateMachine() if head[0] & 1 else populated()
-    if isinstance(fsm, KVStateMachine):
-        fsm.apply(command(1, encode(Command(Operation.PUT, "old", b"state"))))
+    fsm: FSM
+    fsm = activated() if head[0] & 1 else populated()
+    if head[0] & 1:
+        fsm.apply(command(1, put_entry("old", b"state")))
     before = image(fsm)
     source: object = _Dribble(octets, head[1] + 1) if head[0] & 2 else io.BytesIO(octets)
     try:
         fsm.restore(cast("BinaryIO", source))
-    except (SnapshotFormatError, SessionFormatError):
+    except (ValueError, ReplicaFailedError, SessionFormatError):
         assert image(fsm) == before, "a refused snapshot has changed the state"
         return
     after = image(fsm)
-    again: Any = KVStateMachine() if head[0] & 1 else SessionFSM(KVStateMachine())
+    again: Any = activated() if head[0] & 1 else SessionFSM(activated())
     again.restore(io.BytesIO(after))
     assert image(again) == after, "writing and restoring changes the state"
     # Whatever the table of sessions contains, the next commands must get results.
+    fsm.apply(command(8, ACTIVATION))
     results = results_of(
         fsm,
         [command(9, opening(_SESSION)), command(10, once("key", None, b"x")), command(11, b"")],
@@ -120,7 +121,6 @@ def check_meta(data: bytes) -> None:
 def _snapshots() -> list[bytes]:
     fsm = populated()
     inner = fsm.inner
-    assert isinstance(inner, KVStateMachine)
     whole, plain = image(fsm), image(inner)
     head = bytes(HEAD_SIZE_BYTES)
     return [

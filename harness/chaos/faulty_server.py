@@ -111,17 +111,17 @@ def _slow_disk(injected: _FaultsFile) -> None:
 
 def _block_apply(injected: _FaultsFile) -> None:
     """Let the key-value state machine block, and with it the whole event loop."""
-    from rafthttp.kv.fsm import KVStateMachine
     from rafthttp.raft.types import Log
+    from rafthttp.state.typed_fsm import TypedFSM
 
-    inner = KVStateMachine.apply
+    inner = TypedFSM[Any].apply
 
-    def apply(self: KVStateMachine, log: Log) -> Any:
+    def apply(self: TypedFSM[Any], log: Log) -> Any:
         if BLOCKING_COMMAND in log.data:
             time.sleep(injected.now().apply_block_seconds)
         return inner(self, log)
 
-    KVStateMachine.apply = apply  # type: ignore[method-assign]  # the injected fault
+    TypedFSM.apply = apply  # type: ignore[method-assign]  # the injected fault
 
 
 def _block_handler(injected: _FaultsFile) -> None:
@@ -130,20 +130,20 @@ def _block_handler(injected: _FaultsFile) -> None:
     from starlette.responses import PlainTextResponse
     from starlette.routing import BaseRoute, Route
 
-    from rafthttp.kv.app import KVService
+    from rafthttp import Node
+    from rafthttp.admin.app import admin_routes
+    from rafthttp.kv import app
 
-    inner = KVService.routes
-
-    def routes(self: KVService) -> list[BaseRoute]:
+    def routes(node: Node) -> list[BaseRoute]:
         async def block(request: Request) -> PlainTextResponse:
             del request
-            role = self._node.raft.state.value
+            role = node.raft.state.value
             time.sleep(injected.now().handler_block_seconds)  # noqa: ASYNC251 - the injected fault
             return PlainTextResponse(role)
 
-        return [*inner(self), Route(BLOCKING_PATH, block)]
+        return [*admin_routes(node), Route(BLOCKING_PATH, block)]
 
-    KVService.routes = routes  # type: ignore[method-assign]  # as `apply`
+    app.admin_routes = routes  # type: ignore[attr-defined]  # as `apply`
 
 
 def main() -> None:

@@ -103,7 +103,6 @@ def test_serve_takes_every_setting_of_security_from_the_environment(
     for file in tmp_path.iterdir():
         monkeypatch.setenv(f"RAFTHTTP_{file.name.upper()}", str(file))
     monkeypatch.setenv("RAFTHTTP_ALLOW", "10.0.0.0/8,10.1.0.0/16")
-    monkeypatch.setenv("RAFTHTTP_TRUST", "10.2.0.0/16, 10.3.0.0/16")
     monkeypatch.setenv("RAFTHTTP_MEMBERS", "10.0.0.1:1")
     started: list[ServeOptions] = []
     monkeypatch.setattr("rafthttp.cli.server.run", started.append)
@@ -114,7 +113,6 @@ def test_serve_takes_every_setting_of_security_from_the_environment(
     assert options.token.first == "one"
     assert options.secret_file == tmp_path / "secret_file"
     assert [str(network) for network in options.allow] == ["10.0.0.0/8", "10.1.0.0/16"]
-    assert options.trust == ("10.2.0.0/16", "10.3.0.0/16")
 
 
 @pytest.mark.parametrize(

@@ -16,14 +16,23 @@ from typing import Any
 
 import pytest
 
+from harness.kv_entries import ACTIVATION, activated, put_entry
 from harness.pages import blocks
 from harness.servers.processes import command
-from rafthttp import Config, Configuration, Server, ServerAddress, ServerID, SessionFSM, cli
-from rafthttp.kv.commands import Command, Operation, encode
-from rafthttp.kv.fsm import KVStateMachine
+from rafthttp import (
+    Config,
+    Configuration,
+    Server,
+    ServerAddress,
+    ServerID,
+    StateMachine,
+    cli,
+)
+from rafthttp.kv.state import KeyValues
 from rafthttp.raft import FileSnapshotStore, SqliteStore, bootstrap_cluster, get_configuration
 from rafthttp.raft.types import LogBatch, LogType, LogWrite
 from rafthttp.raft.wire.entries import encode_log
+from rafthttp.state.typed_fsm import TypedFSM
 
 N1 = ServerID("n1")
 
@@ -46,10 +55,6 @@ def stopped_node(data_dir: Path, *commands: bytes) -> None:
     store.close()
 
 
-def put(key: str, value: bytes) -> bytes:
-    return encode(Command(Operation.PUT, key, value))
-
-
 def peers(path: Path, *servers: Any) -> str:
     path.write_text(json.dumps(servers))
     return str(path)
@@ -57,7 +62,7 @@ def peers(path: Path, *servers: Any) -> str:
 
 @pytest.fixture
 def data_dir(tmp_path: Path) -> Path:
-    stopped_node(tmp_path / "data", put("a", b"1"), put("b", b"2"), put("a", b"3"))
+    stopped_node(tmp_path / "data", ACTIVATION, put_entry("b", b"2"), put_entry("a", b"3"))
     return tmp_path / "data"
 
 
@@ -79,10 +84,10 @@ def state(data_dir: Path) -> tuple[Configuration, int]:
 def data_of(data_dir: Path) -> dict[str, bytes | None]:
     """What the newest snapshot holds."""
     snapshots = FileSnapshotStore(data_dir / "snapshots")
-    fsm = KVStateMachine()
+    fsm = activated()
     with snapshots.open(snapshots.list()[0].id)[1] as source:
         fsm.restore(source)
-    return {info.key: fsm.get(info.key) for info in fsm.list(limit=10)}
+    return dict(fsm.application.values)
 
 
 def test_a_recovery_prints_the_old_and_the_new_members(
@@ -205,15 +210,28 @@ def test_data_of_a_running_node_are_refused(
     assert "in use by process" in err
 
 
+class Seats(StateMachine):
+    taken: dict[str, str]
+
+
+@pytest.mark.parametrize(
+    ("commands", "says"),
+    [
+        ([b'{"op": "sell"}'], "a command of another program"),
+        ([TypedFSM(Seats).activation(), put_entry("a", b"1")], "taken is missing"),
+    ],
+    ids=["bytes", "typed"],
+)
 def test_data_of_another_state_machine_are_left_unchanged(
-    capsys: pytest.CaptureFixture[str], tmp_path: Path
+    capsys: pytest.CaptureFixture[str], tmp_path: Path, commands: list[bytes], says: str
 ) -> None:
     """The key-value service would drop every command, and write an empty state over them."""
-    stopped_node(tmp_path / "data", put("a", b"1"), b'{"op": "sell"}')
+    stopped_node(tmp_path / "data", *commands)
     file = peers(tmp_path / "peers.json", {"id": "n1", "address": "10.0.0.1:8101"})
     code, _, err = run(capsys, "--data-dir", tmp_path / "data", "--servers", file)
     assert code == 1
-    assert "has no data of the key-value service (entry 3: command version 123 is unknown" in err
+    assert "has no data of the key-value service (" in err
+    assert says in err
     assert "Nothing was changed. For an application's data, call rafthttp.recover_cluster" in err
     assert state(tmp_path / "data") == (members("n1", "n2", "n3"), 0)
 
@@ -248,6 +266,6 @@ def test_the_program_in_the_documentation_runs(
     (program,) = blocks("docs/how-to/recover.md", "python")
     peers(tmp_path / "peers.json", {"id": "n1", "address": "10.0.0.1:8101"})
     monkeypatch.chdir(tmp_path)
-    exec(program, {"fsm": SessionFSM(KVStateMachine())})
+    exec(program, {"Seats": KeyValues})
     assert state(data_dir)[0] == members("n1")
     assert data_of(data_dir) == {"a": b"3", "b": b"2"}

@@ -175,7 +175,6 @@ def test_the_page_of_the_command_line_has_exactly_the_options_there_are() -> Non
     page = text_of(ROOT / "docs" / "reference" / "command-line.md")
     option = re.compile(r"(?<![\w-])--[a-z][\w-]+")
     documented = set(option.findall(page))
-    on_by_default = {"--sessions"}  # only `--no-sessions` is of use
-    existing = options(typer.main.get_command(app)) - on_by_default | {"--help"}
+    existing = options(typer.main.get_command(app)) | {"--help"}
     existing.update(*(option.findall(parser_of(name).format_help()) for name in PLAIN_COMMANDS))
     assert documented == existing

@@ -12,17 +12,16 @@ import pytest
 from harness.servers.in_memory import in_memory
 from harness.servers.in_process import address_of, loopback_listener, served
 from harness.waiting import until
-from rafthttp import Config, Node, ServerID, SessionFSM
+from rafthttp import Config, Node, ServerID
 from rafthttp.kv.app import create_app
-from rafthttp.kv.fsm import KVStateMachine
+from rafthttp.kv.state import KeyValues
 
 
 @dataclass(slots=True)
 class Member:
     """One node of a service."""
 
-    node: Node
-    fsm: KVStateMachine
+    node: Node[KeyValues]
     url: str
 
 
@@ -32,7 +31,7 @@ async def _services(
     *,
     election_timeout: float = 0.3,
     config: dict[str, Any] | None = None,
-    sessions: bool = True,
+    call_timeout: float = 5.0,
     **options: Any,
 ) -> AsyncGenerator[list[Member]]:
     listeners = [loopback_listener() for _ in range(size)]
@@ -41,9 +40,9 @@ async def _services(
     addresses = [address_of(listener) for listener in listeners]
     async with AsyncExitStack() as stack:
         for number, listener in enumerate(listeners, 1):
-            fsm = KVStateMachine()
             node = Node(
-                SessionFSM(fsm) if sessions else fsm,
+                KeyValues,
+                call_timeout=call_timeout,
                 **in_memory(number, addresses),
                 config=Config(
                     ServerID(f"n{number}"),
@@ -53,12 +52,14 @@ async def _services(
                     **(config or {}),
                 ),
             )
-            await stack.enter_async_context(served(create_app(node, fsm, **options), listener))
-            members.append(Member(node, fsm, f"http://{node.address}"))
+            await stack.enter_async_context(served(create_app(node, **options), listener))
+            members.append(Member(node, f"http://{node.address}"))
 
         def whole(member: Member) -> bool:
             voters = member.node.raft.get_configuration().configuration.voters
-            return len(voters) == size and member.node.leader is not None
+            typed = member.node._typed
+            is_active = typed is not None and bool(typed.rules.active)
+            return is_active and len(voters) == size and member.node.leader is not None
 
         await until(lambda: all(whole(member) for member in members), "all are voters")
         yield members

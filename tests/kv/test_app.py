@@ -15,7 +15,7 @@ from starlette.routing import Mount
 from rafthttp.admin.access import Guard, JSONLine
 from rafthttp.kv.app import create_app
 from rafthttp.kv.client import KVClient
-from rafthttp.kv.commands import KEY_SIZE_BYTES_MAX
+from rafthttp.kv.model import KEY_SIZE_BYTES_MAX
 
 Run = Callable[[Callable[[], Coroutine[Any, Any, None]]], None]
 
@@ -100,10 +100,10 @@ def test_a_key_is_the_percent_decoded_path(run: Run, services: Any) -> None:
                 assert (await reader.readline()).startswith(b"HTTP/1.1 204"), key
                 writer.close()
                 await writer.wait_closed()
-                assert member.fsm.get(key) == b"v"
+                assert member.node.state.values.get(key) == b"v"
                 for query in (b"", b"?consistency=stale"):
                     assert await raw(member.url, get(b"/kv/" + encoded + query)) == (200, b"v"), key
-            assert len(member.fsm) == len({key for _, key in KEYS})
+            assert len(member.node.state.values) == len({key for _, key in KEYS})
 
     run(scenario)
 
@@ -114,7 +114,7 @@ def test_a_key_is_the_same_below_any_prefix(run: Run, services: Any, prefix: str
 
     async def scenario() -> None:
         async with services() as (member,):
-            app = create_app(member.node, member.fsm)
+            app = create_app(member.node)
             mounted = Starlette(routes=[Mount(unquote(prefix), app=app)])
             rooted = httpx.ASGITransport(app=app, root_path=unquote(prefix))
             for transport in (httpx.ASGITransport(app=mounted), rooted):
@@ -124,8 +124,8 @@ def test_a_key_is_the_same_below_any_prefix(run: Run, services: Any, prefix: str
                     for key in ("x", "kv/x", "%C3%B6/kv/"):
                         answer = await client.put(f"{prefix}/kv/{key}", content=key.encode())
                         assert answer.status_code == 204
-                        assert member.fsm.get(unquote(key)) == key.encode()
-                assert len(member.fsm) == 3
+                        assert member.node.state.values.get(unquote(key)) == key.encode()
+                assert len(member.node.state.values) == 3
 
     run(scenario)
 
@@ -163,10 +163,10 @@ def test_an_invalid_request_gets_400(run: Run, services: Any) -> None:
 
 def test_a_value_over_the_limit_gets_413(run: Run, services: Any, http: Any) -> None:
     async def scenario() -> None:
-        limit = 1000
+        limit = 1900
         config = {"entry_size_bytes_max": limit}
         async with services(config=config) as (member,), http(member) as client:
-            size_max = limit - 40 - 4 - len("key")
+            size_max = limit - 40 - 38 - len("key")
             assert (await client.put("/kv/key", content=b"x" * size_max)).status_code == 204
             over = await client.put("/kv/key", content=b"y" * (size_max + 1))
             assert over.status_code == 413
@@ -249,7 +249,7 @@ def test_without_a_quorum_reads_are_503_writes_504_and_stale_reads_go_on(
     run: Run, services: Any, http: Any
 ) -> None:
     async def scenario() -> None:
-        async with services(2, timeout=0.7) as (n1, n2), http(n1) as client:
+        async with services(2, call_timeout=0.7) as (n1, n2), http(n1) as client:
             assert (await client.put("/kv/k", content=b"v")).status_code == 204
             assert n1.node.leader.id == "n1"
             await n2.node.raft.shutdown()

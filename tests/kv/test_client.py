@@ -10,8 +10,7 @@ import pytest
 from rafthttp import Outcome, State
 from rafthttp.kv import client as client_module
 from rafthttp.kv.client import KVClient, ServiceError
-from rafthttp.kv.commands import InvalidCommandError, KeyInfo
-from rafthttp.kv.consistency import Consistency
+from rafthttp.kv.model import BadRequestError, Consistency, KeyInfo
 
 Run = Callable[[Callable[[], Coroutine[Any, Any, None]]], None]
 
@@ -264,7 +263,7 @@ def test_a_failed_connection_is_a_definite_outcome(run: Run) -> None:
 def test_the_client_refuses_invalid_keys(run: Run, key: str) -> None:
     async def scenario() -> None:
         async with KVClient(["http://127.0.0.1:1"]) as client:
-            with pytest.raises(InvalidCommandError):
+            with pytest.raises(BadRequestError):
                 await client.get(key)
 
     run(scenario)

@@ -104,6 +104,7 @@ def test_responses_of_other_servers_are_reported_as_such(run: Run, page: bytes) 
     asks: list[Callable[[KVClient], Awaitable[Any]]] = [
         KVClient.status,
         lambda client: anext(client.list()),
+        lambda client: anext(client.watch()),
     ]
     run(scenario)
 

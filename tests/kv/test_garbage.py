@@ -7,6 +7,8 @@ from typing import Any
 
 import pytest
 
+from rafthttp.kv.state import KeyValues
+
 Run = Callable[[Callable[[], Coroutine[Any, Any, None]]], None]
 
 _REQUESTS = 200
@@ -26,7 +28,7 @@ def test_requests_leave_no_cycles(
 ) -> None:
     async def scenario() -> None:
         async with services() as (member,):
-            await member.node.apply(b"\x01\x01\x00\x01avalue")
+            await member.node.call(KeyValues.put, "a", b"value")
             host, port = member.url.removeprefix("http://").split(":")
             reader, writer = await asyncio.open_connection(host, int(port))
 

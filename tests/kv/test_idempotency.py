@@ -110,23 +110,6 @@ def test_a_session_numbers_its_writes(run: Run, services: Any, http: Any) -> Non
     run(scenario)
 
 
-def test_the_client_works_with_a_service_without_sessions(
-    run: Run, services: Any, http: Any
-) -> None:
-    async def scenario() -> None:
-        async with services(sessions=False) as (member,), http(member) as client:
-            headers = {HEADER: '"key"'}
-            assert (await client.put("/kv/a", headers=headers)).status_code == 501
-            assert (await client.post("/sessions")).status_code == 501
-            async with KVClient([member.url]) as kv:
-                for value in (b"1", b"2"):
-                    await kv.put("a", value)
-                    assert await kv.get("a") == value
-            assert member.node.raft.last_index == 4
-
-    run(scenario)
-
-
 def test_the_client_opens_a_session_for_more_than_one_write(run: Run, services: Any) -> None:
     async def scenario() -> None:
         async with services(size=2) as members, KVClient([members[1].url]) as client:
@@ -166,7 +149,7 @@ def test_a_number_used_again_for_another_write_is_refused(
                 assert answer.status_code == 204
             refused = await client.put("/kv/b", content=b"2", headers=headers)
             assert (refused.status_code, refused.json()["outcome"]) == (422, "definite")
-            assert member.fsm.get("b") is None
+            assert member.node.state.values.get("b") is None
 
     run(scenario)
 
@@ -190,7 +173,7 @@ def test_clients_can_use_the_same_key_without_meeting(
             assert await put("b1", b"of bob") == 204  # neither refused nor taken for a repeat
             assert await put("plain", b"of all others") == 204
             assert await put("a1", b"of alice") == 204
-            assert member.fsm.get("a") == b"of all others"
+            assert member.node.state.values.get("a") == b"of all others"
             assert await put("a2", b"another") == 422  # a client may change its token
             assert await put("b1", b"of alice") == 422
 

@@ -25,7 +25,7 @@ def test_under_a_leader_in_go_a_followers_read_is_a_definite_refusal(
             assert refused.status_code == 503
             assert refused.json()["outcome"] == "definite"
             assert refused.json()["leader"] == {"id": "n1", "address": n1.node.address}
-            await until(lambda: n2.fsm.get("a"), "the follower has applied the write")
+            await until(lambda: n2.node.state.values.get("a"), "the follower has applied the write")
             stale = await client.get("/kv/a", params={"consistency": "stale"})
             assert (stale.status_code, stale.content) == (200, b"1")
 

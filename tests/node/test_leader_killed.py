@@ -6,10 +6,9 @@ from pathlib import Path
 
 import httpx
 
-from harness.replay import applied_commands
+from harness.replay import written_keys
 from harness.servers.processes import ServeCluster, serve_cluster
 from harness.waiting import wait_until
-from rafthttp.kv.commands import decode
 
 
 def written(cluster: ServeCluster, key: str) -> bool:
@@ -42,9 +41,6 @@ def test_no_acknowledged_write_is_lost_when_the_leader_is_killed(tmp_path: Path)
         wait_until(all_applied, "the killed server has caught up")
         for node in cluster.nodes:
             node.terminate()
-        histories = [
-            [decode(command).key for command in applied_commands(node.data_dir, node.id)]
-            for node in cluster.nodes
-        ]
+        histories = [written_keys(node.data_dir, node.id) for node in cluster.nodes]
     assert histories[0] == histories[1] == histories[2]
     assert set(acknowledged) <= set(histories[0])

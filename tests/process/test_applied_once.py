@@ -7,10 +7,9 @@ from collections import Counter
 import httpx
 import pytest
 
-from harness.replay import applied_commands, logged_commands
+from harness.replay import logged_commands, written_keys
 from harness.servers.processes import ServeCluster
 from harness.waiting import wait_until
-from rafthttp.kv.commands import decode
 from rafthttp.kv.idempotency import HEADER
 
 pytestmark = pytest.mark.process
@@ -96,9 +95,9 @@ def test_repeated_requests_are_applied_once_while_leaders_are_killed(cluster: Se
     for node in cluster.nodes:
         node.terminate()
     for node in cluster.nodes:
-        counts = Counter(decode(c).key for c in applied_commands(node.data_dir, node.id))
+        counts = Counter(written_keys(node.data_dir, node.id))
         assert [name for name, count in counts.items() if count > 1] == []
         assert set(counts) == set(clients.done)
-    logged = len(logged_commands(cluster.nodes[0].data_dir, "n1"))
+    logged = len(logged_commands(cluster.nodes[0].data_dir, "n1")) - 1  # the first one is no write
     assert logged > len(clients.done), "no request reached the log twice: nothing was shown"
     print(f"{len(clients.done)} ids, {clients.repeats} repeats, {logged} entries")

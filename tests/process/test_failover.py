@@ -9,10 +9,9 @@ from collections.abc import Callable
 import httpx
 import pytest
 
-from harness.replay import applied_commands
+from harness.replay import written_keys
 from harness.servers.processes import ServeCluster, ServeProcess
 from harness.waiting import wait_until
-from rafthttp.kv.commands import decode
 
 pytestmark = pytest.mark.process
 
@@ -64,7 +63,7 @@ class Load:
 
 def applied_keys(node: ServeProcess) -> list[str]:
     """Return the keys of all commands that a stopped node has applied, in order."""
-    return [decode(command).key for command in applied_commands(node.data_dir, node.id)]
+    return written_keys(node.data_dir, node.id)
 
 
 def check_histories(cluster: ServeCluster, load: Load) -> None:

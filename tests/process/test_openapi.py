@@ -79,6 +79,8 @@ def check_operation(described: Any, served: ServeCluster, name: str, examples: i
     )
     @given(strategy)
     def try_one(case: Any) -> None:
+        if case.query:
+            case.query.pop("watch", None)  # that response never ends: see tests/kv/test_watch.py
         response = case.call(base_url=served.nodes[0].url, timeout=TIMEOUT_SECONDS)
         assert response.elapsed < PROMPT_SECONDS_MAX, case
         statuses.add(response.status_code)

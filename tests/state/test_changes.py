@@ -81,6 +81,30 @@ async def test_a_restored_snapshot_begins_again() -> None:
             assert list(node.state.taken) == ["A1", "A2"]
 
 
+async def test_a_change_that_a_restore_has_undone_begins_again() -> None:
+    async with Node(Seats) as node:
+        await node.call(Seats.book, "A1")
+        backup = io.BytesIO()
+        node._fsm.inner.snapshot().persist(backup)
+        await node.call(Seats.book, "A2")
+        undone = node.raft.applied_index
+        node._fsm.inner.restore(io.BytesIO(backup.getvalue()))
+        await node.call(Seats.book, "A3")
+        async with aclosing(node.changes(after=undone)) as changes:
+            assert (await following(changes, 1))[0].command is None
+
+
+async def test_large_commands_behind_small_ones_stay_within_the_limit(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(history, "SIZE_BYTES_MAX", 2000)
+    async with Node(Seats) as node:
+        for seat in (*"abcdef", "x" * 1500, "y" * 1500):
+            await node.call(Seats.book, seat)
+        assert node._typed is not None
+        assert len(node._typed.history.after(0)) == 1
+
+
 async def test_iterators_end_with_the_node() -> None:
     async with Node(Seats) as node:
         changes = node.changes()

@@ -1,13 +1,16 @@
-"""`rafthttp kv`: read, write and delete keys through any node."""
+"""`rafthttp kv`: read, write, delete and watch keys through any node."""
 
 from __future__ import annotations
 
 import asyncio
 import sys
 from collections.abc import Awaitable, Callable
+from contextlib import aclosing
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Final, TypeVar
 
+import msgspec
 import typer
 
 from rafthttp.cli.options import (
@@ -22,13 +25,18 @@ from rafthttp.cli.options import (
 )
 from rafthttp.cli.output import CommandFailedError
 from rafthttp.kv.client import KVClient, ServiceError
-from rafthttp.kv.commands import InvalidCommandError
-from rafthttp.kv.consistency import Consistency
+from rafthttp.kv.model import Consistency
 
 app: Final = typer.Typer(help="Read and write keys.", no_args_is_help=True)
 
 _T = TypeVar("_T")
 Key = Annotated[str, typer.Argument(metavar="KEY", help="Any text; slashes are fine.")]
+IfMatch = Annotated[
+    str | None, typer.Option(metavar="ETAG", help="Only if the present value has this SHA-256.")
+]
+IfNoneMatch = Annotated[
+    str | None, typer.Option(metavar="ETAG", help="Only if it has another; '*' if the key is new.")
+]
 ReadConsistency = Annotated[
     Consistency,
     typer.Option(
@@ -64,6 +72,8 @@ def put(
         str | None, typer.Argument(metavar="VALUE", help="The value. [default: read it from stdin]")
     ] = None,
     file: Annotated[Path | None, typer.Option("--file", help="Read the value from a file.")] = None,
+    if_match: IfMatch = None,
+    if_none_match: IfNoneMatch = None,
     url: Urls = None,
     token_file: TokenFile = None,
     timeout: Timeout = 10.0,
@@ -80,16 +90,48 @@ def put(
             raise CommandFailedError(f"cannot read {file}: {error.strerror}") from None
     else:
         data = sys.stdin.buffer.read()
-    _with_client(url, token_file, timeout, lambda client: client.put(key, data))
+    write = partial(
+        KVClient.put, key=key, value=data, if_match=if_match, if_none_match=if_none_match
+    )
+    if not _with_client(url, token_file, timeout, write):
+        raise CommandFailedError(f"the condition does not hold for {key!r}; nothing was changed")
 
 
 @app.command()
 @with_tls
 def delete(
-    key: Key, url: Urls = None, token_file: TokenFile = None, timeout: Timeout = 10.0
+    key: Key,
+    if_match: IfMatch = None,
+    url: Urls = None,
+    token_file: TokenFile = None,
+    timeout: Timeout = 10.0,
 ) -> None:
     """Delete a key. A missing key is not an error."""
-    _with_client(url, token_file, timeout, lambda client: client.delete(key))
+    write = partial(KVClient.delete, key=key, if_match=if_match)
+    if not _with_client(url, token_file, timeout, write):
+        raise CommandFailedError(f"the condition does not hold for {key!r}; nothing was changed")
+
+
+@app.command()
+@with_tls
+def watch(
+    prefix: Annotated[str, typer.Argument(metavar="PREFIX", help="Only keys that begin so.")] = "",
+    after: Annotated[
+        int | None, typer.Option(metavar="INDEX", help="Resume after this event.")
+    ] = None,
+    url: Urls = None,
+    token_file: TokenFile = None,
+    timeout: Timeout = 10.0,
+) -> None:
+    """Print each change as a line of JSON, until Ctrl-C."""
+
+    async def follow(client: KVClient) -> None:
+        async with aclosing(client.watch(prefix, after=after)) as events:
+            async for event in events:
+                sys.stdout.buffer.write(msgspec.json.encode(event) + b"\n")
+                sys.stdout.buffer.flush()
+
+    _with_client(url, token_file, timeout, follow)
 
 
 def _with_client(
@@ -117,5 +159,5 @@ def _with_client(
         unknown = error.outcome.value == "unknown"
         tail = " (the change may have been made all the same)" if unknown else ""
         raise CommandFailedError(f"{explained(error, token_file)}{tail}") from None
-    except (InvalidCommandError, ValueError) as error:
+    except ValueError as error:
         raise CommandFailedError(str(error)) from None

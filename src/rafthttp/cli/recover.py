@@ -8,23 +8,20 @@ from __future__ import annotations
 import asyncio
 from contextlib import closing
 from pathlib import Path
-from typing import Annotated, Any, Final
+from typing import Annotated, Final
 
 import typer
 
 from rafthttp import (
     Config,
     Configuration,
-    Log,
     ReplicaFailedError,
     ServerID,
-    SessionFSM,
     recover_cluster,
 )
 from rafthttp.cli.output import CommandFailedError, note, out, size_text
 from rafthttp.cli.serve import parse_address
-from rafthttp.kv.commands import InvalidCommandError
-from rafthttp.kv.fsm import KVStateMachine
+from rafthttp.kv.state import KeyValues
 from rafthttp.raft import (
     FileSnapshotStore,
     SqliteStore,
@@ -68,7 +65,7 @@ def recover(
             done = asyncio.run(
                 recover_cluster(
                     Config(store.node_id),
-                    SessionFSM(_StrictStateMachine()),
+                    KeyValues,
                     store,
                     snapshots,
                     configuration,
@@ -91,16 +88,6 @@ def recover(
         )
     else:
         out("Start it with `rafthttp serve` as before.")
-
-
-class _StrictStateMachine(KVStateMachine):
-    """Stop at a command it does not know: the data belong to another state machine."""
-
-    def apply(self, log: Log) -> Any:
-        try:
-            return super().apply(log)
-        except InvalidCommandError as error:
-            raise ReplicaFailedError(f"entry {log.index}: {error}") from None
 
 
 def _say_plan(node_id: ServerID, stored: StoredConfiguration, after: Configuration) -> None:

@@ -32,7 +32,6 @@ class ServeOptions:
     data_dir: Path | None
     members: tuple[str, ...]
     secret_file: Path | None
-    trust: tuple[str, ...]
     path: str
     root_path: str
     token: Tokens | None
@@ -51,7 +50,6 @@ class ServeOptions:
     trailing_logs: int
     disk_timeout: float
     lease_reads: bool
-    sessions: bool
     stop_with_stdin: bool
 
     @property
@@ -95,15 +93,6 @@ def serve(
         ),
     ] = None,
     secret_file: SecretFile = None,
-    trust: Annotated[
-        list[str] | None,
-        typer.Option(
-            metavar="CIDR",
-            envvar="RAFTHTTP_TRUST",
-            help="A network whose hosts are members without the secret, for members in Go."
-            " Can be repeated.",
-        ),
-    ] = None,
     path: Annotated[
         str, typer.Option(help="Path that members connect to. The same on all nodes.")
     ] = "/raft",
@@ -190,9 +179,6 @@ def serve(
     hand_over: Annotated[
         float, typer.Option(help="Seconds for a leader to let another node lead before it stops.")
     ] = 0.4,
-    sessions: Annotated[
-        bool, typer.Option(help="Apply a repeated write only once. The same on all nodes.")
-    ] = True,
     log_format: Annotated[
         str, typer.Option(envvar="RAFTHTTP_LOG_FORMAT", help="Log lines of text, or json.")
     ] = "text",
@@ -234,7 +220,6 @@ def serve(
         data_dir=data_dir,
         members=tuple(address.strip() for address in members.split(",")) if members else (),
         secret_file=secret_file,
-        trust=_networks(trust),
         path=path,
         root_path=root_path.rstrip("/"),
         token=token,
@@ -253,7 +238,6 @@ def serve(
         trailing_logs=trailing_logs,
         disk_timeout=disk_timeout,
         lease_reads=lease_reads,
-        sessions=sessions,
         stop_with_stdin=stop_with_stdin,
     )
     _log_to_stderr(node_id, log_format, verbose=verbose)

@@ -18,7 +18,7 @@ from typing import Final
 
 import uvicorn
 
-from rafthttp import AutopilotConfig, Config, Node, ServerID, SessionFSM, State
+from rafthttp import AutopilotConfig, Config, Node, ServerID, State
 from rafthttp.admin.status import log_serving
 from rafthttp.cli.output import CommandFailedError
 from rafthttp.cli.serve import ServeOptions
@@ -32,7 +32,7 @@ from rafthttp.http import (
     require_all,
 )
 from rafthttp.kv.app import create_app
-from rafthttp.kv.fsm import KVStateMachine
+from rafthttp.kv.state import KeyValues
 from rafthttp.raft import MemorySnapshotStore, MemoryStore
 
 _log: Final = logging.getLogger("rafthttp.serve")
@@ -44,6 +44,8 @@ _log: Final = logging.getLogger("rafthttp.serve")
 # 4. After `_GRACE_SECONDS`, uvicorn closes the connections that are left.
 _NODE_GRACE_SECONDS: Final = 0.5
 _GRACE_SECONDS: Final = 1
+# Time for two elections. `KVClient` waits twice as long for a node.
+_REQUEST_SECONDS: Final = 5.0
 _POLL_SECONDS: Final = 0.5
 # uvicorn's default. In a larger burst of connections, some clients have to try again.
 _BACKLOG: Final = 2048
@@ -66,10 +68,9 @@ def run(options: ServeOptions) -> None:
 async def _serve(options: ServeOptions) -> None:
     listener = _bind(options.listen)
     try:
-        fsm = KVStateMachine()
         memory = MemoryStore() if options.data_dir is None else None
         node = Node(
-            SessionFSM(fsm) if options.sessions else fsm,
+            KeyValues,
             id=options.node_id,
             address=options.advertise,
             data_dir=options.data_dir,
@@ -77,12 +78,13 @@ async def _serve(options: ServeOptions) -> None:
             snapshot_store=MemorySnapshotStore() if memory else None,
             members=options.members,
             secret_file=options.secret_file,
-            trust=options.trust,
+            trust=(),  # it is for members in Go, which cannot run this state machine
             path=options.root_path
             + options.path,  # the path that the other members request from the proxy
             authorize=_authorize(options),
             tls=options.tls,
             timeout=options.timeout,
+            call_timeout=_REQUEST_SECONDS,
             carrier=options.carrier,
             config=_config(options),
             autopilot=AutopilotConfig(
@@ -95,7 +97,7 @@ async def _serve(options: ServeOptions) -> None:
         await node.start()
         try:
             collect_rarely()
-            await _serve_node(node, fsm, listener, options)
+            await _serve_node(node, listener, options)
         finally:
             await node.stop(hand_over=0)  # `_stop_in_order` has done that
     finally:
@@ -118,13 +120,11 @@ def _config(options: ServeOptions) -> Config:
 
 async def _serve_node(
     node: Node,
-    fsm: KVStateMachine,
     listener: socket.socket,
     options: ServeOptions,
 ) -> None:
     app = create_app(
         node,
-        fsm,
         token=options.token,
         allow=options.allow,
         path=options.path,

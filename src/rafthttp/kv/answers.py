@@ -9,28 +9,61 @@ from __future__ import annotations
 import os
 import socket
 import ssl
-from typing import Any, Final, TypeGuard, TypeVar, cast
+from typing import Annotated, Any, Final, TypedDict, TypeGuard, TypeVar, cast
 
 import httpx
+import msgspec
 
 from rafthttp import Outcome, RaftHttpError
-from rafthttp.kv.commands import KeyInfo
+from rafthttp.kv.model import KeyInfo
 
 # Another node may answer these requests, or the same node later. A proxy answers 502 to 504 for a
 # node that is down.
 _TRY_AGAIN: Final = frozenset({500, 502, 503, 504})
 # Status codes that a proxy in front of the service may send as well as the service itself.
-_PLAIN: Final = _TRY_AGAIN | {400, 401, 403, 410, 413, 422, 429}
-NO_SESSIONS: Final = 501
+_PLAIN: Final = _TRY_AGAIN | {400, 401, 403, 410, 412, 413, 422, 429}
 _STRANGE: Final = "this is not a rafthttp key-value service"
-_TEXTS: Final = ("id", "address", "state")
-_NUMBERS: Final = ("term", "commit_index", "applied_index", "last_index")
 
 # The reasons that versions of OpenSSL give for bytes that are not TLS.
 _NO_TLS: Final = frozenset(
     {"WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG"}
 )
+_T = TypeVar("_T")
 _E = TypeVar("_E", bound=BaseException)
+
+
+class Page(TypedDict):
+    """A page of keys, and its last key if there are more pages."""
+
+    keys: list[KeyInfo]
+    next: str | None
+
+
+class Session(TypedDict):
+    """A new session."""
+
+    session: Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{32}$")]
+
+
+class _Member(TypedDict):
+    id: str
+    address: str
+
+
+class _Server(_Member):
+    suffrage: str
+
+
+class Status(_Member):
+    """The fields that every status has."""
+
+    state: str
+    term: int
+    commit_index: int
+    applied_index: int
+    last_index: int
+    leader: _Member | None
+    servers: list[_Server]
 
 
 class ServiceError(RaftHttpError):
@@ -50,18 +83,18 @@ class ServiceError(RaftHttpError):
 
 
 class IdRefusedError(ServiceError):
-    """The service does not know the session of a request, or runs without sessions (501)."""
+    """The service does not know the session of a request."""
 
 
 def is_done(response: httpx.Response) -> bool:
     """Return whether the service carried out the request.
 
-    It answers a write with 204, a new session with 201, and a read with 200 or 404.
+    It answers a write with 204 or 412, a new session with 201, and a read with 200 or 404.
     """
     if response.request.method == "POST":
         return response.status_code == 201
     if response.request.method != "GET":
-        return response.status_code == 204
+        return response.status_code == 204 or (response.status_code == 412 and _is_ours(response))
     return response.status_code == 200 or _is_no_such_key(response)
 
 
@@ -83,7 +116,7 @@ def error_text(response: httpx.Response, url: str) -> str:
 
 def refusal(response: httpx.Response, url: str) -> ServiceError:
     """Make the error for a response after which no further attempt makes sense."""
-    is_of_id = response.status_code in {410, NO_SESSIONS} and _is_ours(response)
+    is_of_id = response.status_code == 410 and _is_ours(response)
     kind = IdRefusedError if is_of_id else ServiceError
     return kind(
         error_text(response, url), status=response.status_code, outcome=response_outcome(response)
@@ -102,59 +135,16 @@ def response_outcome(response: httpx.Response) -> Outcome:
     return Outcome.DEFINITE if says_so or is_read else Outcome.UNKNOWN
 
 
-def page(response: httpx.Response) -> tuple[list[KeyInfo], str | None]:
-    """Decode a page of keys. Return them with the last key, if there are more pages.
+def decode(kind: type[_T], response: httpx.Response, text: bytes | None = None) -> _T:
+    """Decode the JSON body of a response, or `text` from its stream.
 
     Raises:
-        ServiceError: the response has another form.
+        ServiceError: it has another form.
     """
-    answer = _json(response)
-    if not _is_object(answer) or not isinstance(answer.get("next", 0), str | None):
-        raise _strange(response)
-    keys: list[KeyInfo] = []
-    for item in _objects(answer.get("keys"), response):
-        key, size = item.get("key"), item.get("size")
-        if not isinstance(key, str) or not isinstance(size, int):
-            raise _strange(response)
-        keys.append(KeyInfo(key, size))
-    return keys, answer["next"]
-
-
-def status(response: httpx.Response) -> dict[str, Any]:
-    """Decode a node's status. It has at least the fields that the API's description requires.
-
-    Raises:
-        ServiceError: the response has another form.
-    """
-    answer = _json(response)
-    if not _is_object(answer):
-        raise _strange(response)
-    leader = answer.get("leader", 0)
-    servers = _objects(answer.get("servers"), response)
-    fits = (
-        all(isinstance(answer.get(name), str) for name in _TEXTS)
-        and all(isinstance(answer.get(name), int) for name in _NUMBERS)
-        and (leader is None or _has_texts(leader, "id", "address"))
-        and all(_has_texts(server, "id", "address", "suffrage") for server in servers)
-    )
-    if not fits:
-        raise _strange(response)
-    return answer
-
-
-def session(response: httpx.Response) -> bytes:
-    """Decode the id of a new session.
-
-    Raises:
-        ServiceError: the response has another form.
-    """
-    answer = _json(response)
-    if not _has_texts(answer, "session"):
-        raise _strange(response)
     try:
-        return bytes.fromhex(answer["session"])
-    except ValueError:
-        raise _strange(response) from None
+        return msgspec.json.decode(response.content if text is None else text, type=kind)
+    except (msgspec.MsgspecError, ValueError, RecursionError):
+        raise strange(response) from None
 
 
 def outcome_of(error: Exception) -> Outcome:
@@ -184,9 +174,6 @@ def sentence(error: Exception) -> str:
         # With TLS 1.3, a client learns only when it reads that its certificate was refused.
         return "it closed the connection without a response; it may require a client certificate"
     return str(error) or type(error).__name__
-
-
-# -- inside
 
 
 def _reason(error: httpx.ConnectError) -> str:
@@ -236,19 +223,8 @@ def _is_object(answer: object) -> TypeGuard[dict[str, Any]]:
     return isinstance(answer, dict)  # the keys of a JSON object are always strings
 
 
-def _has_texts(answer: object, *names: str) -> TypeGuard[dict[str, Any]]:
-    return _is_object(answer) and all(isinstance(answer.get(name), str) for name in names)
-
-
-def _objects(answer: object, response: httpx.Response) -> list[dict[str, Any]]:
-    items = cast("list[object]", answer) if isinstance(answer, list) else [None]
-    objects = [item for item in items if _is_object(item)]
-    if len(objects) != len(items):
-        raise _strange(response)
-    return objects
-
-
-def _strange(response: httpx.Response) -> ServiceError:
+def strange(response: httpx.Response) -> ServiceError:
+    """Make the error for a response that is not from the key-value service."""
     url = response.request.url
     root = str(url.copy_with(query=None)).removesuffix(url.path)
     return ServiceError(

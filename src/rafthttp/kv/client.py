@@ -10,7 +10,7 @@ import asyncio
 import math
 import random
 import uuid
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from ssl import SSLContext
 from typing import Any, Final, Self
@@ -21,11 +21,10 @@ import httpx
 from rafthttp import ClientSession, Outcome, SessionRequest
 from rafthttp.kv import answers
 from rafthttp.kv.answers import IdRefusedError, ServiceError
-from rafthttp.kv.commands import KeyInfo, check_key
-from rafthttp.kv.consistency import Consistency
 from rafthttp.kv.idempotency import HEADER, render
+from rafthttp.kv.model import Consistency, Event, KeyInfo, check_key, etag
 
-__all__ = ["KVClient", "ServiceError"]
+__all__ = ["KVClient", "ServiceError", "etag"]
 
 # A working node answers within the service's own timeout of 5 s. This is for one that hangs.
 _ATTEMPT_TIMEOUT: Final = httpx.Timeout(10.0, connect=2.0)
@@ -132,15 +131,28 @@ class KVClient:
         """The known nodes. The next request goes to the first."""
         return tuple(self._urls)
 
-    async def put(self, key: str, value: bytes) -> None:
-        """Store a value.
+    async def put(
+        self,
+        key: str,
+        value: bytes,
+        *,
+        if_match: str | None = None,
+        if_none_match: str | None = None,
+    ) -> bool:
+        """Store a value. Return False, and change nothing, if a condition does not hold.
+
+        Args:
+            key: the key.
+            value: its new value.
+            if_match: the `etag` that the present value must have; `*` if the key must exist.
+            if_none_match: the `etag` that it must not have; `*` if the key must not exist.
 
         Raises:
-            InvalidCommandError: the key is empty or too long.
+            ValueError: the key is empty or too long.
             ServiceError: the service refused, or no node answered in time. Its `outcome` says
                 whether the value may have been stored.
         """
-        await self._write("PUT", _key_path(key), content=value)
+        return await self._write("PUT", key, value, if_match, if_none_match)
 
     async def get(
         self, key: str, *, consistency: Consistency = Consistency.LINEARIZABLE
@@ -153,9 +165,9 @@ class KVClient:
         response = await self._request("GET", _key_path(key), params=_consistency(consistency))
         return None if response.status_code == 404 else response.content
 
-    async def delete(self, key: str) -> None:
-        """Delete a key. A missing key is not an error. Raises the same errors as `put`."""
-        await self._write("DELETE", _key_path(key))
+    async def delete(self, key: str, *, if_match: str | None = None) -> bool:
+        """Delete a key. A missing key is not an error. The rest is as for `put`."""
+        return await self._write("DELETE", key, None, if_match, None)
 
     async def list(
         self, prefix: str = "", *, consistency: Consistency = Consistency.LINEARIZABLE
@@ -166,41 +178,80 @@ class KVClient:
             params = {"prefix": prefix, "limit": str(_PAGE_KEYS), **_consistency(consistency)}
             if after is not None:
                 params["after"] = after
-            keys, after = answers.page(await self._request("GET", "/kv", params=params))
-            for info in keys:
+            page = answers.decode(answers.Page, await self._request("GET", "/kv", params=params))
+            for info in page["keys"]:
                 yield info
-            if after is None:
+            if (after := page["next"]) is None:
                 return
+
+    async def watch(self, prefix: str = "", *, after: int | None = None) -> AsyncGenerator[Event]:
+        """Iterate over the changes of keys with a prefix, for ever. Raises as `get`.
+
+        If a node fails, the watch resumes on another one, and no event is lost or repeated. The
+        first event is a `reset`, unless `after` is the index of an event that is recent enough.
+        """
+        params = {"watch": "", "prefix": prefix}
+        while True:
+            headers = {} if after is None else {"Last-Event-ID": str(after)}
+            response = await self._request("GET", "/kv", params=params, headers=headers)
+            url = self._urls[0]
+            try:
+                if not _is_event_stream(response):
+                    raise answers.strange(response)
+                rest = b""
+                async for chunk in response.aiter_bytes():
+                    *whole, rest = (rest + chunk).split(b"\n\n")
+                    for text in whole:
+                        last, _, data = text.removeprefix(b"id: ").partition(b"\ndata: ")
+                        after = answers.decode(int, response, last)
+                        if data:
+                            yield answers.decode(Event, response, data)
+            except httpx.RequestError:
+                pass  # the next request raises if no node answers
+            finally:
+                await response.aclose()
+            self._use_another_node_than(url)
+            await asyncio.sleep(_BACKOFF_FIRST)
 
     async def status(self) -> dict[str, Any]:
         """Return the status of the first node that answers. Raises the same errors as `get`."""
-        return answers.status(await self._request("GET", "/status"))
+        response = await self._request("GET", "/status")
+        return {**answers.decode(answers.Status, response), **response.json()}
 
     # -- inside
 
-    async def _write(self, method: str, path: str, *, content: bytes | None = None) -> None:
-        """Send a write so that it is applied once. Without sessions, it can be applied twice."""
+    async def _write(
+        self,
+        method: str,
+        key: str,
+        content: bytes | None,
+        match: str | None,
+        none_match: str | None,
+    ) -> bool:
+        """Send a write so that it is applied once. Return whether its conditions held."""
+        path, conditions = _key_path(key), {"If-Match": match, "If-None-Match": none_match}
+        headers = {name: _quoted(tag) for name, tag in conditions.items() if tag is not None}
         deadline = asyncio.get_running_loop().time() + self._timeout
         while True:
             request_id = await self._numbering.begin(deadline)
-            headers = {} if request_id is None else {HEADER: render(request_id)}
+            headers[HEADER] = render(request_id)
             try:
-                await self._request(
+                response = await self._request(
                     method, path, content=content, headers=headers, deadline=deadline
                 )
             except IdRefusedError as error:
-                if error.outcome is Outcome.UNKNOWN or request_id is None:
+                if error.outcome is Outcome.UNKNOWN:
                     raise
-                self._numbering.refused(request_id, error)
+                self._numbering.refused(request_id)
             else:
-                return
+                return response.is_success
             finally:
                 self._numbering.end(request_id)
 
     async def _open_session(self, deadline: float) -> ClientSession:
         """Open a session. If the response is lost, the session stays unused and expires."""
         response = await self._request("POST", "/sessions", deadline=deadline)
-        return ClientSession(answers.session(response))
+        return ClientSession(bytes.fromhex(answers.decode(answers.Session, response)["session"]))
 
     async def _request(
         self,
@@ -252,15 +303,27 @@ class KVClient:
         When a request is cancelled, httpcore 1.0 can lose its connection, which then counts as used
         for ever. After 100 of them, the client could not send anything.
         """
-        call = asyncio.create_task(self._http.request(method, url, **options))
+        call = asyncio.create_task(self._send(self._http.build_request(method, url, **options)))
         self._calls.add(call)
         call.add_done_callback(self._calls.discard)
         # If the caller was cancelled, this retrieves the error, so that asyncio does not log it.
         call.add_done_callback(lambda ended: ended.cancelled() or ended.exception())
-        await asyncio.wait({call})
+        try:
+            await asyncio.wait({call})
+        except asyncio.CancelledError:
+            if "watch" in (options.get("params") or ()):
+                call.cancel()  # it would never end
+            raise
         if call.cancelled():  # by `close`
             raise httpx.CloseError("the client was closed", request=httpx.Request(method, url))
         return call.result()
+
+    async def _send(self, request: httpx.Request) -> httpx.Response:
+        """Send a request, and read the body unless it is the stream of a watch."""
+        response = await self._http.send(request, stream="watch" in request.url.params)
+        if not _is_event_stream(response):
+            await response.aread()
+        return response
 
     def _use_another_node_than(self, url: str) -> None:
         """Use another node next, unless another request has already changed that."""
@@ -303,16 +366,13 @@ class _Numbering:
         self._lock = asyncio.Lock()
         self._session: ClientSession | None = None
         self._has_written = False
-        self._is_off = False
 
-    async def begin(self, deadline: float) -> str | SessionRequest | None:
-        """Return the id for a write, or None if the service has no sessions. Call `end` with it.
+    async def begin(self, deadline: float) -> str | SessionRequest:
+        """Return the id for a write. Call `end` with it.
 
         Raises:
             ServiceError: no session could be opened before the deadline. Nothing was written.
         """
-        if self._is_off:
-            return None
         if self._session is not None and self._session.is_full:
             self._session = None  # an old write hangs, and the service must remember all later ones
         if self._has_written and self._session is None:
@@ -321,15 +381,14 @@ class _Numbering:
         self._has_written = True
         return uuid.uuid4().hex if self._session is None else self._session.begin()
 
-    def end(self, request_id: str | SessionRequest | None) -> None:
+    def end(self, request_id: str | SessionRequest) -> None:
         """Note that a write has ended."""
         if isinstance(request_id, SessionRequest) and self._is_of_session(request_id):
             assert self._session is not None, "checked by `_is_of_session`"
             self._session.end(request_id)
 
-    def refused(self, request_id: str | SessionRequest, error: IdRefusedError) -> None:
-        """Note that the service does not know the session, or has no sessions."""
-        self._is_off = self._is_off or error.status == answers.NO_SESSIONS
+    def refused(self, request_id: str | SessionRequest) -> None:
+        """Note that the service does not know the session."""
         if isinstance(request_id, SessionRequest) and self._is_of_session(request_id):
             self._session = None  # it has expired
 
@@ -337,16 +396,24 @@ class _Numbering:
         return self._session is not None and self._session.key == request_id.session
 
     async def _open(self, deadline: float) -> None:
-        if self._session is not None or self._is_off:
+        if self._session is not None:
             return
         try:
             self._session = await self._open_session(deadline)
-        except IdRefusedError:
-            self._is_off = True
         except ServiceError as error:
             # If there is time, this write uses a random key instead.
             if asyncio.get_running_loop().time() + _BACKOFF_LAST >= deadline:
                 raise ServiceError(str(error), status=error.status) from error
+
+
+def _is_event_stream(response: httpx.Response) -> bool:
+    kind: str = response.headers.get("content-type", "")
+    return response.status_code == 200 and kind.startswith("text/event-stream")
+
+
+def _quoted(tag: str) -> str:
+    """Add the quotes that a shell has removed, or that `sha256sum` does not print."""
+    return f'"{tag}"' if tag.isalnum() else tag
 
 
 def _consistency(consistency: Consistency) -> dict[str, str]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from rafthttp.kv.consistency import Consistency
+from rafthttp.kv.model import Consistency
 
 _ERROR: Final[dict[str, Any]] = {
     "application/json": {"schema": {"$ref": "#/components/schemas/Error"}}
@@ -26,6 +26,14 @@ def _object(**properties: dict[str, Any]) -> dict[str, Any]:
     return {"type": "object", "properties": properties, "required": list(properties)}
 
 
+def _parameter(name: str, place: str, text: str) -> dict[str, Any]:
+    return {"name": name, "in": place, "schema": {"type": "string"}, "description": text}
+
+
+_CONDITIONS: Final = [
+    _parameter("If-Match", "header", "Only if the value has one of these ETags; `*` is any."),
+    _parameter("If-None-Match", "header", "Only if it has none of them; `*` if the key is new."),
+]
 _FAILURES: Final[dict[str, Any]] = {
     "400": _error("The key or a parameter is invalid."),
     "401": _error("A bearer token is needed."),
@@ -35,8 +43,8 @@ _FAILURES: Final[dict[str, Any]] = {
 _WRITE_FAILURES: Final[dict[str, Any]] = {
     **_FAILURES,
     "410": _error("The session of this request has expired: open another one."),
+    "412": _error("`If-Match` or `If-None-Match` does not hold. Nothing was changed."),
     "422": _error("Another request has used this `Idempotency-Key`."),
-    "501": _error("The service runs without sessions and does not support `Idempotency-Key`."),
     "504": _error("The change may have been made (`outcome` is unknown)."),
 }
 _IDEMPOTENCY_KEY: Final[dict[str, Any]] = {"$ref": "#/components/parameters/idempotencyKey"}
@@ -47,10 +55,12 @@ _LEADER: Final[dict[str, Any]] = {
     "oneOf": [_object(id=_TEXT, address=_TEXT), {"type": "null"}],
     "description": "The leader, if it is known.",
 }
+_KEYS_OR_EVENTS: Final = _json("Keys", "A page of keys; or events, each with an `Event` as data.")
+_KEYS_OR_EVENTS["content"]["text/event-stream"] = {}
 
 _PATHS: Final[dict[str, Any]] = {
     "/kv/{key}": {
-        "parameters": [_KEY],
+        "parameters": [_KEY, *_CONDITIONS],
         "get": {
             "summary": "Read a value.",
             "parameters": [_CONSISTENCY],
@@ -59,7 +69,9 @@ _PATHS: Final[dict[str, Any]] = {
                     "description": "The value; `ETag` is its SHA-256.",
                     "content": _BYTES,
                 },
+                "304": {"description": "The value has an ETag of `If-None-Match`."},
                 "404": _error("There is no such key."),
+                "412": _error("`If-Match` does not hold."),
                 **_FAILURES,
             },
         },
@@ -68,7 +80,7 @@ _PATHS: Final[dict[str, Any]] = {
             "parameters": [_IDEMPOTENCY_KEY],
             "requestBody": {"required": True, "content": _BYTES},
             "responses": {
-                "204": {"description": "Stored."},
+                "204": {"description": "Stored; `ETag` is the SHA-256 of the value."},
                 "413": _error("The value is over the entry limit."),
                 **_WRITE_FAILURES,
             },
@@ -81,15 +93,12 @@ _PATHS: Final[dict[str, Any]] = {
     },
     "/kv": {
         "get": {
-            "summary": "List keys in order, in pages.",
+            "summary": "List keys in order, in pages; or watch their changes.",
             "parameters": [
-                {"name": "prefix", "in": "query", "schema": _TEXT},
-                {
-                    "name": "after",
-                    "in": "query",
-                    "schema": _TEXT,
-                    "description": "`next` of the previous page.",
-                },
+                _parameter("prefix", "query", "Only keys that begin with this."),
+                _parameter("after", "query", "`next` of the previous page."),
+                _parameter("watch", "query", "If present, send changes as server-sent events."),
+                _parameter("Last-Event-ID", "header", "Resume a watch after this event."),
                 {
                     "name": "limit",
                     "in": "query",
@@ -97,7 +106,7 @@ _PATHS: Final[dict[str, Any]] = {
                 },
                 _CONSISTENCY,
             ],
-            "responses": {"200": _json("Keys", "A page of keys."), **_FAILURES},
+            "responses": {"200": _KEYS_OR_EVENTS, **_FAILURES},
         }
     },
     "/sessions": {
@@ -106,7 +115,6 @@ _PATHS: Final[dict[str, Any]] = {
             "responses": {
                 "201": _json("Session", "The session. It expires an hour after its last use."),
                 **_FAILURES,
-                "501": _error("The service runs without sessions."),
             },
         }
     },
@@ -145,6 +153,12 @@ _SCHEMAS: Final[dict[str, Any]] = {
         leader=_LEADER,
     ),
     "Session": _object(session={"type": "string", "pattern": "^[0-9a-f]{32}$"}),
+    "Event": _object(
+        index=_COUNT,
+        type={"enum": ["reset", "put", "delete"]},
+        key={"type": ["string", "null"]},
+        value={"type": ["string", "null"], "contentEncoding": "base64"},
+    ),
     "Keys": _object(
         prefix=_TEXT,
         keys={"type": "array", "items": _object(key=_TEXT, size=_COUNT)},

@@ -10,55 +10,45 @@ from rafthttp import (
     CommandError,
     EntryTooLargeError,
     Leader,
-    MembershipError,
     Outcome,
     RaftError,
     RequestReusedError,
     SessionExpiredError,
 )
 from rafthttp.admin.access import error_response
-from rafthttp.kv.commands import InvalidCommandError
 from rafthttp.kv.idempotency import IdempotencyKeyError
-
-_RETRY_AFTER: Final = {"Retry-After": "1"}
-
-
-class BadRequestError(ValueError):
-    """The request is invalid."""
+from rafthttp.kv.model import BadRequestError, ConditionFailedError
 
 
-class NotSupportedError(ValueError):
-    """The request needs something that this service was started without."""
+class NoSuchKeyError(LookupError):
+    """The key to read does not exist."""
 
 
-def refusal(error: Exception, known: Leader | None) -> JSONResponse | None:
-    """Make the response to a request that failed. Return None for an unexpected error.
+_STATUS: Final[dict[type[Exception], int]] = {
+    BadRequestError: 400,
+    IdempotencyKeyError: 400,
+    NoSuchKeyError: 404,
+    SessionExpiredError: 410,
+    ConditionFailedError: 412,
+    EntryTooLargeError: 413,
+    RequestReusedError: 422,
+    RaftError: 503,
+    CommandError: 500,  # the command was applied, but its answer is not known
+}
+REFUSED: Final = tuple(_STATUS)
+"""The errors that `refusal` takes."""
 
-    Args:
-        error: the error that the request raised.
-        known: the leader to report if the error does not name one.
-    """
-    leader = None if known is None else known._asdict()
-    text = str(error)
-    if isinstance(error, BadRequestError | InvalidCommandError | IdempotencyKeyError):
-        return error_response(400, text, leader=leader)
-    if isinstance(error, NotSupportedError):
-        return error_response(501, text, leader=leader)
-    if isinstance(error, EntryTooLargeError):
-        return error_response(413, text, leader=leader)
+
+def refusal(error: Exception, known: Leader | None) -> JSONResponse:
+    """Make the response to a request that failed. `known` is the leader, if there is one."""
+    status = next(status for kind, status in _STATUS.items() if isinstance(error, kind))
     if isinstance(error, RaftError):
-        leader = leader if error.leader is None else error.leader._asdict()
-        if error.outcome is Outcome.UNKNOWN:
-            return error_response(504, text, outcome="unknown", leader=leader)
-        if isinstance(error, RequestReusedError | SessionExpiredError):
-            status = 422 if isinstance(error, RequestReusedError) else 410
-            return error_response(status, text, leader=leader)
-        return error_response(503, text, leader=leader, headers=_RETRY_AFTER)
-    if isinstance(error, MembershipError):
-        refused = error.status in {400, 401, 403}
-        status = error.status if refused and error.status else 503
-        return error_response(status, text, leader=leader, headers=_RETRY_AFTER)
-    if isinstance(error, CommandError):
-        # The command was applied.
-        return error_response(500, text, outcome="unknown", leader=leader)
-    return None
+        known = error.leader or known
+        status = 504 if error.outcome is Outcome.UNKNOWN else status
+    return error_response(
+        status,
+        str(error),
+        outcome="unknown" if status in {500, 504} else "definite",
+        leader=None if known is None else known._asdict(),
+        headers={"Retry-After": "1"} if status == 503 else None,
+    )

@@ -44,3 +44,11 @@ class GivenState(NamedTuple):
         if isinstance(given, SessionFSM):
             return cls(given, given, None, applies_once=True)
         return cls(given, SessionFSM(cast("FSM", given)), None, applies_once=False)
+
+    def check_fits(self, entry_size_bytes_max: int) -> None:
+        """Raise `ConfigError` if the log cannot take the entry that every command waits for."""
+        if self.typed is not None and (size := len(self.typed.activation())) > entry_size_bytes_max:
+            raise ConfigError(
+                f"entry_size_bytes_max is {entry_size_bytes_max}; it must be at least {size}, for"
+                " the entry that describes the commands of this state machine"
+            )

@@ -124,8 +124,8 @@ class Node(NodeStatus, Generic[M]):
             `Layer`.
         config: settings of the consensus server. Its `local_id` may be left out.
         autopilot: when a server that joins gets its vote, and whether dead servers are removed.
-        timeout: seconds for one handshake, one forwarded request or one change of membership, and
-            the default of `apply`.
+        timeout: seconds for one handshake, one forwarded request or one change of membership.
+        call_timeout: seconds for a command or a read with all its attempts; by default `timeout`.
 
     Attributes:
         state: this process's copy of the state. It may be behind: see `read`.
@@ -157,7 +157,11 @@ class Node(NodeStatus, Generic[M]):
         config: Config | None = None,
         autopilot: AutopilotConfig | None = None,
         timeout: float = 10.0,
+        call_timeout: float | None = None,
     ) -> None:
+        self._call_timeout = timeout if call_timeout is None else call_timeout
+        if not self._call_timeout > 0:
+            raise ConfigError(f"a timeout is {self._call_timeout}; it must be above 0")
         given = GivenState.of(state_machine)
         self.state: M = given.state
         self._fsm = given.fsm
@@ -166,13 +170,14 @@ class Node(NodeStatus, Generic[M]):
         self._cluster: ClusterClient | None = None
         self._changes: Changes | None = None
         if given.typed is not None:
-            self._calls = Calls(given.typed, self.apply, self.read_index, timeout)
+            self._calls = Calls(given.typed, self.apply, self.read_index, self._call_timeout)
             self._cluster = ClusterClient(given.typed, self._calls)
             self._changes = Changes(given.typed, self.read_index)
         self.applies_once: Final = given.applies_once
         """Whether a command that is sent several times is applied once."""
         self._initial_state = InitialState(self._fsm)
         self.config = Config() if config is None else config
+        given.check_fits(self.config.entry_size_bytes_max)
         id = id or self.config.local_id  # noqa: A001 - as above
         self._given = Settings.parse(id, address, members, data_dir, secret_file, tls, trust)
         super().__init__(self._given)
@@ -292,7 +297,7 @@ class Node(NodeStatus, Generic[M]):
 
     async def call_once(
         self,
-        key: str,
+        key: str | SessionRequest,
         function: Callable[Concatenate[M, P], R],
         /,
         *args: P.args,
@@ -304,7 +309,7 @@ class Node(NodeStatus, Generic[M]):
             key: identifies the request, such as an `Idempotency-Key` with the name of the user. A
                 repetition gets the first answer, for at least 10 minutes and usually for 24 hours.
                 A large answer (over 64 bytes) may be forgotten earlier; a CommandError then says
-                that the command was applied.
+                that the command was applied. Or a numbered request of `open_session`.
             function: as for `call`.
             args: as for `call`.
             kwargs: as for `call`.
@@ -397,6 +402,9 @@ class Node(NodeStatus, Generic[M]):
         """
         try:
             requests = self._check_running().requests
+            if self._typed is not None and not self._typed.rules.active:
+                # Other bytes at the start of the log would mark it as that of another program.
+                await self._typed_calls().wait_active(timeout or self._call_timeout)
             return await requests.apply(data, timeout, request_id, request_payload)
         except RaftError:
             await asyncio.sleep(0)  # as `refusable`, which would cost every command a coroutine
@@ -560,7 +568,7 @@ class Node(NodeStatus, Generic[M]):
                 leader_client,
                 command_size_bytes_max=self.command_size_bytes_max,
                 sessions=self.applies_once,
-                timeout=self.timeout,
+                timeout=self._call_timeout,
             ),
             monitor=Monitor(
                 raft, layer, transport.address_of, Reporter(raft, self.health, settings.data_dir)

@@ -23,6 +23,8 @@ ACTIVATE: Final = "raft.activate"
 """The only command that is always active."""
 
 _NEWEST_ITEMS: Final = 8
+_ITEM_SIZE_BYTES_MAX: Final = 64 << 10
+"""Of bytes in a dictionary. Eight whole values of 16 MiB would hold up heartbeats."""
 
 
 class ActiveRules:
@@ -120,5 +122,10 @@ class ActiveRules:
 
 def _newest(value: Any) -> Any:
     if is_dict(value):
-        return dict(itertools.islice(reversed(value.items()), _NEWEST_ITEMS))
+        newest = itertools.islice(reversed(value.items()), _NEWEST_ITEMS)
+        return {key: _shortened(item) for key, item in newest}
     return value[-_NEWEST_ITEMS:] if is_list(value) else value
+
+
+def _shortened(item: Any) -> Any:
+    return item[:_ITEM_SIZE_BYTES_MAX] if isinstance(item, bytes) else item

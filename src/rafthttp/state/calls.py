@@ -11,6 +11,7 @@ from typing import Any, Protocol
 
 from rafthttp.raft.errors import VersionError
 from rafthttp.state.results import decode_result
+from rafthttp.state.sessions.envelope import SessionRequest
 from rafthttp.state.typed_fsm import TypedFSM
 
 
@@ -22,7 +23,7 @@ class Replicate(Protocol):
         data: bytes,
         *,
         timeout: float | None = None,
-        request_id: str | None = None,
+        request_id: str | SessionRequest | None = None,
         request_payload: bytes | None = None,
     ) -> Awaitable[Any]:
         """Return the answer of the state machine."""
@@ -65,7 +66,7 @@ class Calls:
         args: Sequence[Any],
         kwargs: Mapping[str, Any],
         timeout: float | None = None,
-        key: str | None = None,
+        key: str | SessionRequest | None = None,
     ) -> Any:
         """Call a command on every copy of the state, or a query on this process's copy.
 
@@ -86,7 +87,7 @@ class Calls:
         """
         seconds = self._timeout if timeout is None else timeout
         if not self._fsm.cluster.schemas:
-            await self._wait_active(seconds)
+            await self.wait_active(seconds)
         method, entry = self._fsm.encode(function, args, kwargs)
         if method.is_query:
             await self._read_index(timeout=seconds)
@@ -97,7 +98,7 @@ class Calls:
         )
         return decode_result(method, answer)
 
-    async def _wait_active(self, seconds: float) -> None:
+    async def wait_active(self, seconds: float) -> None:
         """Wait until the leader of a new cluster has written which commands its members know.
 
         Raises:

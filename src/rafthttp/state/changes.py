@@ -52,7 +52,7 @@ class Changes:
         while self._ends == ends:
             seen = fsm.waiters.changes
             history = fsm.history  # a snapshot replaces it
-            if index is None or not history.floor <= index <= history.index:
+            if index is None or not history.continues_from(index):
                 index = history.index
                 yield Change(index, None)
                 continue

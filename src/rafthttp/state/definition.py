@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import copy
 import inspect
-import itertools
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from types import GenericAlias
 from typing import Any, ClassVar, Final, get_args, get_origin, get_type_hints
 
 from rafthttp.state.methods import Method
+from rafthttp.state.pieces import capture
 from rafthttp.state.schema import Schema
-from rafthttp.state.shapes import describe_object
+from rafthttp.state.shapes import describe_object, is_dict
 from rafthttp.state.values import ENCODER, check_type, make_decoder
 
 KIND: Final = "_raft_kind"
@@ -20,13 +21,6 @@ QUERY: Final = "query"
 
 _EMPTY: Final[tuple[Any, ...]] = (dict, list, str, bytes, int, float, bool)
 """A field of one of these types needs no default: it begins empty, as zero or as False."""
-
-_CONTAINERS: Final[dict[type, Callable[[Any], Any]]] = {dict: dict, list: list}
-"""Types of fields that are encoded in pieces."""
-
-_PIECE_ITEMS: Final = 10_000
-"""Items of a dictionary or list that are encoded at a time. msgspec holds Python's global lock for
-so long (about a millisecond), and no heartbeat is sent meanwhile."""
 
 
 class Definition:
@@ -62,6 +56,13 @@ class Definition:
             where = f"the field {name} of {self.name}"
             if name in vars(machine.__mro__[-2]):
                 raise TypeError(f"{where} needs another name: StateMachine uses this one")
+            origin: Any = get_origin(kind)
+            if dict in getattr(origin, "__bases__", ()) and len(get_args(kind)) == 2:
+                # A subclass, such as a sorted dictionary, is written like a dictionary.
+                self.fields[name] = GenericAlias(dict, get_args(kind))
+                check_type(self.fields[name], where)
+                self._defaults[name] = getattr(machine, name, origin())
+                continue
             check_type(kind, where)
             self.fields[name] = kind
             self._defaults[name] = _default(machine, name, kind, where)
@@ -75,20 +76,20 @@ class Definition:
 
     def initial_values(self) -> dict[str, Any]:
         """Return new values for all fields."""
-        return copy.deepcopy(self._defaults)
+        return {name: copy.deepcopy(default) for name, default in self._defaults.items()}
 
-    def encode_fields(self, values: dict[str, Any]) -> Iterator[tuple[str, bytes]]:
+    def capture_fields(self, values: dict[str, Any]) -> Iterator[tuple[str, Any]]:
         """Yield every field with its name. One with many items comes in several pieces."""
         for name in self.fields:
-            for piece in _pieces(values[name]):
-                yield name, ENCODER.encode(piece)
+            for piece in capture(values[name]):
+                yield name, piece
 
     def normalized(self, name: str, value: Any) -> bytes:
         """Encode a value of a field as it is after a restart, such as `5.0` for `5` in a float."""
         return ENCODER.encode(self._decoders[name].decode(ENCODER.encode(value)))
 
     def decode_fields(self, pieces: Iterator[tuple[str, bytes]]) -> dict[str, Any]:
-        """Return the values of all fields from what `encode_fields` yielded.
+        """Return the values of all fields from the encoded pieces of `capture_fields`.
 
         Fields that are missing have their defaults, as an earlier release did not know them yet.
         Unknown ones are left out: no command has used them yet, or this program would not run.
@@ -99,25 +100,16 @@ class Definition:
             if name not in self.fields:
                 continue
             piece = self._decoders[name].decode(encoded)
-            if name not in seen:
-                values[name] = piece
-            elif isinstance(piece, dict):
+            if is_dict(piece) and is_dict(values[name]):
+                if name not in seen:
+                    values[name].clear()  # the field keeps its class
                 values[name].update(piece)
+            elif name not in seen:
+                values[name] = piece
             else:
                 values[name].extend(piece)
             seen.add(name)
         return values
-
-
-def _pieces(value: Any) -> Iterator[Any]:
-    """Yield a value, or the parts of a large dictionary or list."""
-    make = _CONTAINERS.get(value.__class__)
-    if make is None or len(value) <= _PIECE_ITEMS:
-        yield value
-        return
-    items = iter(value.items() if make is dict else value)
-    while piece := make(itertools.islice(items, _PIECE_ITEMS)):
-        yield piece
 
 
 def _default(machine: type, name: str, kind: Any, where: str) -> Any:

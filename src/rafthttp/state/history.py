@@ -85,7 +85,7 @@ class History:
         self.checksum = checksum = zlib.crc32(answer, self.checksum)
         self._commands.append(Applied(index, checksum, data))
         self._size_bytes += len(data)
-        if len(self._commands) > COMMANDS_MAX or self._size_bytes > SIZE_BYTES_MAX:
+        while len(self._commands) > COMMANDS_MAX or self._size_bytes > SIZE_BYTES_MAX:
             oldest = self._commands.popleft()
             self.floor = oldest.log_index
             self._size_bytes -= len(oldest.data)
@@ -100,6 +100,13 @@ class History:
         self.checksum = zlib.crc32(sample, self.checksum)
         pause_ns = max(_SAMPLE_INTERVAL_NS, _SAMPLE_INTERVAL_NS * len(sample) // _SAMPLE_BYTES)
         self.next_sample_ns = time_ns + pause_ns
+
+    def continues_from(self, index: int) -> bool:
+        """Return whether the state once ended with this command, and all later ones are kept.
+
+        It did not if the command was undone by the restore of a backup.
+        """
+        return index == self.floor or self.checksum_at(index) is not None
 
     def after(self, index: int) -> list[Applied]:
         """Return all commands behind an index, which must not be lower than `floor`."""

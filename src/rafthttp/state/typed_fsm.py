@@ -21,6 +21,7 @@ from rafthttp.state.machine import StateMachine
 from rafthttp.state.methods import MAGIC, Method, decode_call
 from rafthttp.state.schema import Schemas, digest
 from rafthttp.state.sessions.snapshot import read_up_to
+from rafthttp.state.values import ENCODER
 from rafthttp.state.waiters import Waiters
 
 _S = TypeVar("_S", bound=StateMachine)
@@ -165,6 +166,11 @@ class TypedFSM(FSM, Generic[_S]):
     ) -> tuple[StateMachine, Method, msgspec.Raw] | bytes:
         """Return the method and the arguments of an encoded call, or an answer with its error."""
         if not data.startswith(MAGIC):
+            if not is_query and not self.rules.active:
+                raise ReplicaFailedError(
+                    "the log begins with a command of another program, which is no StateMachine."
+                    " Check the data directory and the members"
+                )
             return results.encode_text("the entry is no command of a StateMachine")
         try:
             name, arguments = decode_call(memoryview(data)[len(MAGIC) :])
@@ -184,13 +190,13 @@ class TypedFSM(FSM, Generic[_S]):
         return *found, arguments
 
     def snapshot(self) -> FSMSnapshot:
-        """Encode both states (`FSM.snapshot`)."""
+        """Capture both states (`FSM.snapshot`)."""
         return _Snapshot(
             self.history.head(),
             [
-                (number, name.encode(), encoded)
+                (number, name.encode(), piece)
                 for number, machine in reversed(list(enumerate(self._machines)))
-                for name, encoded in machine._definition.encode_fields(vars(machine))
+                for name, piece in machine._definition.capture_fields(vars(machine))
             ],
         )
 
@@ -199,11 +205,31 @@ class TypedFSM(FSM, Generic[_S]):
 
         Raises:
             ReplicaFailedError: the snapshot has a state that this program does not know.
-            ValueError: the snapshot is incomplete.
+            ValueError: the snapshot is incomplete or damaged. The states are unchanged.
         """
         if read_up_to(source, len(_SNAPSHOT_MAGIC)) != _SNAPSHOT_MAGIC:
             raise ValueError("the snapshot is not of a StateMachine, or of a newer release")
         history = History.read(source)
+        try:
+            restored = self._read_fields(source)
+        except (
+            ArithmeticError,
+            AttributeError,
+            LookupError,
+            TypeError,
+            msgspec.MsgspecError,
+        ) as error:
+            raise ValueError(f"the snapshot cannot be read: {error}") from error
+        if source.read(1):
+            raise ValueError("the snapshot has data behind its end")
+        for machine, values in zip(self._machines, restored, strict=True):
+            vars(machine).update(values)
+        self.history = history
+        self._adopt_rules()
+        self.waiters.wake()
+        self.cluster_waiters.wake()
+
+    def _read_fields(self, source: BinaryIO) -> list[dict[str, Any]]:
         restored = [machine._definition.initial_values() for machine in self._machines]
         for number, pieces in itertools.groupby(_read_pieces(source), lambda piece: piece[0]):
             machine = self._machines[number]
@@ -213,12 +239,7 @@ class TypedFSM(FSM, Generic[_S]):
                 rules = ActiveRules(self._machines, self.program, restored[number]["schemas"])
                 if rules.refusal is not None:
                     raise ReplicaFailedError(rules.refusal)
-        for machine, values in zip(self._machines, restored, strict=True):
-            vars(machine).update(values)
-        self.history = history
-        self._adopt_rules()
-        self.waiters.wake()
-        self.cluster_waiters.wake()
+        return restored
 
     def _adopt_rules(self) -> None:
         """Apply later entries by the schemas that are active now."""
@@ -229,16 +250,17 @@ class TypedFSM(FSM, Generic[_S]):
 
 
 class _Snapshot:
-    """An `FSMSnapshot` of encoded fields."""
+    """An `FSMSnapshot` of fields in pieces."""
 
-    def __init__(self, history: bytes, pieces: list[tuple[int, bytes, bytes]]) -> None:
+    def __init__(self, history: bytes, pieces: list[tuple[int, bytes, Any]]) -> None:
         self._history = history
         self._pieces = pieces
 
     def persist(self, sink: BinaryIO) -> None:
         """Write the pieces (`FSMSnapshot`)."""
         sink.write(_SNAPSHOT_MAGIC + self._history)
-        for number, name, data in self._pieces:
+        for number, name, piece in self._pieces:
+            data = ENCODER.encode(piece)
             sink.write(_PIECE.pack(number, len(name), len(data)) + name)
             sink.write(data)
         sink.write(_END)

@@ -8,12 +8,14 @@ from rafthttp.raft.fsm import FSM
 from rafthttp.raft.recover import Recovered
 from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
 from rafthttp.raft.types import Configuration
+from rafthttp.state.machine import StateMachine
 from rafthttp.state.sessions.fsm import SessionFSM
+from rafthttp.state.typed_fsm import TypedFSM
 
 
 async def recover_cluster(
     config: Config,
-    fsm: FSM,
+    fsm: type[StateMachine] | FSM,
     log_store: LogStore,
     snapshot_store: SnapshotStore,
     configuration: Configuration,
@@ -37,8 +39,8 @@ async def recover_cluster(
 
     Args:
         config: the server's settings.
-        fsm: a new state machine like the server's own. It is used for this call only; start the
-            server with another one.
+        fsm: the class of the server's `StateMachine`; or a new `FSM` like the server's own, which
+            is used for this call only.
         log_store: as for `Raft.start`. The caller closes all stores.
         snapshot_store: as for `Raft.start`.
         configuration: the members from now on.
@@ -47,9 +49,12 @@ async def recover_cluster(
         CantRecoverError: there is nothing to recover.
         ConfigError: the configuration has no voter, lacks this server, or has an address without a
             host.
+        ReplicaFailedError: the data belong to another `StateMachine`. Nothing was changed.
         StorageError: the disk failed, no snapshot is intact, or entries are missing. Nothing was
             changed, unless the message says otherwise.
     """
+    if isinstance(fsm, type):
+        fsm = TypedFSM(fsm)
     # If the log has no envelopes, the snapshot is that of the state machine alone.
     whole = fsm if isinstance(fsm, SessionFSM) else SessionFSM(fsm)
     return await recover.recover_cluster(config, whole, log_store, snapshot_store, configuration)

@@ -169,13 +169,12 @@ class _Reader:
 
 def read_up_to(source: BinaryIO, size: int) -> bytes:
     """Read exactly `size` bytes, or fewer at the end."""
-    data = source.read(size)
-    while len(data) < size:
-        more = source.read(size - len(data))
-        if not more:
-            break
-        data += more
-    return data
+    parts: list[bytes] = []
+    # In steps of 1 MiB, because `read` allocates all that a damaged length claims.
+    while size > 0 and (part := source.read(min(size, 1 << 20))):
+        parts.append(part)
+        size -= len(part)
+    return b"".join(parts)
 
 
 class _Rest(io.RawIOBase):

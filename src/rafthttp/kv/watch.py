@@ -1,0 +1,50 @@
+"""`GET /kv?watch`: the changes of keys as server-sent events (HTML Standard §9.2)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import aclosing, suppress
+from typing import Final
+
+import msgspec
+
+from rafthttp import Change, Node, RaftError
+from rafthttp.kv.model import Event
+from rafthttp.kv.state import KeyValues
+
+# Below the 10 s that `KVClient` waits for data, and the 60 s of most proxies.
+_CONFIRM_SECONDS: Final = 3.0
+# Each watcher gets its own copy. For a larger value, it sends a request of its own.
+_VALUE_SIZE_BYTES_MAX: Final = 64 << 10
+
+
+async def events(node: Node[KeyValues], prefix: str, after: int | None) -> AsyncIterator[bytes]:
+    """Yield the changes of keys with a prefix, until the node stops or is cut off from a quorum.
+
+    Every few seconds the node confirms that it is up to date. The client then gets the last index,
+    so that it can resume although none of its keys has changed.
+    """
+    with suppress(RaftError, StopAsyncIteration):
+        while True:
+            deadline = asyncio.get_running_loop().time() + _CONFIRM_SECONDS
+            async with aclosing(node.changes(after)) as changes:
+                while change := await _next(changes, deadline):
+                    after = change.index
+                    key, value = change.arguments.get("key"), change.arguments.get("value")
+                    if value is not None and len(value) > _VALUE_SIZE_BYTES_MAX:
+                        value = None
+                    if key is None or key.startswith(prefix):
+                        event = Event(after, change.command or "reset", key, value)
+                        yield b"id: %d\ndata: %b\n\n" % (after, msgspec.json.encode(event))
+            await node.read()
+            if after is not None:
+                yield b"id: %d\n\n" % after
+
+
+async def _next(changes: AsyncIterator[Change], deadline: float) -> Change | None:
+    try:
+        async with asyncio.timeout_at(deadline):
+            return await anext(changes)
+    except TimeoutError:
+        return None

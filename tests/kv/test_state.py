@@ -1,0 +1,130 @@
+"""The replicated dictionary and its snapshots."""
+
+import io
+import tracemalloc
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from harness.kv_entries import activated, delete_entry, put_entry
+from rafthttp import FSM, Config, ConfigError, Log, Node, ReplicaFailedError
+from rafthttp.kv.model import KEY_SIZE_BYTES_MAX, BadRequestError, KeyInfo, check_key
+from rafthttp.kv.state import KeyValues
+from rafthttp.raft import LogType
+from rafthttp.state.typed_fsm import TypedFSM
+
+TEXT = st.text(st.characters(exclude_categories=["Cs"]), min_size=1, max_size=8)
+
+
+def filled(values: dict[str, bytes]) -> TypedFSM[KeyValues]:
+    fsm = activated()
+    fsm.application.values.update(values)
+    return fsm
+
+
+def written(fsm: FSM) -> bytes:
+    sink = io.BytesIO()
+    fsm.snapshot().persist(sink)
+    return sink.getvalue()
+
+
+def test_the_bytes_of_a_put_and_a_delete_are_fixed() -> None:
+    """They are in logs on disk."""
+    begin, end = b"\xf7RHCAL\x01\x92", b"\xa9condition\xc0"
+    assert put_entry("k", b"v") == begin + b"\xa3put\x83\xa3key\xa1k\xa5value\xc4\x01v" + end
+    assert delete_entry("k") == begin + b"\xa6delete\x82\xa3key\xa1k" + end
+
+
+def test_the_log_of_another_program_is_not_taken_for_an_empty_state() -> None:
+    with pytest.raises(ReplicaFailedError, match="another program"):
+        TypedFSM(KeyValues).apply(Log(1, 1, LogType.COMMAND, b"\x01\x01\x00\x01kv"))
+
+
+@pytest.mark.parametrize(
+    ("key", "says"),
+    [("", "empty"), ("ä" * (KEY_SIZE_BYTES_MAX // 2) + "a", "at most 4096"), ("\udc80", "UTF-8")],
+    ids=["empty", "long", "surrogate"],
+)
+def test_invalid_keys_are_refused(key: str, says: str) -> None:
+    with pytest.raises(BadRequestError, match=says):
+        check_key(key)
+
+
+@given(keys=st.sets(TEXT, max_size=30), prefix=st.text(max_size=2), limit=st.integers(1, 5))
+def test_pages_put_together_are_the_whole_list(keys: set[str], prefix: str, limit: int) -> None:
+    state = KeyValues()
+    for key in keys:
+        state.put(key, b"v")
+    found: list[KeyInfo] = []
+    while page := state.page(prefix, found[-1].key if found else "", limit):
+        assert len(page) <= limit
+        found += page
+    assert found == [KeyInfo(key, 1) for key in sorted(keys) if key.startswith(prefix)]
+
+
+@given(st.dictionaries(TEXT, st.binary(max_size=20), max_size=20))
+def test_a_snapshot_restores_to_the_same(values: dict[str, bytes]) -> None:
+    other = filled({"gone": b"after restore"})
+    other.restore(io.BytesIO(written(filled(values))))
+    assert other.application.values == values
+    assert [info.key for info in other.application.page("", "", 100)] == sorted(values)
+
+
+def test_later_changes_are_not_in_a_snapshot() -> None:
+    fsm = filled({"a": b"1"})
+    snapshot, sink = fsm.snapshot(), io.BytesIO()
+    fsm.application.values.update({"a": b"2", "b": b"3"})
+    snapshot.persist(sink)
+    fsm.restore(io.BytesIO(sink.getvalue()))
+    assert fsm.application.values == {"a": b"1"}
+
+
+def test_a_damaged_snapshot_is_refused_and_the_old_state_stays() -> None:
+    whole, fsm = written(filled({"a": b"12345"})), filled({"old": b"state"})
+    content = b"\x81\xa1a\xc4\x0512345"
+    wrong = (b"\x81\xa1a\xd9\x05", b"\xdf\x7f\xff\xff\xff", b"\xdd\x7f\xff\xff\xff")
+    for damaged in (
+        *(whole[:size] for size in range(len(whole))),
+        *(whole.replace(content, begin + b"12345") for begin in wrong),
+        whole + b"\xc0",
+        whole.replace(b"RHSTA\x01", b"RHSTA\x02"),
+    ):
+        with pytest.raises(ValueError, match="the snapshot"):
+            fsm.restore(io.BytesIO(damaged))
+        assert fsm.application.values == {"old": b"state"}
+
+
+@pytest.mark.parametrize(
+    ("count", "size"),
+    [
+        (1 << 10, 64 << 10),
+        pytest.param(1 << 14, 64 << 10, marks=pytest.mark.soak),
+        pytest.param(1 << 20, 1 << 10, marks=pytest.mark.soak),
+    ],
+)
+def test_snapshot_and_restore_need_no_copy_of_the_values(
+    tmp_path: Path, count: int, size: int
+) -> None:
+    fsm, restored = filled(dict.fromkeys(map(str, range(count)), bytes(size))), activated()
+    file = tmp_path / "snapshot"
+    tracemalloc.start()
+    try:
+        with file.open("wb") as sink:
+            fsm.snapshot().persist(sink)
+        _, writing = tracemalloc.get_traced_memory()
+        with file.open("rb") as source:
+            restored.restore(source)
+        state, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+        file.unlink()
+    print(f"extra MiB: {writing / 2**20:.1f} to write, {(peak - state) / 2**20:.1f} to restore")
+    assert max(writing, peak - state) < (8 << 20) + 40 * count
+    assert restored.application.values == fsm.application.values
+
+
+def test_an_entry_limit_that_would_block_every_command_is_refused() -> None:
+    with pytest.raises(ConfigError, match="entry_size_bytes_max is 500"):
+        Node(KeyValues, config=Config(entry_size_bytes_max=500))

@@ -1,0 +1,92 @@
+"""`GET /kv?watch`: its events, how it resumes, and when it ends."""
+
+import asyncio
+import json
+import signal
+from contextlib import aclosing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from harness.pages import assert_shows, block
+from harness.servers.processes import command, serve_cluster
+from harness.waiting import TIMEOUT_SECONDS, until
+from rafthttp.kv import watch
+from rafthttp.kv.client import KVClient
+
+
+async def test_the_stream_is_as_the_documentation_shows(services: Any, http: Any) -> None:
+    async with services() as (member,), http(member) as client:
+        async with client.stream("GET", "/kv?watch&prefix=app/") as response:
+            lines = response.aiter_lines()
+            first = await anext(lines)
+            await client.put("/kv/app/colour", content=b"red")
+            await client.put("/kv/other")
+            await client.put("/kv/app/colour", headers={"If-None-Match": "*"})
+            await client.delete("/kv/app/colour")
+            text = "\n".join([first, *[await anext(lines) for _ in range(8)]])
+        assert_shows(block("docs/reference/key-value-api.md", '"reset"'), text)
+        await until(lambda: not member.node._typed.waiters._futures, "the watch has ended")
+        assert (await client.get("/kv?watch", headers={"Last-Event-ID": "x"})).status_code == 400
+
+
+async def test_a_watch_resumes_on_another_node(services: Any) -> None:
+    values = {"a\n\n\u2028": b"\xff\n\n", "empty": b"", "large": bytes(65 << 10)}
+    async with services(3) as (_, _, n3), KVClient([n3.url]) as client:
+        async with aclosing(client.watch()) as events:
+            assert (await anext(events)).type == "reset"
+            await n3.node.stop()
+            for key, value in values.items():
+                await client.put(key, value)
+            seen = [await anext(events) for _ in values]
+        assert {event.key: event.value for event in seen} == {**values, "large": None}
+        async with aclosing(client.watch(after=seen[0].index)) as events:
+            assert await anext(events) == seen[1]
+        async with aclosing(client.watch(after=999)) as events:
+            assert (await anext(events)).type == "reset"
+
+
+async def test_a_quiet_watch_gets_the_last_index_and_ends_without_a_quorum(
+    services: Any, http: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(watch, "_CONFIRM_SECONDS", 0.05)
+    async with services(2, call_timeout=0.7) as (n1, n2), http(n1) as client:
+        async with (
+            asyncio.timeout(TIMEOUT_SECONDS),
+            client.stream("GET", "/kv?watch&prefix=quiet") as response,
+        ):
+            lines = response.aiter_lines()
+            await anext(lines)
+            await client.put("/kv/other")
+            while await anext(lines) != f"id: {n1.node.raft.applied_index}":
+                pass
+            await n2.node.raft.shutdown()
+            assert not [line async for line in lines if line.startswith("data")]
+        assert (await client.get("/kv?watch")).status_code == 503
+
+
+@pytest.mark.process
+async def test_the_command_misses_nothing_when_its_node_is_killed(tmp_path: Path) -> None:
+    with serve_cluster(tmp_path, 3) as cluster:
+        cluster.start_all()
+        urls = [node.url for node in cluster.nodes]
+        watcher = await asyncio.create_subprocess_exec(
+            *command("kv", "watch", "--url", urls[0]), stdout=asyncio.subprocess.PIPE
+        )
+        assert watcher.stdout is not None
+        try:
+            async with asyncio.timeout(TIMEOUT_SECONDS), KVClient(urls) as client:
+                assert b"reset" in await watcher.stdout.readline()
+                for number in range(40):
+                    await client.put(str(number), b"v")
+                    if number == 20:
+                        cluster.nodes[0].kill()
+                for number in range(40):
+                    assert json.loads(await watcher.stdout.readline())["key"] == str(number)
+            for node in cluster.nodes[1:]:
+                node.terminate()
+        finally:
+            watcher.send_signal(signal.SIGINT)
+            await watcher.communicate()
+        assert "Traceback" not in cluster.logs(), "the open stream held up a stop"

@@ -3,6 +3,7 @@
 The time is from the connect until the response 101 is read, one stream at a time. `Layer.dial`
 (raw carrier, uvloop) opens streams to a `Listener` in another process, and Go's `Layer.Dial` to a
 handler in another Go process, in turn. A plain TCP connect of each is measured for comparison.
+Ours is measured without signatures, as Go dials, and with them, as a `Node` does.
 """
 
 from __future__ import annotations
@@ -46,7 +47,8 @@ def measure(quick: bool, directory: Path | None) -> Figure:
     missing: list[str] = []
     runs: dict[tuple[str, bool], list[Run]] = {}
     with ExitStack() as stack:
-        makes["ours"] = _ours(stack, count)
+        makes["ours"] = _ours(stack, count, "listener", "raw")
+        makes["ours, signed"] = _ours(stack, count, "signed", "signed")
         try:
             makes["Go"] = _go(stack, count)
         except MissingPeerError as error:
@@ -60,19 +62,21 @@ def measure(quick: bool, directory: Path | None) -> Figure:
     return Figure("A dial with its upgrade, one at a time", _lines(runs), missing)
 
 
-def _ours(stack: ExitStack, count: int) -> Dials:
+def _ours(stack: ExitStack, count: int, served_by: str, carrier: str) -> Dials:
     ports: dict[bool, int] = {}
-    for plain, kind in ((False, "listener"), (True, "bare")):
+    for plain, kind in ((False, served_by), (True, "bare")):
         server = process(kind)
         stack.callback(server.stop)
         ports[plain] = server.ask({})["port"]
     client = process()
     stack.callback(client.stop)
-    return partial(_ours_dials, client, ports, count)
+    return partial(_ours_dials, client, ports, count, carrier)
 
 
-def _ours_dials(client: LineProcess, ports: dict[bool, int], count: int, plain: bool) -> Run:
-    carrier = "bare" if plain else "raw"
+def _ours_dials(
+    client: LineProcess, ports: dict[bool, int], count: int, carrier: str, plain: bool
+) -> Run:
+    carrier = "bare" if plain else carrier
     question = {"call": "dials", "carrier": carrier, "port": ports[plain], "count": count}
     return Run(**client.ask(question))
 
@@ -113,12 +117,13 @@ def _call(method: str, address: str, target: str) -> dict[str, Any]:
 
 def _lines(runs: dict[tuple[str, bool], list[Run]]) -> Sequence[Line]:
     lines: list[Line] = []
-    ours, go = runs["ours", False], runs.get(("Go", False))
-    if go is not None:
+    go = runs.get(("Go", False), [])
+    for name in ("ours", "ours, signed") if go else ():
+        ours = runs[name, False]
         ratios = [mine.p50_ms / theirs.p50_ms for mine, theirs in zip(ours, go, strict=True)]
         lines.append(
             Line(
-                "p50 of ours / Go's",
+                f"p50 of {name} / Go's",
                 spread(ratios, ""),
                 f"≤ {GOAL:g}",
                 statistics.median(ratios) <= GOAL,

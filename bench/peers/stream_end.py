@@ -27,6 +27,7 @@ import uvloop
 
 from bench.peers.base import LineProcess
 from rafthttp.http import Handler, Layer, Listener, dial_tcp, raft_protocol
+from rafthttp.http.identity import Identity
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.types import ServerAddress
 
@@ -169,10 +170,17 @@ class Load(End):
             self._send()
 
 
+def handler_of(server_id: str, *, signed: bool) -> Handler:
+    """Return the endpoint of a member that signs, as a `Node` does, or of one that does not."""
+    return Handler(identity=Identity(server_id, ["benchmark" * 4]) if signed else None)
+
+
 @cache
 def layer(carrier: str) -> Layer:
-    """Return a layer that opens streams."""
-    return Layer("/raft", "127.0.0.1:1", Handler(), dial_tcp(), carrier)
+    """Return a layer that opens streams. `signed` is the raw carrier with signatures."""
+    signed = carrier == "signed"
+    handler = handler_of("n1", signed=signed)
+    return Layer("/raft", "127.0.0.1:1", handler, dial_tcp(), "raw" if signed else carrier)
 
 
 async def connect(carrier: str, port: int, end: End) -> Callable[[], None]:
@@ -221,16 +229,16 @@ async def dials(asked: dict[str, Any]) -> dict[str, Any]:
 
 @asynccontextmanager
 async def served(kind: str) -> AsyncGenerator[int]:
-    """Serve the endpoint, and yield the port."""
+    """Serve the endpoint, and yield the port. `signed` is a `Listener` that checks signatures."""
     loop = asyncio.get_running_loop()
     if kind == "bare":
         async with await loop.create_server(Answers, "127.0.0.1", 0, backlog=BACKLOG) as server:
             yield server.sockets[0].getsockname()[1]
         return
-    handler = Handler()
+    handler = handler_of("n2", signed=kind == "signed")
     accepting = asyncio.create_task(accept_all(handler))
     try:
-        if kind == "listener":
+        if kind in ("listener", "signed"):
             async with Listener(handler, "127.0.0.1", 0) as listener:
                 yield listener.port
         else:

@@ -10,9 +10,10 @@ import pytest
 
 from harness.servers.endpoints import ServerKind, raw_connection
 from harness.waiting import until
-from rafthttp.http import handler as handler_module
+from rafthttp.http import bodies
 from rafthttp.http.dial import dial_tcp
 from rafthttp.http.handler import ForwardRequest, Handler
+from rafthttp.http.identity import Role
 from rafthttp.http.layer import Layer
 from rafthttp.http.messages import ForwardResponse
 from rafthttp.raft.errors import (
@@ -68,7 +69,7 @@ def test_a_client_with_a_large_body_reads_the_refusal(kind: ServerKind, status: 
 def test_a_body_that_is_too_large_gets_413(
     kind: ServerKind, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(handler_module, "DRAIN_SECONDS", 0.05)
+    monkeypatch.setattr(bodies, "DRAIN_SECONDS", 0.05)
 
     async def main() -> None:
         handler = Handler(forward=echo, forward_size_bytes_max=1000)
@@ -116,8 +117,8 @@ def test_a_client_that_disconnects_during_its_body_logs_no_error(
         async with kind.serve(handler) as port:
             async with raw_connection(port) as raw:
                 raw.send(b"PUT /raft?op=a HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\nabc")
-                await until(lambda: handler._forwards)
-            await until(lambda: not handler._forwards)
+                await until(lambda: handler._budgets[Role.MEMBER].calls)
+            await until(lambda: not handler._budgets[Role.MEMBER].calls)
 
     kind.run(main)
     assert not caplog.records
@@ -149,7 +150,7 @@ def test_too_many_forwarded_calls_get_503(on_loop: ServerKind) -> None:
         handler = Handler(forward=wait, forwards_max=1)
         async with on_loop.serve(handler) as port, a_layer() as layer:
             first = asyncio.create_task(layer.forward(local(port), "op", b"", 5.0))
-            await until(lambda: handler._forwards)
+            await until(lambda: handler._budgets[Role.MEMBER].calls)
             assert (await layer.forward(local(port), "op", b"", 5.0)).status == 503
             release.set()
             assert (await first).status == 200

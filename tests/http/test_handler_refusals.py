@@ -10,7 +10,7 @@ from aiohttp import web
 
 from harness.servers.aiohttp import aiohttp_server
 from harness.servers.endpoints import PATIENCE_SECONDS, ServerKind, raw_connection
-from rafthttp.http import handler
+from rafthttp.http import bodies
 from rafthttp.http.access import PeerInfo, Principal, Refusal
 from rafthttp.http.handler import Handler
 from rafthttp.http.servers.aiohttp import AiohttpEndpoint
@@ -55,7 +55,7 @@ HEADS = {
 
 @pytest.fixture(autouse=True)
 def patience(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(handler, "DRAIN_SECONDS", PATIENCE_SECONDS)
+    monkeypatch.setattr(bodies, "DRAIN_SECONDS", PATIENCE_SECONDS)
 
 
 @pytest.mark.parametrize("length", HEADS)

@@ -213,7 +213,7 @@ def test_any_response_raises_no_other_error_than_a_handshake_error(data: bytes) 
 
 @pytest.mark.parametrize("value", ["a\r\nX-Evil: 1", "a\0", "a\n"])
 def test_a_header_cannot_contain_another_one(value: str) -> None:
-    with pytest.raises(h11.LocalProtocolError):
+    with pytest.raises(ValueError, match="control character"):
         ClientHandshake("/raft", (("Host", "h:1"), ("Authorization", value)))
 
 

@@ -40,6 +40,12 @@ def test_a_request_for_another_process_is_not_answered() -> None:
     assert n2.freshness(sent(n1, n2, NOBODY)) is Freshness.OTHER_PROCESS
 
 
+def test_a_count_far_behind_takes_no_memory() -> None:
+    counts = identity._Counts()
+    assert counts.add(10**18)
+    assert not counts.add(1)
+
+
 def test_the_counts_of_a_sender_are_those_of_a_set() -> None:
     """Held to a plain set, over random counts; far behind, all count as used."""
     rng = random.Random(1)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
 
 import pytest
 
@@ -21,6 +22,8 @@ from rafthttp.http.dial import dial_tcp
 from rafthttp.http.handler import ForwardRequest, ForwardResponse, Handler
 from rafthttp.http.identity import Identity, Role, role_key
 from rafthttp.http.layer import Layer
+from rafthttp.http.messages import Request, Response
+from rafthttp.http.servers.standalone import Listener
 from rafthttp.http.signatures import digest
 from rafthttp.raft.errors import ForwardError, MembershipError, Outcome, PeerUnreachableError
 from rafthttp.raft.transport.network import NetworkTransport
@@ -307,6 +310,47 @@ def test_members_at_trusted_addresses_need_no_proof(on_loop: ServerKind) -> None
         await go.close()
 
     on_loop.run(scenario)
+
+
+async def test_a_trusted_node_with_another_secret_is_not_taken_for_a_member_in_go() -> None:
+    """Else it would get unsigned requests for ever, also once its secret is corrected."""
+    trusting = Handler(identity=Identity("n1", [SECRET], trust=["127.0.0.0/8"]))
+    n1, n2 = Layer("/raft", "127.0.0.1:1", trusting, dial_tcp()), member("n2", OTHER_SECRET)
+    async with Listener(n2, "127.0.0.1", 0) as listener:
+        with pytest.raises(PeerUnreachableError, match="same secret"):
+            await n1.introduce(local(listener.port), 10)
+        n2.identity = Identity("n2", [SECRET])
+        assert (await n1.forward(local(listener.port), "apply", b"x", 10)).body == b"x"
+        await n1.close()
+
+
+@pytest.mark.parametrize("carrier", ["raw", "websocket"])
+async def test_an_impostor_that_accepts_a_stream_gets_no_message(carrier: str) -> None:
+    impostor = Handler()
+    n1 = Layer("/raft", "127.0.0.1:1", member("n1"), dial_tcp(), carrier)
+    async with Listener(impostor, "127.0.0.1", 0) as listener:
+        n1._client._run_ids[local(listener.port)] = "0123456789abcdef"  # the dead member's
+        dialling = asyncio.create_task(n1.dial(local(listener.port), 10))
+        stream = await impostor.accept()
+        received = RecordingReceiver(stream)
+        stream.write(b"I am n2")
+        with pytest.raises(PeerUnreachableError, match=r"a member's signature|did not prove"):
+            await dialling
+        await received.until_ended()
+        assert received.data == b""
+
+
+async def test_a_response_whose_body_was_removed_is_not_believed() -> None:
+    class Removing(Handler):
+        async def handle(self, request: Request) -> Response | None:
+            response = await super().handle(request)
+            return response and replace(response, body=b"")
+
+    n2 = Removing(identity=Identity("n2", [SECRET]), forward=echo)
+    async with Listener(n2, "127.0.0.1", 0) as listener, a_layer("n1") as n1:
+        with pytest.raises(ForwardError, match="changed on its way") as caught:
+            await n1.forward(local(listener.port), "apply", b"x", 10)
+        assert caught.value.outcome is Outcome.UNKNOWN
 
 
 def test_a_call_that_the_application_refused_is_not_sent_again(on_loop: ServerKind) -> None:

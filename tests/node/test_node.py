@@ -33,6 +33,7 @@ from rafthttp import (
     TimedOutError,
 )
 from rafthttp.http import ForwardRequest, ForwardResponse, bearer_token, token_headers
+from rafthttp.http.identity import Role
 from rafthttp.node.notes import PENDING_JOIN
 from rafthttp.raft.cluster_id import CLUSTER_ID
 from rafthttp.raft.errors import CorruptLogError, DataDirectoryError
@@ -247,10 +248,10 @@ async def test_a_command_that_the_leader_refused_unread_is_sent_again() -> None:
     async with cluster() as nodes:
         handler = nodes[0].handler
         assert handler is not None
-        inner, handler._forwards_max = handler._forwards_max, 0
+        inner, handler._budgets[Role.MEMBER].calls_max = handler._budgets[Role.MEMBER].calls_max, 0
 
         def admit() -> None:
-            handler._forwards_max = inner
+            handler._budgets[Role.MEMBER].calls_max = inner
 
         asyncio.get_running_loop().call_later(0.2, admit)
         assert await nodes[1].apply(msgpack.packb("once")) == "once"

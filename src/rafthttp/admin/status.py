@@ -58,6 +58,7 @@ async def status(node: Node, request: Request) -> Response:
             "servers": servers,
             "member": node.is_member,
             "join_error": node.join_error,
+            "conflict": None if node.handler is None else node.handler.conflict.text,
             "health": _health(node.health()),
             "stats": raft.stats(),
         }

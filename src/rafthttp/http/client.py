@@ -10,12 +10,13 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
-from dataclasses import dataclass, field, replace
-from typing import Final
+from contextlib import nullcontext
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
 
 from rafthttp.http.access import HeadersFactory, ip_address
-from rafthttp.http.connection import ClientConnection, ClientResponse
-from rafthttp.http.dial import Dial, early_close_text, guarded
+from rafthttp.http.connection import ClientConnection, ClientResponse, HandshakeReceiver
+from rafthttp.http.dial import Dial, guarded
 from rafthttp.http.handshake import ClientHandshake, printable
 from rafthttp.http.identity import NOBODY, Identity
 from rafthttp.http.messages import (
@@ -51,6 +52,19 @@ IDLE_CONNECTIONS_MAX: Final = 16
 IDLE_SECONDS_MAX: Final = 4.0
 """A connection that was idle for longer is not used again. uvicorn closes it after 5 s, and a call
 that is sent at that moment has an unknown outcome."""
+
+
+class _Request(NamedTuple):
+    """A request that does not become a stream; see `MemberClient.call`."""
+
+    method: str
+    query: str
+    body: bytes
+    response_size_bytes_max: int
+    keep_alive: bool
+
+
+_WHO_ARE_YOU: Final = _Request("GET", "", b"", INTRODUCTION_SIZE_BYTES_MAX, keep_alive=False)
 
 
 @dataclass(slots=True)
@@ -115,7 +129,7 @@ class MemberClient:
                 return await self._upgrade(address, receiver_id, handshake_type, timeout)
             except HandshakeError as refusal:
                 # Some web servers turn every refusal of a WebSocket into a 403.
-                if refusal.status not in (401, 403) or not receiver_id:
+                if refusal.status not in (401, 403):
                     raise
                 self._forget(address, receiver_id)
                 if await self._receiver(address, timeout) == receiver_id:
@@ -133,37 +147,18 @@ class MemberClient:
 
     async def _introduce(self, address: ServerAddress, timeout: float) -> tuple[str, bytes]:
         """Return the run id of the member's process, too; "" for a trusted host."""
-        identity = self._identity
-        assert identity is not None, "only members with an identity ask"
-        connection: ClientConnection | None = None
+        assert self._identity is not None, "only members with an identity ask"
         try:
-            async with asyncio.timeout(timeout):
-                connection = ClientConnection(await self._dial(address, timeout))
-                headers = (*await self._request_headers(address), ("Connection", "close"))
-                proof = identity.sign_request(NOBODY, "GET", "", headers)
-                response = await connection.send(
-                    "GET",
-                    self.path,
-                    (*headers, *proof),
-                    b"",
-                    response_size_bytes_max=INTRODUCTION_SIZE_BYTES_MAX,
-                )
-                if identity.trusts(ip_address(connection.client)) and not _has_signature(response):
-                    self._run_ids[address] = ""  # a member in Go
-                    return "", b""
-                response, signature = self._check(address, proof, response)
-        except TimeoutError as error:
-            raise PeerUnreachableError(
-                f"{address} did not answer within {timeout:.3g} s"
-            ) from error
-        except OSError as error:
-            raise PeerUnreachableError(f"no response from {address}: {error}") from error
-        finally:
-            if connection is not None:
-                connection.abort()
-        if response.status != 200 or signature is None:
+            response, signature = await self._exchange(address, NOBODY, _WHO_ARE_YOU, timeout)
+        except PeerUnreachableError as error:
+            error.never_sent = True  # of the request that needed the answer
+            raise
+        if signature is None:
+            self._run_ids[address] = ""
+            return "", b""
+        if response.status != 200:
             reason = printable(response.body)
-            raise PeerUnreachableError(f"{address} answered {response.status}: {reason}")
+            raise _no_response(f"{address} answered {response.status}: {reason}", None)
         self._run_ids[address] = signature.nonce
         return signature.nonce, response.body
 
@@ -179,7 +174,7 @@ class MemberClient:
         try:
             proof = self._sign(address, receiver_id, stream.client, "GET", "", headers)
             handshake = handshake_type(self.path, (*headers, *proof))
-            receiver = _HandshakeReceiver(handshake, is_tls=stream.is_tls)
+            receiver = HandshakeReceiver(handshake, is_tls=stream.is_tls)
             stream.start(receiver)
             stream.write(handshake.request())
             try:
@@ -230,17 +225,13 @@ class MemberClient:
             PeerUnreachableError: There is no response. `never_sent` says whether the member cannot
                 have received any of the request.
         """
+        request = _Request(method, query, body, response_size_bytes_max, keep_alive)
         deadline = time.monotonic() + timeout
         refused_by = ""
         while True:
-            response, receiver_id = await self._call(
-                address,
-                method,
-                query,
-                body,
-                max(deadline - time.monotonic(), 0.001),
-                response_size_bytes_max,
-                keep_alive=keep_alive,
+            receiver_id = await self._receiver(address, _seconds_until(deadline))
+            response, _ = await self._exchange(
+                address, receiver_id, request, _seconds_until(deadline)
             )
             nothing_done = response.headers.get(OUTCOME_HEADER) == "definite"
             if response.status != 401 or not nothing_done or receiver_id == refused_by:
@@ -249,29 +240,23 @@ class MemberClient:
             self._forget(address, receiver_id)
             refused_by = receiver_id
 
-    async def _call(
-        self,
-        address: ServerAddress,
-        method: str,
-        query: str,
-        body: bytes,
-        timeout: float,
-        response_size_bytes_max: int,
-        *,
-        keep_alive: bool,
-    ) -> tuple[ClientResponse, str]:
-        """Return the run id of the process that the request was meant for, too."""
+    async def _exchange(
+        self, address: ServerAddress, receiver_id: str, request: _Request, timeout: float
+    ) -> tuple[ClientResponse, Signature | None]:
+        """Send a request once, signed for the process `receiver_id`, and check the response."""
+        method, query, body, response_size_bytes_max, keep_alive = request
         member = self._members.get(address)
         if member is None:
             member = self._members[address] = _Member()
         member.calls += 1
         connection: ClientConnection | None = None
+        # Streams need introductions, too, so these do not wait behind calls that hang.
+        slot = nullcontext() if receiver_id == NOBODY else member.slots
         try:
-            async with asyncio.timeout(timeout), member.slots:
+            async with asyncio.timeout(timeout), slot:
                 headers = await self._request_headers(address)
                 if not keep_alive:
                     headers = (*headers, ("Connection", "close"))
-                receiver_id = await self._receiver(address, timeout)
                 if self._closed:
                     raise ConnectionResetError("this server is shutting down")
                 connection = self._idle_connection(member) if keep_alive else None
@@ -283,21 +268,22 @@ class MemberClient:
                 proof = self._sign(address, receiver_id, connection.client, method, query, headers)
                 response = await connection.send(
                     method,
-                    f"{self.path}?{query}",
+                    f"{self.path}?{query}" if query else self.path,
                     (*headers, *proof),
                     body,
                     response_size_bytes_max=response_size_bytes_max,
                 )
-                response, _ = self._check(address, proof, response)
+                if receiver_id == NOBODY and self._is_member_in_go(connection, response):
+                    proof = ()
+                checked = self._check(address, proof, response)
             self._keep(member, connection)
         except TimeoutError as error:
-            text = f"{address} did not answer within {timeout:.3g} s"
-            raise _no_response(text, connection) from error
+            raise _no_response(_too_slow(address, timeout), connection) from error
         except (TransportError, OSError) as error:
             text = str(error) if connection is None else f"no response from {address}: {error}"
             raise _no_response(text, connection) from error
         else:
-            return response, receiver_id
+            return checked
         finally:
             if connection is not None and connection in self._busy:
                 self._busy.discard(connection)
@@ -346,12 +332,30 @@ class MemberClient:
         if self._identity is None:
             return ""
         run_id = self._run_ids.get(address)
-        if run_id is None:
-            async with self._asking.setdefault(address, asyncio.Lock()):  # one call asks for all
+        if run_id is not None:
+            return run_id
+        asking = self._asking.setdefault(address, asyncio.Lock())  # one call asks for all
+        try:
+            async with asyncio.timeout(timeout), asking:
                 run_id = self._run_ids.get(address)
                 if run_id is None:
                     run_id, _ = await self._introduce(address, timeout)
-        return run_id
+                return run_id
+        except TimeoutError as error:
+            raise _no_response(_too_slow(address, timeout), None) from error
+
+    def _is_member_in_go(self, connection: ClientConnection, response: ClientResponse) -> bool:
+        """Return whether a trusted host answered a GET without `Upgrade` as Go does.
+
+        A node that is starting (503) or has another secret (403) does not sign either. Taken for a
+        member in Go, it would count as having state, and never get a signed request again.
+        """
+        return (
+            response.status == 400
+            and SIGNATURE_HEADER not in response.headers
+            and self._identity is not None
+            and self._identity.trusts(ip_address(connection.client))
+        )
 
     def _forget(self, address: ServerAddress, run_id: str) -> None:
         """Ask again who is at an address, unless another call has done so already."""
@@ -400,11 +404,10 @@ class MemberClient:
                     f"{address} answered {response.status} without a member's signature: do both"
                     " servers have the same secret?"
                 )
-            if response.body and signature.fields.get(DIGEST_HEADER.lower()) != digest(
-                response.body
-            ):
+            if not signature.covers(response.body):
                 raise PeerUnreachableError(f"the response of {address} was changed on its way")
-            response = replace(response, headers=Headers(signature.fields.items()))
+            signed = Headers(signature.fields.items())
+            response = ClientResponse(response.status, signed, response.body)
         theirs, ours = response.headers.get(CLUSTER_ID_HEADER), self._cluster_id()
         if theirs is not None and ours is not None and theirs != ours:
             raise PeerUnreachableError(
@@ -437,50 +440,15 @@ class MemberClient:
             member.idle.append((connection, time.monotonic()))
 
 
-def _has_signature(response: ClientResponse) -> bool:
-    return SIGNATURE_HEADER in response.headers
+def _seconds_until(deadline: float) -> float:
+    return max(deadline - time.monotonic(), 0.001)
+
+
+def _too_slow(address: ServerAddress, timeout: float) -> str:
+    return f"{address} did not answer within {timeout:.3g} s"
 
 
 def _no_response(text: str, connection: ClientConnection | None) -> PeerUnreachableError:
     error = PeerUnreachableError(text)
     error.never_sent = connection is None or not connection.sent
     return error
-
-
-class _HandshakeReceiver:
-    """Passes what a stream receives to a `ClientHandshake`, and completes a future."""
-
-    def __init__(self, handshake: ClientHandshake, *, is_tls: bool) -> None:
-        self._handshake = handshake
-        self._is_tls = is_tls
-        self.established: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-
-    def data_received(self, data: bytes) -> None:
-        """Read a part of the response. The handshake keeps the bytes behind the 101."""
-        if self.established.done():
-            # The 101 has been read, but the waiting task has not run yet.
-            self._handshake.leftover += data
-            return
-        try:
-            if self._handshake.receive(data):
-                self.established.set_result(None)
-        except HandshakeError as error:
-            self.established.set_exception(error)
-
-    def closed(self, error: Exception | None) -> None:
-        """Fail the handshake, unless it is complete."""
-        if self.established.done():
-            return
-        reason = HandshakeError(early_close_text(error, is_tls=self._is_tls))
-        if error is None and not self._is_tls:
-            try:
-                self._handshake.receive(b"")
-            except HandshakeError as refusal:
-                reason = refusal
-        self.established.set_exception(reason)
-
-    def pause_writing(self) -> None:
-        """Do nothing: a request head is far smaller than the write buffer."""
-
-    def resume_writing(self) -> None:
-        """See `pause_writing`."""

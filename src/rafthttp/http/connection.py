@@ -1,4 +1,4 @@
-"""One HTTP/1.1 connection to another member, for requests that do not become a stream.
+"""One HTTP/1.1 connection to another member: for calls, or until it becomes a stream.
 
 `MemberClient` decides what is sent on it. The connection records whether the member may have
 received any byte of a request, because then the request must not be sent again.
@@ -12,8 +12,15 @@ from dataclasses import dataclass
 import h11
 
 from rafthttp.http.dial import early_close_text
-from rafthttp.http.handshake import HEAD_SIZE_BYTES_MAX
+from rafthttp.http.handshake import (
+    NOT_HTTP,
+    ClientHandshake,
+    request_head,
+    response_parser,
+    usual_response,
+)
 from rafthttp.http.messages import HeaderFields, Headers
+from rafthttp.raft.errors import HandshakeError
 from rafthttp.raft.transport.socket_stream import TransportStream
 
 
@@ -36,7 +43,10 @@ class ClientConnection:
     def __init__(self, stream: TransportStream) -> None:
         self.sent = False
         self._stream = stream
-        self._http = h11.Connection(h11.CLIENT, HEAD_SIZE_BYTES_MAX)
+        self._http: h11.Connection | None = None
+        """Created only for a response other than the usual 200."""
+        self._is_idle = True
+        self._is_last = False
         self._response: asyncio.Future[ClientResponse] | None = None
         self._head: h11.Response | None = None
         self._chunks: list[bytes] = []
@@ -53,7 +63,7 @@ class ClientConnection:
     @property
     def reusable(self) -> bool:
         """Whether the connection can carry another request."""
-        return not self._broken and not self._stream.is_closing and self._http.our_state is h11.IDLE
+        return not self._broken and not self._stream.is_closing and self._is_idle
 
     async def send(
         self,
@@ -79,13 +89,11 @@ class ClientConnection:
         self._chunks.clear()
         self._size_bytes = 0
         self._size_bytes_max = response_size_bytes_max
-        fields = [*headers, ("Content-Length", str(len(body)))]
-        data = self._http.send(h11.Request(method=method, target=target, headers=fields)) or b""
-        if body:
-            data += self._http.send(h11.Data(data=body)) or b""
-        data += self._http.send(h11.EndOfMessage()) or b""
+        head = request_head(method, target, (*headers, ("Content-Length", str(len(body)))))
+        self._http, self._is_idle = None, False
+        self._is_last = ("Connection", "close") in headers
         self.sent = True
-        self._stream.write(data)
+        self._stream.write(head + body)
         return await self._response
 
     def abort(self) -> None:
@@ -100,6 +108,16 @@ class ClientConnection:
         if self._response is None or self._response.done():
             self._fail(ConnectionResetError("the member sent bytes without a request"))
             return
+        if self._http is None and (usual := usual_response(data, b"200")) is not None:
+            headers, body = usual
+            if (
+                headers.get_all("Content-Length") == (str(len(body)),)
+                and len(body) <= self._size_bytes_max
+                and "Transfer-Encoding" not in headers
+                and "Connection" not in headers
+            ):
+                self._finish(ClientResponse(200, headers, body), reusable=True)
+                return
         self._parse(data)
 
     def closed(self, error: Exception | None) -> None:
@@ -116,7 +134,7 @@ class ClientConnection:
         """See `pause_writing`."""
 
     def _parse(self, data: bytes) -> None:
-        http = self._http
+        http = self._http = self._http or response_parser()
         try:
             http.receive_data(data)
             while True:
@@ -131,29 +149,70 @@ class ClientConnection:
                         return
                     self._chunks.append(bytes(event.data))
                 elif isinstance(event, h11.EndOfMessage):
-                    self._finish()
+                    self._finish_parsed(http)
                     return
                 elif not isinstance(event, h11.InformationalResponse):
                     return  # h11 needs more data, or the connection has ended
-        except h11.RemoteProtocolError as error:
-            self._fail(ConnectionAbortedError(f"the response is not HTTP/1.1: {error}"))
+        except h11.RemoteProtocolError:
+            self._fail(ConnectionAbortedError(NOT_HTTP))
 
-    def _finish(self) -> None:
-        head, response, http = self._head, self._response, self._http
+    def _finish_parsed(self, http: h11.Connection) -> None:
+        head = self._head
         assert head is not None, "h11 yields the head first"
-        assert response is not None, "checked before parsing"
-        is_complete = http.our_state is h11.DONE and http.their_state is h11.DONE
-        if is_complete and not http.trailing_data[0]:
-            http.start_next_cycle()
-        else:
-            # The next request would take the bytes behind this response for its own response.
+        self._finish(
+            ClientResponse(head.status_code, Headers(list(head.headers)), b"".join(self._chunks)),
+            # The next request would take bytes behind this response for its own response.
+            reusable=http.their_state is h11.DONE and not http.trailing_data[0],
+        )
+
+    def _finish(self, response: ClientResponse, *, reusable: bool) -> None:
+        assert self._response is not None, "checked before parsing"
+        self._response.set_result(response)
+        self._is_idle = True
+        if self._is_last or not reusable:
             self.abort()
-        headers = Headers(list(head.headers))
-        if not response.done():
-            response.set_result(ClientResponse(head.status_code, headers, b"".join(self._chunks)))
 
     def _fail(self, error: ConnectionError) -> None:
         self._broken = True
         if self._response is not None and not self._response.done():
             self._response.set_exception(error)
         self._stream.abort()
+
+
+class HandshakeReceiver:
+    """Passes what a stream receives to a `ClientHandshake`, and completes a future."""
+
+    def __init__(self, handshake: ClientHandshake, *, is_tls: bool) -> None:
+        self._handshake = handshake
+        self._is_tls = is_tls
+        self.established: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+    def data_received(self, data: bytes) -> None:
+        """Read a part of the response. The handshake keeps the bytes behind the 101."""
+        if self.established.done():
+            # The 101 has been read, but the waiting task has not run yet.
+            self._handshake.leftover += data
+            return
+        try:
+            if self._handshake.receive(data):
+                self.established.set_result(None)
+        except HandshakeError as error:
+            self.established.set_exception(error)
+
+    def closed(self, error: Exception | None) -> None:
+        """Fail the handshake, unless it is complete."""
+        if self.established.done():
+            return
+        reason = HandshakeError(early_close_text(error, is_tls=self._is_tls))
+        if error is None and not self._is_tls:
+            try:
+                self._handshake.receive(b"")
+            except HandshakeError as refusal:
+                reason = refusal
+        self.established.set_exception(reason)
+
+    def pause_writing(self) -> None:
+        """Do nothing: a request head is far smaller than the write buffer."""
+
+    def resume_writing(self) -> None:
+        """See `pause_writing`."""

@@ -14,10 +14,9 @@ after it.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, MutableMapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Any, Final, TypeAlias
 from weakref import WeakKeyDictionary
 
@@ -32,8 +31,10 @@ from rafthttp.http.access import (
     allow_loopback,
 )
 from rafthttp.http.admission import asks_who_this_is, check_signature
+from rafthttp.http.bodies import CallBudget, drain
 from rafthttp.http.carriers import AcceptUpgrade, check_stream_request
 from rafthttp.http.closable_queue import ClosableQueue, QueueClosedError
+from rafthttp.http.conflict import Conflict
 from rafthttp.http.handshake import printable
 from rafthttp.http.identity import Identity, Role
 from rafthttp.http.membership import ChangeKind, ChangeRequest, refusal_of
@@ -68,10 +69,6 @@ log: Final = logging.getLogger("rafthttp.http")
 
 FORWARD_SIZE_BYTES_MAX: Final = 17 << 20
 """Largest body of a forwarded call: the largest entry by default (16 MiB) and its envelope."""
-
-DRAIN_SECONDS: Final = 1.0
-DRAIN_SIZE_BYTES_MAX: Final = 64 << 20
-"""For how long, and how much, the body of a refused request is read before the response."""
 
 ASGI_UPGRADE_SECONDS_MAX: Final = 3.0
 """How long an upgrade may wait to be authorised and accepted if the web server keeps its socket.
@@ -132,7 +129,7 @@ class Handler:
         requests_max: Change requests that may wait, which are rare; more get 503.
         upgrades_max: Upgrades that may wait; more get 503. When a cluster of 50 restarts, each
             member gets a few from every other member.
-        forwards_max: Forwarded calls in progress; more get 503.
+        forwards_max: Calls in progress for each role (`bodies.py`); more get 503.
         forward_size_bytes_max: Largest body of a forwarded call; a larger one gets 413.
         identity: Proves this server's id to other members, and checks theirs. Without it, every
             request that `authorize` allows is a member's, as in Go.
@@ -146,6 +143,7 @@ class Handler:
         port: The local port of the latest request, if the web server provides it.
         first_request_at: The event loop's time at the first request, None before it.
         join_refusal: Why this server adds no others, if it does not.
+        conflict: Whether a member of another cluster takes this server for one of its own.
 
     Raises:
         ConfigError: A timeout is not positive, or the cluster id is not valid.
@@ -176,6 +174,7 @@ class Handler:
         self.port: int | None = None
         self.first_request_at: float | None = None
         self.join_refusal = ""
+        self.conflict = Conflict()
         self._unchecked: WeakKeyDictionary[Stream, str] = WeakKeyDictionary()
         """Streams accepted while `cluster_id` was None, with the cluster id that their peer
         sent."""
@@ -189,9 +188,7 @@ class Handler:
         self._upgrades: ClosableQueue[_Upgrade] = ClosableQueue(upgrades_max)
         self._requests: ClosableQueue[ChangeRequest] = ClosableQueue(requests_max)
         self._unanswered: set[ChangeRequest] = set()
-        self._forwards = 0
-        self._forwards_max = forwards_max
-        self._forward_size_bytes_max = forward_size_bytes_max
+        self._budgets = {role: CallBudget(forwards_max, forward_size_bytes_max) for role in Role}
 
     # -- for the server's owner
 
@@ -289,7 +286,8 @@ class Handler:
         headers = response.headers
         if response.body:
             headers = (*headers, (DIGEST_HEADER, digest(response.body)))
-        return replace(response, headers=self._signed(request.signature, response.status, headers))
+        headers = self._signed(request.signature, response.status, headers)
+        return Response(response.status, response.body, headers, response.close)
 
     async def _respond(self, request: Request) -> Response | None:
         if self.first_request_at is None:
@@ -300,7 +298,7 @@ class Handler:
         except RequestRefusedError as error:
             log.debug("refused %s from %s: %s", request.method, request.client, error)
             if error.status != 408:
-                await _drain(request)
+                await drain(request)
             return text_response(error.status, str(error), error.headers, close=True)
         except ConnectionError as error:
             log.debug("%s disconnected before the response: %s", request.client, error)
@@ -369,10 +367,14 @@ class Handler:
         """Refuse a member of another cluster, if both sides know their cluster."""
         theirs = request.headers.get(CLUSTER_ID_HEADER)
         if theirs is not None and self._cluster_id is not None and theirs != self._cluster_id:
+            theirs = printable(theirs, validation.CLUSTER_ID_LENGTH_MAX)
+            signature = request.signature
+            if signature and self.identity and self.identity.role(signature) is Role.MEMBER:
+                self.conflict.note(printable(signature.server_id), theirs, self._cluster_id)
             raise RequestRefusedError(
                 409,
-                f"this server belongs to the cluster {self._cluster_id},"
-                f" you to {printable(theirs, validation.CLUSTER_ID_LENGTH_MAX)}",
+                f"this server belongs to the cluster {self._cluster_id}, you to {theirs}",
+                headers=NOTHING_DONE,
             )
 
     async def _upgrade(self, request: Request, deadline: float) -> None:
@@ -442,24 +444,14 @@ class Handler:
             op = validation.parse_operation(fields.get("op", ""))
         except ValueError as error:
             raise RequestRefusedError(400, str(error)) from None
-        if self._forwards >= self._forwards_max:
-            raise RequestRefusedError(503, "too many forwarded calls", headers=NOTHING_DONE)
-        self._forwards += 1
-        try:
-            try:
-                async with asyncio.timeout(self.timeout):
-                    body = await request.read_body(self._forward_size_bytes_max)
-            except TimeoutError:
-                raise RequestRefusedError(408, "the body did not arrive in time") from None
-            signature = request.signature
-            if body and signature and signature.fields.get(DIGEST_HEADER.lower()) != digest(body):
-                raise RequestRefusedError(400, "the body was changed", headers=NOTHING_DONE)
-            client = None
-            if signature and self.identity and self.identity.role(signature) is not Role.MEMBER:
-                client = signature.server_id
-            answer = await forward(ForwardRequest(op, request.headers, body, principal, client))
-        finally:
-            self._forwards -= 1
+        signature = request.signature
+        role = self.identity.role(signature) if signature and self.identity else Role.MEMBER
+        client = signature.server_id if signature and role is not Role.MEMBER else None
+        answer = await self._budgets[role].run(
+            request,
+            self.timeout,
+            lambda body: forward(ForwardRequest(op, request.headers, body, principal, client)),
+        )
         return Response(answer.status, answer.body, (*answer.headers, *self._response_headers()))
 
     def _response_headers(self) -> HeaderFields:
@@ -481,18 +473,3 @@ class Handler:
     @staticmethod
     def _shutting_down() -> RequestRefusedError:
         return RequestRefusedError(503, "the server is shutting down", headers=NOTHING_DONE)
-
-
-async def _drain(request: Request) -> None:
-    """Read and drop the rest of a refused request's body, so that the client reads the refusal.
-
-    The connection is closed after a refusal. A client that is still sending its body would get a
-    connection reset instead of the reason, and would take the outcome of its call for unknown.
-    """
-    if not request.has_body or "Expect" in request.headers:
-        return
-    with contextlib.suppress(TimeoutError, ConnectionError, RequestRefusedError):
-        async with asyncio.timeout(DRAIN_SECONDS):
-            size_bytes = 0
-            while size_bytes <= DRAIN_SIZE_BYTES_MAX and (chunk := await request.read_chunk()):
-                size_bytes += len(chunk)

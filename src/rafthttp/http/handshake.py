@@ -14,12 +14,11 @@ carrier.
 from __future__ import annotations
 
 import re
-from functools import lru_cache
 from typing import Final
 
 import h11
 
-from rafthttp.http.messages import CLUSTER_ID_HEADER, HeaderFields, Headers, Request
+from rafthttp.http.messages import HeaderFields, Headers, Request
 from rafthttp.raft.errors import HandshakeError, RequestRefusedError, one_line
 
 RAFT_PROTOCOL: Final = "raft"
@@ -35,12 +34,14 @@ REFUSAL_SIZE_BYTES_MAX: Final = 1 << 10
 INTERIM_RESPONSES_MAX: Final = 8
 """1xx responses accepted before the 101. Servers send at most one (100 or 103)."""
 
-# The 101 as this package and Go send it; h11 parses any other. Incomplete data does not match.
-_RAFT_101: Final = re.compile(
-    rb"HTTP/1\.1 101 Switching Protocols\r\nUpgrade: raft\r\n(?:Connection: Upgrade\r\n)?"
-    rb"(?:" + CLUSTER_ID_HEADER.encode("ascii") + rb": ([!-~]{1,255})\r\n)?\r\n"
+NOT_HTTP: Final = "the response is not HTTP/1.1"
+"""Without the parser's reason, which quotes what some other service at that address has sent."""
+
+_USUAL_HEAD: Final = re.compile(
+    rb"HTTP/1\.1 (101|200) [ -~]*+\r\n((?:[A-Za-z0-9-]++: (?! )[ -~]++(?<! )\r\n)++)\r\n"
 )
 
+_TEXT: Final = b"\t" + bytes(range(0x20, 0x7F))
 _HOST: Final = re.compile(r"[\x21-\x7e]*")
 
 
@@ -89,13 +90,38 @@ def switching_protocols(protocol: str, headers: HeaderFields) -> bytes:
 # -- the side that dials
 
 
-@lru_cache(maxsize=32)
-def _upgrade_request(path: str, fields: HeaderFields) -> tuple[h11.Request, bytes]:
-    """Return a GET and its bytes. Cached, because a server sends the same few many times."""
-    request = h11.Request(method="GET", target=path, headers=list(fields))
-    connection = h11.Connection(h11.CLIENT)
-    data = connection.send(request) or b""
-    return request, data + (connection.send(h11.EndOfMessage()) or b"")
+def request_head(method: str, target: str, fields: HeaderFields) -> bytes:
+    """Return the head of a request. The caller has checked the fields.
+
+    Raises:
+        ValueError: A part is not ASCII, or contains a line break or another control character.
+    """
+    head = "\r\n".join((f"{method} {target} HTTP/1.1", *map(": ".join, fields), "\r\n"))
+    data = head.encode("ascii")
+    if data.translate(None, _TEXT) != b"\r\n" * (len(fields) + 2):
+        raise ValueError("a part of the request head contains a control character")
+    return data
+
+
+def usual_response(data: bytes, status: bytes) -> tuple[Headers, bytes] | None:
+    """Return the headers of a response and the bytes behind them, several times faster than h11.
+
+    It only reads a whole head with this status, in the plain form that members send. For anything
+    else it returns None, and `response_parser` decides.
+    """
+    head = _USUAL_HEAD.match(data, 0, HEAD_SIZE_BYTES_MAX)
+    if head is None or head[1] != status:
+        return None
+    lines = head[2].decode("ascii").splitlines()
+    return Headers([line.partition(": ")[::2] for line in lines]), data[head.end() :]
+
+
+def response_parser(*fields: tuple[str, str]) -> h11.Connection:
+    """Return a parser for the response to a request with these fields (not a HEAD or CONNECT)."""
+    parser = h11.Connection(h11.CLIENT, HEAD_SIZE_BYTES_MAX)
+    parser.send(h11.Request(method="GET", target="/", headers=[("Host", "member"), *fields]))
+    parser.send(h11.EndOfMessage())
+    return parser
 
 
 class ClientHandshake:
@@ -115,7 +141,6 @@ class ClientHandshake:
     """
 
     protocol = RAFT_PROTOCOL
-    _known_101: re.Pattern[bytes] | None = _RAFT_101
 
     def __init__(self, path: str, headers: HeaderFields) -> None:
         self.leftover = b""
@@ -124,7 +149,7 @@ class ClientHandshake:
         self.status: int | None = None
         self._body = bytearray()
         fields = (*headers, ("Upgrade", self.protocol), ("Connection", "Upgrade"))
-        self._request, self._data = _upgrade_request(path, fields)
+        self._data = request_head("GET", path, fields)
         # Created only for a response other than the usual 101.
         self._parser: h11.Connection | None = None
 
@@ -138,12 +163,8 @@ class ClientHandshake:
         Raises:
             HandshakeError: There will be no stream. `status` is set if the peer responded.
         """
-        pattern = self._known_101 if self._parser is None else None
-        if pattern is not None and (known := pattern.match(data)) is not None:
-            if known[1] is not None:
-                self.response_headers = Headers([(CLUSTER_ID_HEADER.encode(), known[1])])
-            self.leftover = data[known.end() :]
-            return True
+        if self._parser is None and (usual := usual_response(data, b"101")) is not None:
+            return self._established(*usual)
         connection = self._connection
         try:
             connection.receive_data(data)
@@ -153,14 +174,12 @@ class ClientHandshake:
                 raise self._refusal() from error
             if not data:
                 raise HandshakeError("the peer closed the connection without a response") from error
-            raise HandshakeError(f"the response is not HTTP/1.1: {error}") from error
+            raise HandshakeError(NOT_HTTP) from error
 
     @property
     def _connection(self) -> h11.Connection:
         if self._parser is None:
-            self._parser = h11.Connection(h11.CLIENT, HEAD_SIZE_BYTES_MAX)
-            self._parser.send(self._request)
-            self._parser.send(h11.EndOfMessage())
+            self._parser = response_parser(("Upgrade", self.protocol))
         return self._parser
 
     def _read_events(self, *, at_end: bool) -> bool:
@@ -168,7 +187,8 @@ class ClientHandshake:
             event = self._connection.next_event()
             if isinstance(event, h11.InformationalResponse):
                 if event.status_code == 101:
-                    return self._established(event)
+                    leftover = self._connection.trailing_data[0]
+                    return self._established(Headers(list(event.headers)), leftover)
                 self._interim_responses += 1
                 if self._interim_responses > INTERIM_RESPONSES_MAX:
                     raise HandshakeError("too many 1xx responses before the 101")
@@ -186,11 +206,10 @@ class ClientHandshake:
             elif event is h11.NEED_DATA or event is h11.PAUSED:
                 return False
 
-    def _established(self, event: h11.InformationalResponse) -> bool:
-        headers = Headers(list(event.headers))
+    def _established(self, headers: Headers, leftover: bytes) -> bool:
         self._check_established(headers)
         self.response_headers = headers
-        self.leftover = self._connection.trailing_data[0]
+        self.leftover = leftover
         return True
 
     def _check_established(self, headers: Headers) -> None:

@@ -204,8 +204,8 @@ class _Counts:
             self._below = (shifted | 1) & ((1 << COUNTS_KEPT) - 1)
             self._highest = number
             return True
-        bit = 1 << -ahead
-        if -ahead >= COUNTS_KEPT or self._below & bit:
+        # The bound comes first: the sender chooses the number, and so the size of the shift.
+        if -ahead >= COUNTS_KEPT or self._below >> -ahead & 1:
             return False
-        self._below |= bit
+        self._below |= 1 << -ahead
         return True

@@ -53,22 +53,27 @@ PeerCertificate: TypeAlias = Mapping[str, Any]
 class Headers:
     """Received header fields in order; names compare without case (RFC 9110 §5.1). Immutable."""
 
-    __slots__ = ("_items",)
+    __slots__ = ("_first", "_items")
 
     def __init__(self, items: Iterable[tuple[bytes, bytes]] | Iterable[tuple[str, str]]) -> None:
-        self._items = tuple((_text(name).lower(), _text(value)) for name, value in items)
+        self._items = [
+            (
+                (name if isinstance(name, str) else name.decode("latin-1")).lower(),
+                value if isinstance(value, str) else value.decode("latin-1"),
+            )
+            for name, value in items
+        ]
+        self._first = dict(reversed(self._items))
 
     def get(self, name: str) -> str | None:
         """Return the first value, or None."""
-        name = name.lower()
-        for key, value in self._items:
-            if key == name:
-                return value
-        return None
+        return self._first.get(name.lower())
 
     def get_all(self, name: str) -> tuple[str, ...]:
         """Return all values in order."""
-        name = name.lower()
+        name, first = name.lower(), self._first
+        if len(first) == len(self._items):  # no name occurs twice
+            return (first[name],) if name in first else ()
         return tuple(value for key, value in self._items if key == name)
 
     def tokens(self, name: str) -> tuple[str, ...]:
@@ -77,7 +82,7 @@ class Headers:
         return tuple(part.strip().lower() for part in parts if part.strip())
 
     def __contains__(self, name: str) -> bool:
-        return self.get(name) is not None
+        return name.lower() in self._first
 
     def __iter__(self) -> Iterator[tuple[str, str]]:
         return iter(self._items)
@@ -88,10 +93,6 @@ class Headers:
     def __repr__(self) -> str:
         # Names only: values may be credentials, and log lines contain this text.
         return f"Headers({[name for name, _ in self._items]})"
-
-
-def _text(raw: bytes | str) -> str:
-    return raw if isinstance(raw, str) else raw.decode("latin-1")
 
 
 @dataclass(slots=True, eq=False)
@@ -166,22 +167,6 @@ class Request:
         if len(fields) != len(pairs):
             raise RequestRefusedError(400, "the query contains a field twice")
         return fields
-
-    async def read_body(self, size_bytes_max: int) -> bytes:
-        """Read the whole body.
-
-        Raises:
-            RequestRefusedError: 413, the body is larger.
-            ConnectionError: The client has disconnected.
-        """
-        chunks: list[bytes] = []
-        size_bytes = 0
-        while chunk := await self.read_chunk():
-            size_bytes += len(chunk)
-            if size_bytes > size_bytes_max:
-                raise RequestRefusedError(413, f"the body is larger than {size_bytes_max} bytes")
-            chunks.append(chunk)
-        return b"".join(chunks)
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,12 +10,13 @@ This module computes and compares. `identity.py` decides which nonces are fresh.
 
 from __future__ import annotations
 
-import base64
 import hashlib
 import hmac
 import re
+from binascii import b2a_base64
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import Final
 
 from rafthttp.http.messages import Headers
@@ -40,7 +41,7 @@ _INPUT: Final = re.compile(
 _SIGNATURE: Final = re.compile(r"(?:^|, *)raft=(:[A-Za-z0-9+/]{43}=:)(?:$|, *)")
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Signature:
     """A signature that fits one of the secrets, and what it proves.
 
@@ -58,10 +59,15 @@ class Signature:
     value: str
     key: bytes = field(repr=False)
 
+    def covers(self, body: bytes) -> bool:
+        """Return whether this is the body that was signed. Only an empty one needs no digest."""
+        signed = self.fields.get("content-digest")
+        return not body if signed is None else signed == digest(body)
+
 
 def digest(body: bytes) -> str:
     """Return the value of `Content-Digest` for a body."""
-    return f"sha-256=:{base64.b64encode(hashlib.sha256(body).digest()).decode('ascii')}:"
+    return f"sha-256=:{b2a_base64(hashlib.sha256(body).digest(), newline=False).decode('ascii')}:"
 
 
 def sign_request(
@@ -104,7 +110,7 @@ def check_response(
 
 def signature_of(fields: Iterable[tuple[str, str]]) -> str:
     """Return the signature in the fields that `sign_request` made."""
-    return next(value for name, value in fields if name == SIGNATURE_HEADER).removeprefix("raft=")
+    return dict(fields)[SIGNATURE_HEADER].removeprefix("raft=")
 
 
 def _request_parts(method: str, query: str) -> tuple[str, str]:
@@ -138,8 +144,9 @@ def _sign(
 
 
 def _check(secrets: Iterable[bytes], parts: tuple[str, str], headers: Headers) -> Signature | None:
-    given = _INPUT.search(_joined(headers, SIGNATURE_INPUT_HEADER))
-    shown = _SIGNATURE.search(_joined(headers, SIGNATURE_HEADER))
+    # A list may be spread over several fields (RFC 9110 §5.3).
+    given = _INPUT.search(", ".join(headers.get_all(SIGNATURE_INPUT_HEADER)))
+    shown = _SIGNATURE.search(", ".join(headers.get_all(SIGNATURE_HEADER)))
     if given is None or shown is None:
         return None
     parameters, covered, server_id, nonce = given.groups()
@@ -162,14 +169,16 @@ def _check(secrets: Iterable[bytes], parts: tuple[str, str], headers: Headers) -
     return None
 
 
-def _joined(headers: Headers, name: str) -> str:
-    """Return a list that may be spread over several fields (RFC 9110 §5.3)."""
-    values = headers.get_all(name)
-    return values[0] if len(values) == 1 else ", ".join(values)
+@lru_cache(maxsize=16)  # three roles, and a few secrets while one is replaced
+def _keyed(secret: bytes) -> hmac.HMAC:
+    """Return an HMAC to copy, which is faster than setting up its key again."""
+    return hmac.new(secret, digestmod="sha256")
 
 
 def _mac(secret: bytes, lines: str, parameters: str) -> str:
     """Sign the lines (RFC 9421 §2.5 and §3.3.3)."""
     # Latin-1 is what headers are on the wire; a signer never sends more than ASCII.
     text = f'{lines}"@signature-params": {parameters}'.encode("latin-1", "replace")
-    return f":{base64.b64encode(hmac.digest(secret, text, 'sha256')).decode('ascii')}:"
+    mac = _keyed(secret).copy()
+    mac.update(text)
+    return f":{b2a_base64(mac.digest(), newline=False).decode('ascii')}:"

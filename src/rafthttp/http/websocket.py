@@ -72,7 +72,6 @@ class WebSocketHandshake(ClientHandshake):
     """The WebSocket handshake on the side that dials; see `ClientHandshake`."""
 
     protocol = WEBSOCKET
-    _known_101 = None  # each 101 proves another key
 
     def __init__(self, path: str, headers: HeaderFields) -> None:
         key = base64.b64encode(secrets.token_bytes(16)).decode("ascii")

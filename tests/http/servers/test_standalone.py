@@ -23,6 +23,7 @@ from harness.servers.endpoints import (
 )
 from harness.waiting import until
 from rafthttp.http.handler import ForwardRequest, Handler
+from rafthttp.http.identity import Role
 from rafthttp.http.messages import ForwardResponse
 from rafthttp.http.servers import accepting
 from rafthttp.http.servers import standalone as listener_module
@@ -172,7 +173,7 @@ def test_closing_ends_connections_at_every_stage(on_loop: ServerKind) -> None:
             waiting.send(UPGRADE)
             await until(lambda: handler._upgrades._items)
             working.send(b"PUT /raft?op=x HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\n\r\n")
-            await until(lambda: handler._forwards)
+            await until(lambda: handler._budgets[Role.MEMBER].calls)
             await listener.close()
             assert receiver.ended
             for raw in (silent, waiting, working):

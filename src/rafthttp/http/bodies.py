@@ -1,0 +1,103 @@
+"""Receive the bodies of requests within limits of number, size and time.
+
+The limits hold on every web server, because `Handler` applies them, not an adapter.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from rafthttp.http.messages import NOTHING_DONE, ForwardResponse, Request
+from rafthttp.raft.errors import RequestRefusedError
+
+LARGEST_BODIES_MAX: Final = 8
+"""All bodies of a budget may take as much memory as this many of the largest: about 140 MiB by
+default, which is more than two followers send at a time (56 requests of 1 MiB each)."""
+
+DRAIN_SECONDS: Final = 1.0
+DRAIN_SIZE_BYTES_MAX: Final = 64 << 20
+"""For how long, and how much, the body of a refused request is read before the response."""
+
+
+class CallBudget:
+    """Limits the calls of one role that are being received or answered.
+
+    Each role has a budget of its own, so clients cannot crowd out members or administrators.
+
+    Args:
+        calls_max: Calls at a time.
+        body_size_bytes_max: Largest body of one call.
+
+    Attributes:
+        calls: Calls in progress.
+        size_bytes: What has arrived of their bodies.
+    """
+
+    def __init__(self, calls_max: int, body_size_bytes_max: int) -> None:
+        self.calls_max = calls_max
+        self.calls = 0
+        self.size_bytes = 0
+        self._body_size_bytes_max = body_size_bytes_max
+
+    async def run(
+        self,
+        request: Request,
+        timeout: float,
+        answer: Callable[[bytes], Awaitable[ForwardResponse]],
+    ) -> ForwardResponse:
+        """Receive the body of a call within `timeout` seconds, and return `answer(body)`.
+
+        Raises:
+            RequestRefusedError: Nothing was done. 503, the budget is used up; 413, the body is too
+                large; 408, it is too slow; 400, it is not the body that was signed.
+            ConnectionError: The client has disconnected.
+        """
+        if self.calls >= self.calls_max:
+            raise RequestRefusedError(503, "too many forwarded calls", headers=NOTHING_DONE)
+        self.calls += 1
+        received = bytearray()  # a list would take 40 bytes for each chunk of one byte
+        size_bytes = 0
+        try:
+            try:
+                async with asyncio.timeout(timeout):
+                    while chunk := await request.read_chunk():
+                        size_bytes += len(chunk)
+                        self.size_bytes += len(chunk)
+                        self._check_size(size_bytes)
+                        received += chunk
+                body = bytes(received)
+            except TimeoutError:
+                raise RequestRefusedError(408, "the body did not arrive in time") from None
+            finally:
+                received.clear()  # the traceback of a refusal would keep it
+            if request.signature is not None and not request.signature.covers(body):
+                raise RequestRefusedError(400, "the body was changed", headers=NOTHING_DONE)
+            return await answer(body)
+        finally:
+            self.calls -= 1
+            self.size_bytes -= size_bytes
+
+    def _check_size(self, body_size_bytes: int) -> None:
+        largest = self._body_size_bytes_max
+        if body_size_bytes > largest:
+            raise RequestRefusedError(413, f"the body is larger than {largest} bytes")
+        if self.size_bytes > LARGEST_BODIES_MAX * largest:
+            raise RequestRefusedError(503, "too much data is under way", headers=NOTHING_DONE)
+
+
+async def drain(request: Request) -> None:
+    """Read and drop the rest of a refused request's body, so that the client reads the refusal.
+
+    The connection is closed after a refusal. A client that is still sending its body would get a
+    connection reset instead of the reason, and would take the outcome of its call for unknown.
+    """
+    if not request.has_body or "Expect" in request.headers:
+        return
+    with contextlib.suppress(TimeoutError, ConnectionError, RequestRefusedError):
+        async with asyncio.timeout(DRAIN_SECONDS):
+            size_bytes = 0
+            while size_bytes <= DRAIN_SIZE_BYTES_MAX and (chunk := await request.read_chunk()):
+                size_bytes += len(chunk)

@@ -116,14 +116,14 @@ fuzz: $(STAMP)  ## search for inputs that cause errors, with atheris (MINUTES=5 
 	$(PIP_INSTALL) --editable '.[fuzz]'
 	$(BIN)/python -m fuzz.run --minutes $(or $(MINUTES),5) --jobs $(or $(FUZZERS),1) $(TARGETS)
 
-bench: $(STAMP)  ## compare the speed with hashicorp/raft, PySyncObj and etcd (QUICK=1: in 3 minutes)
+bench: $(STAMP)  ## compare the speed with Redis, etcd and other Raft libraries (MAIN=1: main rows; QUICK=1: one run each)
 	$(PIP_INSTALL) --editable '.[bench]'
 	@# The report names the systems that could not be installed.
 	@if command -v $(GO) >/dev/null; then $(MAKE) --no-print-directory interop || true; fi
 	@sh bench/peers/install.sh
 	@# Without a C compiler, the benchmark measures the package as plain Python.
 	@$(MAKE) --no-print-directory compiled || true
-	$(BIN)/python -m bench.compare $(if $(QUICK),--quick)
+	$(BIN)/python -m bench.compare $(if $(MAIN),--main) $(if $(QUICK),--quick)
 
 mutants: $(STAMP)  ## put known bugs into the code, one at a time, and check that the tests find each
 	$(BIN)/python -m harness.mutants tests/raft/core/testdata

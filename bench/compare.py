@@ -1,8 +1,8 @@
-"""Compare the speed with other systems: `make bench`, or in 3 minutes `make bench QUICK=1`.
+"""Compare the speed with other systems: `make bench`, or the main rows with `make bench MAIN=1`.
 
-    python -m bench.compare [--quick] [--only TEXT] [--directory DIR]
+    python -m bench.compare [--main] [--quick] [--only TEXT] [--directory DIR]
 
-For each row, two clusters of three processes run in turn on this machine. The measurements of
+For each row, the peer and both builds of raft-http get a load in turn. The measurements of
 `bench/figures` follow. The results are written to `build/bench`, as `results.json`, `results.md`
 and `results.svg`. Copy what is worth keeping to `docs/performance.md` and `docs/performance.svg`.
 """
@@ -11,8 +11,11 @@ from __future__ import annotations
 
 import argparse
 import importlib
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 from bench import report
 from bench.figures.figure import Measure
@@ -23,6 +26,7 @@ from bench.peers.base import FailedSampleError, Load, Make, MissingPeerError
 Goals = dict[int, float | None]
 
 FIGURES = (
+    "flush",
     "carriers",
     "dial",
     "snapshot",
@@ -35,71 +39,91 @@ FIGURES = (
     "wide_area",
 )
 RESULTS = Path(__file__).parents[1] / "build" / "bench"
+MAIN_FIGURES = ("flush", "dial")
 NOT_QUICK = ("growth", "failover")
 
 MEMORY = "memory, 64 B, against Go"
 FSYNC = "fsync, 64 B, against Go + boltdb"
 
 
-def plan() -> Iterator[tuple[str, Make, Make, int, Goals]]:
-    """Yield each comparison: title, raft-http, peer, size of a value, goal by number of clients."""
-    compiled = ours.is_built()
-    name = "ours, compiled" if compiled else "ours"
-    memory = ours.make(name, fsync=False, compiled=compiled)
-    fsync = ours.make(name, fsync=True, compiled=compiled)
-    go_memory, go_bolt = go.make("Go", bolt=False), go.make("Go", bolt=True)
-    go_memory_tuned = go.make("Go tuned", bolt=False, tuned=True)
-    go_bolt_tuned = go.make("Go tuned", bolt=True, tuned=True)
-    pysyncobj = pysyncobj_cluster.make("PySyncObj", journal=True)
-    yield MEMORY, memory, go_memory, 64, {1: 1.0, 64: 1.5, 512: 1.5}
-    yield f"{MEMORY} tuned", memory, go_memory_tuned, 64, {64: 1.5, 512: 1.1}
-    yield FSYNC, fsync, go_bolt, 64, {1: 1.2, 64: 3.0, 512: 4.0}
-    yield f"{FSYNC} tuned", fsync, go_bolt_tuned, 64, {64: 3.0, 512: 2.0}
-    yield "fsync, 1 KiB, against Go + boltdb", fsync, go_bolt, 1024, {1: 1.2, 64: 2.0, 512: 2.0}
-    yield (
-        "fsync, 64 B, against PySyncObj (no fsync)",
-        fsync,
-        pysyncobj,
-        64,
-        {1: 0.7, 64: 10.0, 512: 10.0},
-    )
-    yield (
-        "fsync, 64 B, against PySyncObj called from threads (no fsync)",
-        fsync,
-        pysyncobj_cluster.make("PySyncObj, threads", journal=True, threads=True),
-        64,
-        {1: 0.7, 64: 10.0, 512: 10.0},
-    )
-    everything: Goals = {1: None, 64: None, 512: None}
-    for store, fsynced in (("memory", False), ("fsync", True)):
-        yield (
-            f"compiled against interpreted, {store}, 64 B",
-            ours.make("compiled", fsync=fsynced, compiled=True),
-            ours.make("interpreted", fsync=fsynced),
-            64,
-            everything,
-        )
-    yield (
-        "uvloop against asyncio's own loop, memory, 64 B",
-        memory,
-        ours.make("asyncio", fsync=False, compiled=compiled, uvloop=False),
-        64,
-        everything,
-    )
-    yield (
+class Table(NamedTuple):
+    """One comparison. `maker` is for `ours.builds`; `goals` are by number of clients."""
+
+    title: str
+    maker: Callable[..., Make]
+    peer: Make
+    goals: Goals
+    size_bytes: int = 64
+
+
+_memory = partial(ours.make, fsync=False)
+_fsync = partial(ours.make, fsync=True)
+_book = services.requests("seat.lua")
+
+MAIN_TABLES = (
+    Table(FSYNC, _fsync, go.make("Go", bolt=True), {1: 2.0, 64: 3.0, 512: 4.0}),
+    Table(MEMORY, _memory, go.make("Go", bolt=False), {1: 1.0, 64: 1.5, 512: 1.5}),
+    Table(
         "PUT /kv over HTTP, fsync, against etcd",
-        services.serve(name, "kv_put.lua", compiled=compiled),
+        partial(services.serve, script="kv_put.lua"),
         services.etcd("etcd", "etcd_put.lua"),
-        64,
-        {1: 1.0, 64: 0.8, 256: 0.8},
-    )
-    yield (
+        {1: 1.3, 64: 2.0, 256: 2.0},
+    ),
+    Table(
         "linearizable GET /kv, against etcd",
-        services.serve(name, "kv_get.lua", compiled=compiled),
+        partial(services.serve, script="kv_get.lua"),
         services.etcd("etcd", "etcd_get.lua"),
-        64,
-        {1: 1.0, 64: 1.0},
-    )
+        {1: 2.5, 64: 2.5},
+    ),
+    Table(
+        "a FastAPI route on the leader books a seat, against Redis",
+        partial(services.seats, client=_book),
+        services.redis("Redis", _book),
+        {1: 0.8, 64: 1.5},
+    ),
+    Table(
+        "a FastAPI route on a follower books a seat, against Redis",
+        partial(services.seats, client=_book, role="follower"),
+        services.redis("Redis", _book),
+        {1: None, 64: None},
+    ),
+    Table(
+        "the leader takes and releases a lock, against Redis",
+        partial(services.seats, client=services.locks),
+        services.redis("Redis", services.locks),
+        {1: 0.8},
+    ),
+)
+TABLES = (
+    *MAIN_TABLES,
+    Table(f"{MEMORY} tuned", _memory, go.make("Go", bolt=False, tuned=True), {64: 1.5, 512: 1.1}),
+    Table(f"{FSYNC} tuned", _fsync, go.make("Go", bolt=True, tuned=True), {64: 3.0, 512: 2.0}),
+    Table(
+        "fsync, 1 KiB, against Go + boltdb",
+        _fsync,
+        go.make("Go", bolt=True),
+        {1: 1.2, 64: 2.0, 512: 2.0},
+        size_bytes=1024,
+    ),
+    Table(
+        "fsync, 64 B, against PySyncObj (no fsync)",
+        _fsync,
+        pysyncobj_cluster.make("PySyncObj", journal=True),
+        {1: 0.7, 64: 10.0, 512: 10.0},
+    ),
+    Table(
+        "fsync, 64 B, against PySyncObj called from threads (no fsync)",
+        _fsync,
+        pysyncobj_cluster.make("PySyncObj", journal=True, threads=True),
+        {1: 0.7, 64: 10.0, 512: 10.0},
+    ),
+    Table(
+        "memory, 64 B, against plain Python without uvloop",
+        _memory,
+        _memory("asyncio", uvloop=False),
+        {1: None, 64: None, 512: None},
+    ),
+)
 
 
 def figures() -> Iterator[tuple[str, Measure]]:
@@ -110,14 +134,14 @@ def figures() -> Iterator[tuple[str, Measure]]:
 
 def compare_all(arguments: argparse.Namespace, sections: report.Sections) -> None:
     """Compare the rates of commits and requests with those of each peer."""
-    pairs, seconds = (1, 1.0) if arguments.quick else (3, 2.5)
-    for title, mine, peer, size, goals in plan():
+    pairs, seconds = 1 if arguments.quick else 3, 1.0
+    for title, maker, peer, goals, size in MAIN_TABLES if arguments.main else TABLES:
         if arguments.only not in title:
             continue
         print(title, flush=True)
         loads = [(Load(clients, seconds, size), goal) for clients, goal in goals.items()]
         try:
-            found = compare(title, mine, peer, loads, pairs, arguments.directory)
+            found = compare(title, ours.builds(maker), peer, loads, pairs, arguments.directory)
         except (MissingPeerError, FailedSampleError) as error:
             sections.add(report.missing(title, str(error)))
         else:
@@ -127,7 +151,7 @@ def compare_all(arguments: argparse.Namespace, sections: report.Sections) -> Non
 def measure_all(arguments: argparse.Namespace, sections: report.Sections) -> None:
     """Make the measurements of `bench/figures`."""
     for name, measure in figures():
-        if arguments.only not in name:
+        if arguments.only not in name or (arguments.main and name not in MAIN_FIGURES):
             continue
         print(name, flush=True)
         if arguments.quick and name in NOT_QUICK:
@@ -138,17 +162,20 @@ def measure_all(arguments: argparse.Namespace, sections: report.Sections) -> Non
 
 def main(arguments: argparse.Namespace) -> None:
     """Measure what the options select, and write the results."""
-    titles = [title for title, *_ in plan()] + list(FIGURES)
+    titles = [table.title for table in TABLES] + list(FIGURES)
     sections = report.Sections(RESULTS, titles, keep=bool(arguments.only))
+    begin = time.monotonic()
     try:
         compare_all(arguments, sections)
         measure_all(arguments, sections)
     finally:
         sections.write()
+        print(f"The run took {(time.monotonic() - begin) / 60:.1f} minutes.")
 
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
+    parser.add_argument("--main", action="store_true", help="measure only the main rows")
     parser.add_argument(
         "--quick", action="store_true", help="run each comparison once, and briefly"
     )

@@ -1,4 +1,4 @@
-"""Run two systems in turn (A B A B), and compare each run with its neighbour.
+"""Run systems in turn (A B C A B C), and compare each run with its neighbour.
 
 Other programs use the machine, too, so only runs that followed each other are compared. The
 processor time and memory of each node is recorded, and so is the load by other programs.
@@ -11,7 +11,7 @@ import statistics
 import tempfile
 import time
 from collections.abc import Generator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
@@ -94,26 +94,33 @@ def measure(cluster: Cluster, load: Load) -> Run:
 
 def compare(
     title: str,
-    ours: Make,
+    builds: Sequence[Make],
     peer: Make,
     loads: Sequence[tuple[Load, float | None]],
     pairs: int,
     directory: Path | None,
 ) -> list[Comparison]:
-    """Run both systems `pairs` times in turn, each time with a new cluster, under each load.
+    """Run each build of raft-http and the peer `pairs` times in turn, under each load.
+
+    A cluster stays idle while the others are measured. One that polls is stopped meanwhile.
 
     Raises:
         MissingPeerError: the peer is not installed.
         FailedSampleError: commands failed in each attempt.
     """
-    rows = [Comparison(title, ours.name, peer.name, load, goal) for load, goal in loads]
-    for _ in range(pairs):
-        for make in (ours, peer):
-            with running(make, directory) as cluster:
-                for row in rows:
-                    run = measure(cluster, row.load)
-                    (row.runs_ours if make is ours else row.runs_peer).append(run)
-    return rows
+    makes = [peer, *builds]
+    runs = {(make, load): list[Run]() for make in makes for load, _ in loads}
+    with ExitStack() as stack:
+        kept = {m: stack.enter_context(running(m, directory)) for m in makes if not m.polls}
+        for make in makes * pairs:
+            with running(make, directory) if make.polls else nullcontext(kept[make]) as cluster:
+                for load, _ in loads:
+                    runs[make, load].append(measure(cluster, load))
+    return [
+        Comparison(title, build.name, peer.name, load, goal, runs[build, load], runs[peer, load])
+        for load, goal in loads
+        for build in builds
+    ]
 
 
 def _busy_seconds() -> float:

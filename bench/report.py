@@ -42,19 +42,17 @@ def rates(title: str, rows: Sequence[Comparison], tail_goal: float | None = None
 
     `tail_goal` is the highest allowed ratio of p99 to p50, with 64 clients.
     """
-    lines = [f"### {title}", ""]
-    lines.append(f"| clients | {rows[0].ours} /s | {rows[0].peer} /s | ratio | each pair | goal |")
-    lines.append("|---|---|---|---|---|---|")
-    for row in rows:
-        goal = "" if row.goal is None else f"≥ {row.goal:g}"
-        short = " (short)" if row.goal is not None and row.ratio < row.goal else ""
-        each = " ".join(f"{ratio:.2f}" for ratio in row.ratios)
-        lines.append(
-            f"| {row.load.clients} | {_rates(row.runs_ours)} | {_rates(row.runs_peer)}"
-            f" | **{row.ratio:.2f}**{short} | {each} | {goal} |"
-        )
-    lines += ["", _tails(rows, tail_goal), "", _costs(rows)]
-    lines += _repeated(rows)
+    builds = {row.ours: [each for each in rows if each.ours == row.ours] for row in rows}
+    heads = ["clients", *builds, "goal", *(f"{name} /s" for name in (*builds, rows[0].peer))]
+    table = [heads, ["---"] * len(heads)]
+    for same_load in zip(*builds.values(), strict=True):
+        first = same_load[0]
+        goal = "" if first.goal is None else f"≥ {first.goal:g}"
+        runs = [*(row.runs_ours for row in same_load), first.runs_peer]
+        table.append([str(first.load.clients), *map(_ratio, same_load), goal, *map(_rates, runs)])
+    lines = [f"### {title}", "", *(f"| {' | '.join(cells)} |" for cells in table)]
+    lines += ["", _tails(builds[rows[-1].ours], tail_goal), "", _costs(rows)]
+    lines += dict.fromkeys(_repeated(rows))  # the builds share the runs of the peer
     return Section(title, "\n".join(lines) + "\n", {"rows": [row.as_json() for row in rows]})
 
 
@@ -67,6 +65,12 @@ def missing(title: str, why: str) -> Section:
     """Make the section of something that was not measured, with the reason."""
     text = f"### {title}\n\nNot measured: {why}.\n"
     return Section(title, text, {"missing": why})
+
+
+def _ratio(row: Comparison) -> str:
+    """Return the ratio to the peer, with the extremes of the single runs."""
+    short = " (short)" if row.goal is not None and row.ratio < row.goal else ""
+    return f"**{row.ratio:.2f}** ({min(row.ratios):.2f}-{max(row.ratios):.2f}){short}"
 
 
 def _repeated(rows: Sequence[Comparison]) -> list[str]:
@@ -91,7 +95,7 @@ def _tails(rows: Sequence[Comparison], goal: float | None) -> str:
         if goal is not None and row.load.clients == 64:
             text += f", goal ≤ {goal:g}" + (" (short)" if tail > goal else "")
         parts.append(text)
-    return "p99 / p50 by number of clients: " + "; ".join(parts) + "."
+    return f"p99 / p50, {rows[0].ours}, by number of clients: " + "; ".join(parts) + "."
 
 
 def _costs(rows: Sequence[Comparison]) -> str:
@@ -99,8 +103,9 @@ def _costs(rows: Sequence[Comparison]) -> str:
     row = rows[-1]
     parts: list[str] = []
     for name, runs in ((row.ours, row.runs_ours), (row.peer, row.runs_peer)):
-        cores = [statistics.median(run.cpu_cores[at] for run in runs) for at in range(3)]
-        mib = [statistics.median(run.rss_bytes[at] for run in runs) / 2**20 for at in range(3)]
+        nodes = range(len(runs[0].cpu_cores))
+        cores = [statistics.median(run.cpu_cores[at] for run in runs) for at in nodes]
+        mib = [statistics.median(run.rss_bytes[at] for run in runs) / 2**20 for at in nodes]
         parts.append(
             f"{name} {' '.join(f'{each:.2f}' for each in cores)} cores,"
             f" {' '.join(f'{each:.0f}' for each in mib)} MiB"
@@ -118,7 +123,7 @@ def _rates(runs: Sequence[Run]) -> str:
     p99 = statistics.median(run.sample.p99_ms for run in runs)
     return (
         f"{_short(median(runs))} ({_short(min(rates))}-{_short(max(rates))};"
-        f" p50 {p50:.2g} ms, p99 {p99:.2g} ms)"
+        f" p50 {p50:.3g} ms, p99 {p99:.3g} ms)"
     )
 
 
@@ -175,13 +180,13 @@ def plot(sections: Sequence[Section], path: Path) -> None:
     matplotlib.rcParams["svg.fonttype"] = "none"  # text as text takes a tenth of the bytes
     pyplot: Any = importlib.import_module("matplotlib.pyplot")
     rows = [row for section in sections for row in section.data.get("rows", ())]
-    labels = [f"{row['title']}, {row['load']['clients']}" for row in rows]
+    labels = [f"{row['title']}, {row['load']['clients']}, {row['ours']}" for row in rows]
     ratios = [row["ratio"] for row in rows]
     errors = [
         [row["ratio"] - min(*row["ratios"], row["ratio"]) for row in rows],
         [max(*row["ratios"], row["ratio"]) - row["ratio"] for row in rows],
     ]
-    figure, axes = pyplot.subplots(figsize=(9, 0.4 * len(rows) + 1.2), layout="constrained")
+    figure, axes = pyplot.subplots(figsize=(9, 0.22 * len(rows) + 1.2), layout="constrained")
     axes.barh(labels, ratios, xerr=errors, color="#4477aa", ecolor="#444444")
     goals = [(at, row["goal"]) for at, row in enumerate(rows) if row["goal"] is not None]
     axes.plot([goal for _, goal in goals], [at for at, _ in goals], "|", color="#cc3311", ms=14)

@@ -57,7 +57,7 @@ class Run:
 
 def measure(quick: bool, directory: Path | None) -> Figure:
     """Measure in memory, on disk, and with one follower stopped."""
-    pairs, seconds = (1, 0.9) if quick else (3, 4.0)
+    pairs, seconds = (1, 0.9) if quick else (3, 2.0)
     lines: list[Line] = []
     for case in CASES:
         lines += _case(case, pairs, seconds, directory)

@@ -129,7 +129,7 @@ def lines_of(subject: Subject) -> list[Line]:
 
 
 def measure(quick: bool, directory: Path | None) -> Figure:
-    """Measure each system three times in turn. A quick run measures all at once, and briefly."""
+    """Measure each system in turn. A quick run measures all at once, and briefly."""
     subjects = [
         Subject("rafthttp serve", serve),
         Subject("Node without a web framework", node),
@@ -141,9 +141,8 @@ def measure(quick: bool, directory: Path | None) -> Figure:
     if quick:
         observe(subjects, 1.5, 4.0, directory)
     else:
-        for _ in range(3):
-            for subject in subjects:
-                observe([subject], 5.0, 20.0, directory)
+        for subject in subjects:
+            observe([subject], 3.0, 15.0, directory)
     lines = [line for subject in subjects for line in lines_of(subject)]
     return Figure("An idle cluster of three", lines, missing)
 

@@ -31,7 +31,9 @@ from bench.pairs import running
 from bench.peers import go, ours
 from bench.peers.base import Cluster, FailedSampleError, Load, MissingPeerError
 
-RUNS: Final = 24
+RUNS: Final = 5
+# When this module is run alone, which takes 13 minutes.
+LONG_RUNS: Final = 24
 QUICK_RUNS: Final = 2
 VALUE_BYTES: Final = 1024
 # The wait before the pause. It is random, so that heartbeats have no influence.
@@ -144,9 +146,9 @@ def line_of(stall: Stall, lost: int, go_lost: int | None, runs: int) -> Line:
     )
 
 
-def measure(quick: bool, directory: Path | None) -> Figure:
+def measure(quick: bool, directory: Path | None, runs: int = RUNS) -> Figure:
     """Measure both systems at the same time."""
-    stalls, runs = (QUICK_STALLS, QUICK_RUNS) if quick else (STALLS, RUNS)
+    stalls, runs = (QUICK_STALLS, QUICK_RUNS) if quick else (STALLS, runs)
     missing: list[str] = []
     if shutil.which("strace") is None:
         stalls = tuple(stall for stall in stalls if stall.who != "flush")
@@ -170,4 +172,4 @@ def measure(quick: bool, directory: Path | None) -> Figure:
 
 
 if __name__ == "__main__":
-    main(measure)
+    main(partial(measure, runs=LONG_RUNS))

@@ -50,6 +50,12 @@ class Sample:
     cpu_cores: float | None = None
     failed: tuple[str, ...] = ()
 
+    @classmethod
+    def of(cls, latencies: Sequence[float], seconds: float) -> Sample:
+        """Summarize the latencies, in seconds, of all calls of a run."""
+        ordered, count = sorted(latencies), len(latencies)
+        return cls(count / seconds, ordered[count // 2] * 1e3, ordered[count * 99 // 100] * 1e3)
+
 
 class Cluster(Protocol):
     """A running cluster of three processes."""
@@ -73,10 +79,11 @@ class Cluster(Protocol):
 
 @dataclass(frozen=True)
 class Make:
-    """One system in one configuration."""
+    """One system in one configuration. One that `polls` uses a processor even without load."""
 
     name: str
     start: Callable[[Path], Cluster]
+    polls: bool = False
 
 
 def sample(cluster: Cluster, load: Load) -> Sample:

@@ -1,7 +1,8 @@
 #!/bin/sh
-# Install Debian's etcd and wrk, if they are missing and this user may install packages.
+# Install Debian's etcd, Redis and wrk, if they are missing and this user may install packages.
 missing=""
 command -v etcd >/dev/null || missing="etcd-server"
+command -v redis-server >/dev/null || missing="$missing redis-server"
 command -v wrk >/dev/null || missing="$missing wrk"
 [ -n "$missing" ] || exit 0
 if [ "$(id -u)" -ne 0 ] || ! command -v apt-get >/dev/null; then

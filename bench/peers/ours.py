@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from importlib.machinery import EXTENSION_SUFFIXES
 from pathlib import Path
 
@@ -34,6 +34,12 @@ def is_built() -> bool:
     """Return whether there is a compiled package for this Python."""
     core = COMPILED / "rafthttp/raft/core"
     return any((core / f"consensus{suffix}").exists() for suffix in EXTENSION_SUFFIXES)
+
+
+def builds(maker: Callable[..., Make]) -> list[Make]:
+    """Call `maker(name, compiled=)` for plain Python, and for the compiled package if built."""
+    names = ("interpreted", "compiled") if is_built() else ("interpreted",)
+    return [maker(name, compiled=name == "compiled") for name in names]
 
 
 def make(

@@ -32,4 +32,4 @@ def make(name: str, *, journal: bool, threads: bool = False) -> Make:
             processes.append(LineProcess(command))
         return LineCluster(processes)
 
-    return Make(name, start)
+    return Make(name, start, polls=True)

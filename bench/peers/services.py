@@ -1,4 +1,4 @@
-"""HTTP services that `wrk` sends requests to: `rafthttp serve` and etcd."""
+"""HTTP services that `wrk` sends requests to: `rafthttp serve`, etcd, and a FastAPI application."""
 
 from __future__ import annotations
 
@@ -9,12 +9,20 @@ import shutil
 import subprocess
 import sys
 import urllib.request
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
 from bench.peers import ours
-from bench.peers.base import Load, Make, MissingPeerError, Sample, free_ports, wait_until
+from bench.peers.base import (
+    FailedSampleError,
+    Load,
+    Make,
+    MissingPeerError,
+    Sample,
+    free_ports,
+    wait_until,
+)
 from rafthttp import form_cluster
 
 SCRIPTS = Path(__file__).parent.parent / "wrk"
@@ -25,13 +33,13 @@ def wrk(url: str, script: str, load: Load) -> Sample:
     """Return the requests per second. Every response must be a success.
 
     Raises:
-        RuntimeError: some responses were errors.
+        FailedSampleError: some responses were errors.
     """
     command = ["wrk", "-t1", f"-c{load.clients}", f"-d{math.ceil(load.seconds)}s", "--latency"]
     command += ["--timeout", "10s", "-s", str(SCRIPTS / script), url]
     out = subprocess.run(command, check=True, capture_output=True, text=True).stdout
     if failed := re.search(r"Non-2xx or 3xx responses: (\d+)", out):
-        raise RuntimeError(f"{failed[1]} requests to {url} failed")
+        raise FailedSampleError(f"{failed[1]} requests to {url} failed")
     rate = re.search(r"Requests/sec:\s+([\d.]+)", out)
     assert rate is not None, out
 
@@ -43,26 +51,78 @@ def wrk(url: str, script: str, load: Load) -> Sample:
     return Sample(float(rate[1]), latency(50), latency(99))
 
 
-class HttpCluster:
-    """A cluster with one URL for each process. The requests go to the leader."""
+def locks(url: str, load: Load) -> Sample:
+    """Let the application of `seat_app` take and release locks, one for each client.
 
-    def __init__(self, processes: Sequence[subprocess.Popen[bytes]], script: str) -> None:
+    Raises:
+        FailedSampleError: a call failed.
+    """
+    target = f"{url}/locks?clients={load.clients}&seconds={load.seconds}"
+    found = _call(urllib.request.Request(target, data=b""), load.seconds + 30)
+    if not found:
+        raise FailedSampleError(f"{url} could not take or release a lock")
+    return Sample(found["commits_a_second"], found["p50_ms"], found["p99_ms"])
+
+
+Client = Callable[[str, Load], Sample]
+"""Puts a load on a URL."""
+
+
+def requests(script: str) -> Client:
+    """Return a client that sends the requests of a script in `bench/wrk`."""
+    return lambda url, load: wrk(url, script, load)
+
+
+class HttpCluster:
+    """Processes that serve HTTP. If they do not start, all of them are stopped.
+
+    Args:
+        processes: first those that have `urls`, in the same order.
+        urls: where they serve.
+        is_target: returns whether the process at a URL has the role that gets the load.
+        client: makes the load.
+        fill: runs once at the start, to store values and to warm the processes up.
+    """
+
+    def __init__(
+        self,
+        processes: Sequence[subprocess.Popen[bytes]],
+        urls: Sequence[str],
+        is_target: Callable[[str], bool],
+        client: Client,
+        fill: Client,
+    ) -> None:
         self._processes = list(processes)
-        self._script = script
-        self.leader_url = ""
+        self._urls = list(urls)
+        self._is_target = is_target
+        self._client = client
+        try:
+            wait_until(self._find_target, "an election")
+            fill(self._urls[0], _FILL)
+        except BaseException:
+            self.stop()
+            raise
 
     def bench(self, load: Load) -> Sample:
-        """Load the leader (`Cluster`)."""
-        return wrk(self.leader_url, self._script, load)
+        """Put the load on the target (`Cluster`)."""
+        wait_until(self._find_target, "an election")
+        found = self._client(self._urls[0], load)
+        if not self._is_target(self._urls[0]):
+            raise FailedSampleError("the leader has changed")
+        return found
 
     def pids(self) -> Sequence[int]:
-        """The processes (`Cluster`)."""
+        """The processes, the target's first (`Cluster`)."""
         return [each.pid for each in self._processes]
 
-    def lead(self, position: int, url: str) -> None:
-        """That process leads: it comes first."""
-        self._processes.insert(0, self._processes.pop(position))
-        self.leader_url = url
+    def _find_target(self) -> bool:
+        """Put the target first."""
+        for position, url in enumerate(self._urls):
+            if self._is_target(url):
+                self._processes.insert(0, self._processes.pop(position))
+                self._urls.insert(0, self._urls.pop(position))
+                return True
+        return False
 
     def stop(self) -> None:
         """End all processes (`Cluster`)."""
@@ -90,18 +150,44 @@ def serve(name: str, script: str, *, compiled: bool) -> Make:
             )
             for address, settings in zip(addresses, members, strict=True)
         ]
-        cluster = HttpCluster(processes, script)
-        states: list[str] = []
+        urls = [f"http://{address}" for address in addresses]
+        return HttpCluster(processes, urls, _has_role, requests(script), requests("kv_put.lua"))
 
-        def has_leader() -> bool:
-            states[:] = (_get(f"http://{address}/status").get("state", "") for address in addresses)
-            return "leader" in states
+    return Make(name, start)
 
-        wait_until(has_leader, "an election")
-        leader = states.index("leader")
-        cluster.lead(leader, f"http://{addresses[leader]}")
-        wrk(cluster.leader_url, "kv_put.lua", _FILL)
-        return cluster
+
+def seats(name: str, client: Client, *, compiled: bool, role: str = "leader") -> Make:
+    """Return clusters of three FastAPI processes. One that has `role` gets the load."""
+
+    def start(directory: Path) -> HttpCluster:
+        _need("wrk")
+        ports = free_ports(3)
+        members = form_cluster(directory, [f"127.0.0.1:{port}" for port in ports])
+        processes = [
+            _quiet([*_SEAT_APP, str(port)], ours.environment(compiled=compiled) | settings)
+            for port, settings in zip(ports, members, strict=True)
+        ]
+        urls = [f"http://127.0.0.1:{port}" for port in ports]
+
+        def is_target(url: str) -> bool:
+            return _has_role(url, role) and any(map(_has_role, urls))
+
+        return HttpCluster(processes, urls, is_target, client, client)
+
+    return Make(name, start)
+
+
+def redis(name: str, client: Client) -> Make:
+    """Return one FastAPI process, with one Redis that flushes each write before it answers."""
+
+    def start(directory: Path) -> HttpCluster:
+        _need("wrk")
+        _need("redis-server")
+        port, redis_port = map(str, free_ports(2))
+        command = ["redis-server", "--bind", "127.0.0.1", "--port", redis_port, "--save", ""]
+        command += ["--dir", str(directory), "--appendonly", "yes", "--appendfsync", "always"]
+        processes = [_quiet([*_SEAT_APP, port, redis_port]), _quiet(command)]
+        return HttpCluster(processes, [f"http://127.0.0.1:{port}"], _has_role, client, client)
 
     return Make(name, start)
 
@@ -124,25 +210,24 @@ def etcd(name: str, script: str) -> Make:
                 command += [advertise or "--initial-advertise-peer-urls", urls]
             command += ["--initial-cluster", initial, "--log-level", "error"]
             processes.append(_quiet(command))
-        cluster = HttpCluster(processes, script)
-
-        def has_leader() -> bool:
-            for position, port in enumerate(clients):
-                status = _post(f"http://127.0.0.1:{port}/v3/maintenance/status")
-                leader = status.get("leader")
-                if leader and leader == status["header"]["member_id"]:
-                    cluster.lead(position, f"http://127.0.0.1:{port}")
-                    return True
-            return False
-
-        wait_until(has_leader, "etcd's election")
-        wrk(cluster.leader_url, "etcd_put.lua", _FILL)
-        return cluster
+        served = [f"http://127.0.0.1:{port}" for port in clients]
+        fill = requests("etcd_put.lua")
+        return HttpCluster(processes, served, _etcd_leads, requests(script), fill)
 
     return Make(name, start)
 
 
 _FILL = Load(clients=64, seconds=1, size=64)
+_SEAT_APP = (sys.executable, "-m", "bench.peers.seat_app")
+
+
+def _has_role(url: str, role: str = "leader") -> bool:
+    return _get(f"{url}/status").get("state") == role
+
+
+def _etcd_leads(url: str) -> bool:
+    status = _post(f"{url}/v3/maintenance/status")
+    return "leader" in status and status["leader"] == status["header"]["member_id"]
 
 
 def _need(program: str) -> None:
@@ -165,9 +250,9 @@ def _post(url: str) -> dict[str, Any]:
     return _call(urllib.request.Request(url, data=b"{}"))
 
 
-def _call(request: urllib.request.Request) -> dict[str, Any]:
+def _call(request: urllib.request.Request, timeout: float = 2) -> dict[str, Any]:
     try:
-        with urllib.request.urlopen(request, timeout=2) as answer:
+        with urllib.request.urlopen(request, timeout=timeout) as answer:
             found: dict[str, Any] = json.load(answer)
             return found
     except OSError:

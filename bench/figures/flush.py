@@ -1,0 +1,72 @@
+"""Compare the time of one commit with that of a bare flush of as many bytes.
+
+    python -m bench.figures.flush [--quick] [--directory DIR]
+
+The bare flush overwrites a part of a file, which is the fastest that a disk can do. It has the disk
+to itself, while the three members of the cluster share it.
+"""
+
+from __future__ import annotations
+
+import os
+import statistics
+import time
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from bench.figures.figure import Figure, Line, main, spread
+from bench.pairs import compare
+from bench.peers import ours
+from bench.peers.base import Load, Make, Sample
+
+GOAL: Final = 2.5
+FILE_BYTES: Final = 1 << 20
+
+
+class BareFile:
+    """A file that this process writes and flushes (`Cluster`)."""
+
+    def __init__(self, directory: Path) -> None:
+        self._descriptor = os.open(directory / "file", os.O_WRONLY | os.O_CREAT, 0o600)
+        os.write(self._descriptor, bytes(FILE_BYTES))
+        os.fsync(self._descriptor)
+
+    def bench(self, load: Load) -> Sample:
+        """Write and flush one value after the other."""
+        latencies: list[float] = []
+        begin = time.perf_counter()
+        while (started := time.perf_counter()) < begin + load.seconds:
+            os.pwrite(self._descriptor, b"x" * load.size, len(latencies) * load.size % FILE_BYTES)
+            os.fdatasync(self._descriptor)
+            latencies.append(time.perf_counter() - started)
+        return Sample.of(latencies, time.perf_counter() - begin)
+
+    def pids(self) -> Sequence[int]:
+        """Return this process."""
+        return [os.getpid()]
+
+    def stop(self) -> None:
+        """Close the file."""
+        os.close(self._descriptor)
+
+
+def measure(quick: bool, directory: Path | None) -> Figure:
+    """Measure both builds and the bare flush in turn."""
+    title = "One commit of 64 B, against a bare fdatasync"
+    builds = ours.builds(partial(ours.make, fsync=True))
+    loads = [(Load(clients=1, seconds=0.5, size=64), None)]
+    lines: list[Line] = []
+    for row in compare(title, builds, Make("", BareFile), loads, 1 if quick else 5, directory):
+        commits = [run.sample.p50_ms for run in row.runs_ours]
+        flushes = [run.sample.p50_ms for run in row.runs_peer]
+        ratio = statistics.median(commits) / statistics.median(flushes)
+        text = f"**{ratio:.1f}**: {spread(commits, 'ms')} / {spread(flushes, 'ms')}"
+        data = {"commits_ms": commits, "flushes_ms": flushes}
+        lines.append(Line(f"p50 / p50, {row.ours}", text, f"≤ {GOAL:g}", ratio <= GOAL, data))
+    return Figure(title, lines)
+
+
+if __name__ == "__main__":
+    main(measure)

@@ -149,6 +149,7 @@ class Cluster:
             heartbeat_timeout_ns=timeout,
             election_timeout_ns=timeout,
             commit_timeout_ns=5 * MS,
+            batch_interval_ns=2 * MS,
             leader_lease_timeout_ns=timeout * 3 // 5,
             disk_timeout_ns=timeout * 3 // 2,
             append_size_bytes_max=450,

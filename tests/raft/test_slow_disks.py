@@ -135,6 +135,28 @@ async def test_a_leader_with_a_slow_disk_commits_and_uses_bounded_memory() -> No
         await cluster.converged()
 
 
+async def test_hanging_disks_of_all_followers_stop_neither_the_leader_nor_reads() -> None:
+    async with MemoryCluster(
+        make_store=lambda i: FaultyStore(MemoryStore()), config=PATIENT
+    ) as cluster:
+        leader = await cluster.leader()
+        for _ in range(100):  # the disks have been fast so far
+            await leader.apply(b"x")
+        term = leader.current_term
+        stores = [cast("FaultyStore", cluster.stores[i]) for i in cluster.ids if i != leader.id]
+        for store in stores:
+            store.hang_writes()
+        try:
+            with pytest.raises(TimedOutError):
+                await leader.apply(b"y", timeout=1.5 * PATIENT.leader_lease_timeout)
+            await leader.read_index()
+        finally:
+            for store in stores:
+                store.release_writes()
+        assert await leader.apply(b"z") == 102
+        assert leader.current_term == term
+
+
 async def test_no_client_waits_for_a_replay_from_a_hanging_disk() -> None:
     """S74: committed by the others, but what comes before it is still to be read from disk."""
     config = replace(fast_config("any"), disk_timeout=0.3)

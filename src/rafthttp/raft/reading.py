@@ -6,6 +6,7 @@ This module also has the helpers with which all calls of `Raft` keep their timeo
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import Awaitable
 from functools import partial
 from typing import Any, TypeVar
@@ -163,6 +164,8 @@ class RaftReads(RaftStatus):
         Raises:
             RuntimeError: nothing was done; the text says how to make the call.
         """
+        if threading.get_ident() == self._driver.thread_id and self._loop.is_running():
+            return  # `get_running_loop` is a system call in Python 3.11
         try:
             is_own = asyncio.get_running_loop() is self._loop
         except RuntimeError:  # no loop runs in this thread

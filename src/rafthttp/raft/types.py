@@ -10,6 +10,8 @@ from dataclasses import dataclass
 from enum import Enum, IntEnum
 from typing import Final, NamedTuple, NewType, TypeAlias
 
+import msgspec
+
 Index: TypeAlias = int
 """Position of an entry in the log; the first entry ever written is 1."""
 
@@ -148,8 +150,8 @@ class Configuration:
         return Configuration(tuple(s for s in self.servers if s.id != server_id))
 
 
-@dataclass(slots=True)
-class Log:
+# Every server creates one for each entry, and msgspec does that without running Python code.
+class Log(msgspec.Struct, gc=False):
     """One log entry, as `FSM.apply` gets it. Do not change it.
 
     Attributes:

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 
-from rafthttp.raft.runtime.clock import LeaseClock, LoopWatch, boot_ns
+import uvloop
+
+from rafthttp.raft.runtime.clock import Alarm, LeaseClock, LoopWatch, boot_ns
 
 MS = 1_000_000
 SECOND = 1000 * MS
@@ -80,3 +83,19 @@ def test_a_blocked_event_loop_is_distinguished_from_an_idle_one() -> None:
     assert watch.next_ns == 100
     assert [watch.look(now) for now in (100, 210, 400, 1500, 1510)] == [0, 0, 0, 1100, 0]
     assert watch.next_ns == 1610
+
+
+def test_an_alarm_between_two_milliseconds_does_not_make_uvloop_spin() -> None:
+    async def count_rings() -> int:
+        loop, rang, rings = asyncio.get_running_loop(), asyncio.Event(), 0
+        alarm = Alarm(rang.set)
+        for _ in range(20):
+            at_ns = round(loop.time() * 1e9) + 2_300_000
+            while loop.time() * 1e9 < at_ns:
+                alarm.set(at_ns)
+                await rang.wait()
+                rang.clear()
+                rings += 1
+        return rings
+
+    assert uvloop.run(count_rings()) <= 40

@@ -104,6 +104,7 @@ def test_a_hanging_disk_does_not_stop_the_loop() -> None:
     asyncio.run(run())
 
 
+@pytest.mark.interpreted
 def test_closing_does_not_wait_for_a_hanging_disk(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

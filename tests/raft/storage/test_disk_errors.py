@@ -160,11 +160,11 @@ def test_after_an_interrupted_write_the_store_refuses_all_others(
     store = SqliteStore.open(tmp_path, N1)
     append(store)
 
-    def interrupted(batch: object) -> None:
+    def interrupted(*_: object) -> None:
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patched:
-        patched.setattr("rafthttp.raft.storage.rows.pack_batch", interrupted)
+        patched.setattr("rafthttp.raft.storage.log_table.LogTable.insert", interrupted)
         with pytest.raises(KeyboardInterrupt):
             store.write([LogWrite({}, 10, (LogBatch(10, 2, [b"x"]),))])  # truncated by then
     with pytest.raises(StoragePoisonedError, match="KeyboardInterrupt"):

@@ -173,6 +173,8 @@ class Leadership:
         inflight_max = server.config.inflight_appends_max
         for progress in self.peers.values():
             if progress.state is _REPLICATE:
+                if progress.next <= last_index and self._collects_for(progress):
+                    continue
                 while progress.next <= last_index and progress.inflight < inflight_max:
                     if not self._send_entries(out, progress):
                         break
@@ -196,6 +198,20 @@ class Leadership:
             self._heartbeat(out)
             self._confirm(out)
 
+    def _collects_for(self, progress: Progress) -> bool:
+        """Return whether new entries wait, to reach this peer together with later ones.
+
+        The fastest quorum commits an entry. For any other peer, a message and a flush for each
+        entry would cost both sides time, and speed up no commit. Once a commit has waited for a
+        peer, it gets entries at once again. Readers and a transfer never wait for a batch.
+        """
+        return (
+            progress.is_batched
+            and self._server.now_ns < progress.batch_ns
+            and not self.notify_due
+            and self.transfer_target is None
+        )
+
     def _send_entries(self, out: Ready, progress: Progress) -> bool:
         server = self._server
         config = server.config
@@ -213,6 +229,8 @@ class Leadership:
         )
         self._send(out, progress, first - 1, prev_term, last)
         progress.next = last + 1
+        if last == server.log.last_index:  # a peer that is catching up does not wait
+            progress.batch_ns = server.now_ns + config.batch_interval_ns
         return True
 
     def _send(
@@ -427,4 +445,6 @@ class Leadership:
         for progress in self.peers.values():
             if now < progress.retry_ns < deadline and progress.state is not _REPLICATE:
                 deadline = progress.retry_ns
+            if progress.next <= server.log.last_index and now < progress.batch_ns < deadline:
+                deadline = progress.batch_ns
         return deadline

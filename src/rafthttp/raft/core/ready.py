@@ -6,7 +6,7 @@ It has indexes, terms, ids and sizes, but no bytes. Ranges include both ends.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from enum import Enum
 from typing import NamedTuple, TypeAlias
 
@@ -34,6 +34,8 @@ class CoreConfig:
             This is not safe if any voter has `fast_failover`; the core does not check that.
         disk_timeout_ns: a leader steps down if a write takes longer than this (S74). Until then, it
             commits with the other servers' copies.
+        batch_interval_ns: a peer that commits do not wait for gets new entries at most this often
+            (`Progress.is_batched`).
         unsized_entries_max: the most entries in one request if the core no longer knows their
             sizes, so that it cannot limit their bytes (Go's MaxAppendEntries).
     """
@@ -44,6 +46,7 @@ class CoreConfig:
     commit_timeout_ns: int = 50_000_000
     leader_lease_timeout_ns: int = 500_000_000
     disk_timeout_ns: int = 10_000_000_000
+    batch_interval_ns: int = 0
     pre_vote: bool = True
     fast_failover: bool = True
     lease_reads: bool = False
@@ -223,7 +226,6 @@ class ProgressState(Enum):
     SNAPSHOT = "snapshot"
 
 
-@dataclass(slots=True)
 class Ready:
     """Everything to do since the last call of `Consensus.ready`.
 
@@ -239,26 +241,28 @@ class Ready:
        `apply`, and answer reads.
     """
 
-    persist: Persist | None = None
-    noop: Index | None = None
-    sends: list[Send] = field(default_factory=list[Send])
-    heartbeats: list[Heartbeat] = field(default_factory=list[Heartbeat])
-    votes: list[VoteRequest] = field(default_factory=list[VoteRequest])
-    snapshots: list[SendSnapshot] = field(default_factory=list[SendSnapshot])
-    timeout_now: ServerID | None = None
-    probe_leader: ServerID | None = None
-    """Try to connect to this server once, and report `Responses.on_leader_probe` (decision 7)."""
-    replies: list[Reply] = field(default_factory=list[Reply])
-    apply: tuple[Index, Index] | None = None
-    aborted_from: Index | None = None
-    reads: list[ReadConfirmed] = field(default_factory=list[ReadConfirmed])
-    reads_aborted: list[ReadId] = field(default_factory=list[ReadId])
-    soft_state: SoftState | None = None
-    """Set if any of its fields changed."""
-    configuration_changed: bool = False
-    """Whether the latest configuration changed: appended, rolled back, or installed."""
-    transfer_ended: bool | None = None
-    """Set when a leadership transfer ends: whether another server leads now."""
+    def __init__(self) -> None:
+        # Not a dataclass, whose default factories cost several times as much, in every turn.
+        self.persist: Persist | None = None
+        self.noop: Index | None = None
+        self.sends: list[Send] = []
+        self.heartbeats: list[Heartbeat] = []
+        self.votes: list[VoteRequest] = []
+        self.snapshots: list[SendSnapshot] = []
+        self.timeout_now: ServerID | None = None
+        self.probe_leader: ServerID | None = None
+        """Dial this server once, and report `Responses.on_leader_probe` (decision 7)."""
+        self.replies: list[Reply] = []
+        self.apply: tuple[Index, Index] | None = None
+        self.aborted_from: Index | None = None
+        self.reads: list[ReadConfirmed] = []
+        self.reads_aborted: list[ReadId] = []
+        self.soft_state: SoftState | None = None
+        """Set if any of its fields changed."""
+        self.configuration_changed: bool = False
+        """Whether the latest configuration changed: appended, rolled back, or installed."""
+        self.transfer_ended: bool | None = None
+        """Set when a leadership transfer ends: whether another server leads now."""
 
     def is_empty(self) -> bool:
         """Return whether there is nothing to do."""

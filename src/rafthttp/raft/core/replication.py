@@ -85,11 +85,13 @@ class Progress:
     """
 
     __slots__ = (
+        "batch_ns",
         "commit_shown",
         "contact_ns",
         "epoch",
         "failures",
         "inflight",
+        "is_batched",
         "match",
         "next",
         "peer",
@@ -108,6 +110,10 @@ class Progress:
         self.next = next_index
         self.epoch = epoch
         self.inflight = 0
+        self.is_batched = False
+        """Whether the entries that the peer last acknowledged were committed without it."""
+        self.batch_ns = now_ns
+        """Until this time, the leader collects new entries for a peer that `is_batched`."""
         self.commit_shown: Index = 0
         self.contact_ns = now_ns
         self.failures = 0

@@ -42,6 +42,8 @@ class Responses:
         if progress.epoch != send.epoch:
             return
         if success:
+            if send.last > progress.match:
+                progress.is_batched = send.last <= self._server.commit_index
             progress.accepted(send.last)
             leadership.commit_due = True
             return

@@ -1,4 +1,4 @@
-"""Read the clocks that leases rely on, and detect when the event loop stood still.
+"""Read the clocks that leases rely on, detect when the event loop stood still, and set a timer.
 
 An event loop may return the time of its last iteration (uvloop does), and the monotonic clock
 stands still while the machine is suspended. A follower that promised something by the first clock
@@ -8,6 +8,7 @@ its lease has ended elsewhere (S70). The clocks here never go backwards.
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections import deque
 from collections.abc import Callable
@@ -18,6 +19,9 @@ from typing import Final, NamedTuple
 _SUSPENDED_NS: Final = 1_000_000
 # A delay is reported for this long, so that a scrape each minute sees it.
 _REPORTED_NS: Final = 60_000_000_000
+# uvloop rounds timers to milliseconds. One that was rounded down and is set again fires at once,
+# over and over until the next millisecond, unless it is set later by this much.
+_ROUNDING_NS: Final = 501_000
 
 
 class LeaseTime(NamedTuple):
@@ -121,3 +125,39 @@ class LoopWatch:
     def longest_delay_ns(self, now_ns: int) -> int:
         """Return by how much `look` was late at most in the last minute."""
         return next((delay for at, delay in self._delays if at >= now_ns - _REPORTED_NS), 0)
+
+
+class Alarm:
+    """One timer for a deadline that changes often. It may ring early; the owner then sets it again.
+
+    Args:
+        ring: called on the event loop.
+    """
+
+    def __init__(self, ring: Callable[[], None]) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._ring = ring
+        self._timer: asyncio.TimerHandle | None = None
+        self._at_ns = 0
+
+    def set(self, at_ns: int) -> None:
+        """Ring at this time of the event loop's clock, unless it is set to an earlier one."""
+        late_ns = 0
+        if self._timer is not None:
+            if self._at_ns <= at_ns:
+                return
+            self._timer.cancel()
+        elif at_ns == self._at_ns:
+            late_ns = _ROUNDING_NS
+        self._at_ns = at_ns
+        self._timer = self._loop.call_at((at_ns + late_ns) / 1e9, self._on_timer)
+
+    def cancel(self) -> None:
+        """Do not ring."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def _on_timer(self) -> None:
+        self._timer = None
+        self._ring()

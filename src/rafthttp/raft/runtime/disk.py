@@ -109,6 +109,8 @@ class ThreadDiskQueue:
         on_failed: Callable[[int, Exception], None],
     ) -> None:
         self._store = store
+        # Checked once, because `isinstance` of a protocol is slow.
+        self._maintained = store if isinstance(store, MaintainedStore) else None
         self._on_durable = on_durable
         self._on_failed = on_failed
         self._loop = asyncio.get_running_loop()
@@ -170,7 +172,8 @@ class ThreadDiskQueue:
         for item in items:
             if isinstance(item, _Write):
                 writes.append(item)
-                size += sum(sum(map(len, batch.records)) for batch in item.write.batches)
+                for batch in item.write.batches:
+                    size += sum(map(len, batch.records))
                 if size < _BYTES_A_FLUSH_MAX:
                     continue
             self._flush(writes)
@@ -202,10 +205,10 @@ class ThreadDiskQueue:
         self._on_durable(seq)
 
     def _maintain(self) -> None:
-        if not isinstance(self._store, MaintainedStore):
+        if self._maintained is None:
             return
         try:
-            self._store.maintain()
+            self._maintained.maintain()
         except BaseException:  # noqa: BLE001 - the top of a thread
             # If the store refuses further writes, the next one tells the core.
             _log.exception(

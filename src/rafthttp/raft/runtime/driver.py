@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
+import threading
 import time
 from collections.abc import Callable
 from typing import Any, Final
@@ -32,7 +33,7 @@ from rafthttp.raft.errors import (
 from rafthttp.raft.fsm import FSM
 from rafthttp.raft.runtime.applier import Applier
 from rafthttp.raft.runtime.cache import LogCache
-from rafthttp.raft.runtime.clock import LeaseClock, LoopWatch
+from rafthttp.raft.runtime.clock import Alarm, LeaseClock, LoopWatch
 from rafthttp.raft.runtime.disk import DiskQueue, InlineDiskQueue, ThreadDiskQueue
 from rafthttp.raft.runtime.inbound import Inbound
 from rafthttp.raft.runtime.install import Installer
@@ -96,6 +97,7 @@ class Driver:
         self._config = config
         self._transport = transport
         self._loop = asyncio.get_running_loop()
+        self.thread_id = threading.get_ident()  # on which the event loop ran lately
         self._wall_ns = wall_ns
         self._on_failed = on_failed
         self.core = Consensus(
@@ -134,9 +136,8 @@ class Driver:
             self.core, transport, self._header, config.election_timeout, self.sender, self
         )
         self._turn_handle: asyncio.Handle | None = None
-        self._timer: asyncio.TimerHandle | None = None
-        self._timer_ns = 0
         self.loop_watch = LoopWatch(self.now_ns(), watch_interval_ns(config))
+        self._alarm = Alarm(self._on_timer)
         self._reads = LeaderReads(lambda read: self.core.clients.on_read(read, self.now_ns()))
         self._watchers = Watchers()
         self.failure: Exception | None = None
@@ -151,7 +152,7 @@ class Driver:
 
     def now_ns(self) -> int:
         """Return the event loop's monotonic clock."""
-        return int(self._loop.time() * 1e9)
+        return round(self._loop.time() * 1e9)
 
     def wake(self) -> None:
         """Schedule a turn. All inputs of one event-loop iteration share it."""
@@ -302,7 +303,7 @@ class Driver:
             if self._watchers:
                 self._watchers.check()
             self.cache.trim(self.applier.applied, self._durable_index)
-            self._arm()
+            self._alarm.set(min(self.core.deadline_ns, self.loop_watch.next_ns))
         except Exception as error:  # noqa: BLE001 - the server must stop after an internal error
             self.fail(error)
 
@@ -407,17 +408,8 @@ class Driver:
             index = min(index, self.applier.applied + 1)
         self.pending.abort(index, error)
 
-    def _arm(self) -> None:
-        deadline = min(self.core.deadline_ns, self.loop_watch.next_ns)
-        if self._timer is not None:
-            if self._timer_ns <= deadline:
-                return
-            self._timer.cancel()
-        self._timer_ns = deadline
-        self._timer = self._loop.call_at(deadline / 1e9, self._on_timer)
-
     def _on_timer(self) -> None:
-        self._timer = None
+        self.thread_id = threading.get_ident()
         if self._turn_handle is None:
             self._turn()
 
@@ -467,9 +459,9 @@ class Driver:
         """Stop the server, and close its transport and stores. Call it once."""
         self.closed = True
         self.notifier.end(self.core.term)
-        for handle in (self._turn_handle, self._timer):
-            if handle is not None:
-                handle.cancel()
+        self._alarm.cancel()
+        if self._turn_handle is not None:
+            self._turn_handle.cancel()
         stopped = ShutdownError("this server was shut down")
         self.pending.refuse_queued(stopped)
         self.pending.abort(

@@ -19,6 +19,8 @@ def core_config(config: Config) -> CoreConfig:
         commit_timeout_ns=ns(config.commit_timeout),
         leader_lease_timeout_ns=ns(config.leader_lease_timeout),
         disk_timeout_ns=ns(config.disk_timeout),
+        # 2 ms by default. A commit waits this much longer when a member of the quorum stalls.
+        batch_interval_ns=ns(min(config.commit_timeout, 0.05) / 25),
         pre_vote=config.pre_vote,
         fast_failover=config.fast_failover,
         lease_reads=config.lease_reads,

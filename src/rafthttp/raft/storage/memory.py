@@ -19,7 +19,7 @@ from rafthttp.raft.types import Configuration, Index, LogWrite, Term
 
 
 class MemoryStore:
-    """`LogStore` and `LogStore` in memory. The contents survive `close`, but not the process."""
+    """A `LogStore` in memory. The contents survive `close`, but not the process."""
 
     def __init__(self) -> None:
         self._values: dict[bytes, bytes] = {}
@@ -60,6 +60,9 @@ class MemoryStore:
     def term_at(self, index: Index) -> Term:
         """Return the term of one record (`LogStore`)."""
         rows.check_range(index, index, self._first, self.last_index())
+        return self._term_at(index)
+
+    def _term_at(self, index: Index) -> Term:
         return self._terms[index - self._first]
 
     def term_runs(self, first: Index, last: Index) -> list[tuple[Index, Term]]:
@@ -84,7 +87,7 @@ class MemoryStore:
         Raises:
             ValueError: The writes do not fit the log (see `rows.fold`). Nothing was written.
         """
-        folded = rows.fold(writes, self._first, self.last_index(), self.term_at)
+        folded = rows.fold(writes, self._first, self.last_index(), self._term_at)
         if folded.values:
             self.set(folded.values)
         if folded.reset_to is not None:

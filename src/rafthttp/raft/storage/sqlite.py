@@ -17,22 +17,19 @@ from __future__ import annotations
 import logging
 import os
 import sqlite3
-import struct
 import threading
 import weakref
 from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
-from typing import Final
-from zlib import crc32
+from typing import Final, NoReturn
 
 from rafthttp.raft.errors import (
-    CorruptLogError,
     DataDirectoryError,
     StorageError,
     StoragePoisonedError,
 )
-from rafthttp.raft.storage import log_table, rows
+from rafthttp.raft.storage import log_table, rows, state_row
 from rafthttp.raft.storage.connection import (
     connect,
     fetch_one,
@@ -46,6 +43,7 @@ from rafthttp.raft.storage.mark import MARK_FILE, Mark, MarkFile, lost_writes
 from rafthttp.raft.storage.private_files import sync_directory
 from rafthttp.raft.storage.reserve import RESERVE_SIZE_BYTES, Reserve
 from rafthttp.raft.storage.shrink import MOVED_AT_OPEN_BYTES_MAX, MOVED_BYTES_MAX, shrink
+from rafthttp.raft.storage.state_row import FIRST_INDEX, GENERATION, NODE_ID, STABLE
 from rafthttp.raft.storage.wal import Wal
 from rafthttp.raft.types import Index, LogWrite, ServerID, Term
 
@@ -57,23 +55,15 @@ FORMAT: Final = 1
 APPLICATION_ID: Final = 0x52414654  # "RAFT", in the database's header
 
 _SCHEMA: Final = (
-    # One row has all values, so that its checksum also shows when one is missing.
-    "CREATE TABLE state (id INTEGER PRIMARY KEY, crc INTEGER, pairs BLOB)",
+    state_row.SCHEMA,
     log_table.SCHEMA,
     f"PRAGMA application_id = {APPLICATION_ID}",
     f"PRAGMA user_version = {FORMAT}",
 )
-_PUT_STATE: Final = "REPLACE INTO state VALUES (1, ?, ?)"
-
-# Keys in the state row: those of this module, and those of `set`, which have a prefix.
-_NODE_ID: Final = b"node_id"
-_FIRST_INDEX: Final = b"first_index"
-_GENERATION: Final = b"generation"  # how often this row was written (mark.py)
-_STABLE: Final = b"stable/"
 
 
 class SqliteStore:
-    """`LogStore` and `LogStore` in the file `raft.db` of a data directory.
+    """A `LogStore` in the file `raft.db` of a data directory.
 
     Create one with `open`. It belongs to the process that opened it: in a forked child it is closed
     and touches no file.
@@ -143,7 +133,7 @@ class SqliteStore:
     @property
     def node_id(self) -> ServerID:
         """The id of the server that the store belongs to."""
-        return ServerID(self._state[_NODE_ID].decode(errors="replace"))
+        return ServerID(self._state[NODE_ID].decode(errors="replace"))
 
     # -- values
 
@@ -151,13 +141,13 @@ class SqliteStore:
         """Return the value of `key`, or None. Reads only memory, so it never waits."""
         if self._closed:
             raise StorageError(f"the store {self._path} is closed")
-        return self._state.get(_STABLE + key)
+        return self._state.get(STABLE + key)
 
     def set(self, values: Mapping[bytes, bytes | None]) -> None:
         """Write all of these values or none (`LogStore`)."""
         with self._mutex:
             self._before_write()
-            state = _changed(self._state, values)
+            state = state_row.changed(self._state, values)
             with self._transaction():
                 self._put_state(state)
             self._committed(state, self._first, self._last, self._last_term)
@@ -209,24 +199,11 @@ class SqliteStore:
             folded = rows.fold(writes, self._first, self._last, self._term_at)
             if folded.batches:
                 self._check_free_space()
-            first, last, last_term = self._first, self._last, self._last_term
-            state = self._state
+            packed = [row for batch in folded.batches for row in rows.pack_batch(batch)]
             if folded.values or folded.reset_to is not None or folded.truncate_from is not None:
-                state = _changed(state, folded.values)
-            with self._transaction():
-                if folded.reset_to is not None:
-                    first, last, last_term = folded.reset_to + 1, folded.reset_to, None
-                    self._log.clear()
-                    state[_FIRST_INDEX] = rows.pack_number(first)
-                elif folded.truncate_from is not None:
-                    last, last_term = folded.truncate_from - 1, None
-                    self._log.truncate(folded.truncate_from, first)
-                for batch in folded.batches:
-                    self._log.insert(rows.pack_batch(batch))
-                    last, last_term = batch.last, batch.term
-                if state is not self._state:
-                    self._put_state(state)
-            self._committed(state, first, last, last_term)
+                self._rewrite(folded, packed)
+            elif packed:
+                self._append(packed)
 
     def delete_prefix(self, last: Index) -> None:
         """Delete all records up to `last`, in several transactions (`LogStore`).
@@ -273,6 +250,37 @@ class SqliteStore:
 
     # -- the caller holds the mutex
 
+    def _append(self, packed: list[rows.Row]) -> None:
+        """Commit a write that only adds rows."""
+        if len(packed) > 1:
+            with self._transaction():
+                self._log.insert(packed)
+        else:
+            # One statement is a transaction by itself, and releases the interpreter less often.
+            try:
+                self._log.insert(packed)
+            except BaseException as error:  # noqa: BLE001 - raised again
+                self._fail_write(error)
+        self._committed(self._state, self._first, packed[-1].last, packed[-1].term)
+
+    def _rewrite(self, write: LogWrite, packed: list[rows.Row]) -> None:
+        """Commit a write that changes values or deletes entries, and then adds rows."""
+        first, last, last_term = self._first, self._last, self._last_term
+        state = state_row.changed(self._state, write.values)
+        with self._transaction():
+            if write.reset_to is not None:
+                first, last, last_term = write.reset_to + 1, write.reset_to, None
+                self._log.clear()
+                state[FIRST_INDEX] = rows.pack_number(first)
+            elif write.truncate_from is not None:
+                last, last_term = write.truncate_from - 1, None
+                self._log.truncate(write.truncate_from, first)
+            if packed:
+                self._log.insert(packed)
+                last, last_term = packed[-1].last, packed[-1].term
+            self._put_state(state)
+        self._committed(state, first, last, last_term)
+
     def _check_writable(self) -> None:
         if self._closed:
             raise StorageError(f"the store {self._path} is closed")
@@ -301,26 +309,29 @@ class SqliteStore:
     def _transaction(self) -> Generator[None]:
         """Commit what is done inside, with one flush. After any error, accept no more writes."""
         self._check_writable()
-        connection = self._connection
         try:
-            connection.execute("BEGIN IMMEDIATE")
+            self._connection.execute("BEGIN IMMEDIATE")
             yield
-            connection.execute("COMMIT")
-        except BaseException as error:
-            self._poison = str(error) or type(error).__name__
-            with suppress(sqlite3.Error):
-                if connection.in_transaction:
-                    connection.execute("ROLLBACK")
-            if isinstance(error, sqlite3.Error):
-                raise statement_error(self._path, "write", error) from error
-            raise
+            self._connection.execute("COMMIT")
+        except BaseException as error:  # noqa: BLE001 - raised again
+            self._fail_write(error)
+
+    def _fail_write(self, error: BaseException) -> NoReturn:
+        """Accept no more writes, roll back, and raise the error."""
+        self._poison = str(error) or type(error).__name__
+        with suppress(sqlite3.Error):
+            if self._connection.in_transaction:
+                self._connection.execute("ROLLBACK")
+        if isinstance(error, sqlite3.Error):
+            raise statement_error(self._path, "write", error) from error
+        raise error
 
     def _committed(
         self, state: dict[bytes, bytes], first: Index, last: Index, last_term: Term | None
     ) -> None:
         """Write the mark of a commit, and only then let readers see it."""
         try:
-            self._mark.write(Mark(rows.unpack_number(state[_GENERATION]), last))
+            self._mark.write(Mark(rows.unpack_number(state[GENERATION]), last))
         except OSError as error:
             self._poison = str(error)
             raise StorageError(
@@ -387,24 +398,8 @@ class SqliteStore:
 
     def _put_state(self, state: dict[bytes, bytes]) -> None:
         """Write the state row, with the next generation."""
-        state[_GENERATION] = rows.pack_number(rows.unpack_number(self._state[_GENERATION]) + 1)
-        pairs = rows.pack_pairs(state)
-        self._connection.execute(_PUT_STATE, (crc32(pairs), pairs))
-        self._wal.wrote_state(len(pairs))
-
-    def _load_state(self) -> None:
-        crc, pairs = fetch_one(self._connection, "SELECT crc, pairs FROM state") or (None, None)
-        if not isinstance(pairs, bytes) or crc32(pairs) != crc:
-            raise CorruptLogError(f"the state row of {self._path} has a wrong checksum")
-        try:
-            state = rows.unpack_pairs(pairs)
-            if _NODE_ID not in state:
-                raise KeyError
-            rows.unpack_number(state[_FIRST_INDEX])
-            rows.unpack_number(state[_GENERATION])
-        except (CorruptLogError, KeyError, struct.error):
-            raise CorruptLogError(f"the state row of {self._path} is malformed") from None
-        self._state = state
+        state[GENERATION] = rows.pack_number(rows.unpack_number(self._state[GENERATION]) + 1)
+        self._wal.wrote_state(state_row.write(self._connection, state))
 
     def _term_at(self, index: Index) -> Term:
         if index == self._last and self._last_term is not None:
@@ -417,7 +412,7 @@ class SqliteStore:
         state = dict(self._state)
         with self._transaction():
             first = self._log.delete_some(self._first, last)
-            state[_FIRST_INDEX] = rows.pack_number(first)
+            state[FIRST_INDEX] = rows.pack_number(first)
             self._put_state(state)
         self._committed(state, first, self._last, self._last_term)
 
@@ -425,7 +420,7 @@ class SqliteStore:
         """Check the store, find the first and last index, and flush it with a commit."""
         with self._translated("read"):
             fresh = self._check_identity(node_id, id_if_new)
-            first = self._first = rows.unpack_number(self._state[_FIRST_INDEX])
+            first = self._first = rows.unpack_number(self._state[FIRST_INDEX])
             last = self._last = first - 1 if fresh else self._log.last_index(first - 1)
             self._check_mark(fresh)
             if last >= first:
@@ -449,7 +444,7 @@ class SqliteStore:
                     self._path.name,
                 )
             return
-        here = Mark(rows.unpack_number(self._state[_GENERATION]), self._last)
+        here = Mark(rows.unpack_number(self._state[GENERATION]), self._last)
         if seen > here:
             raise lost_writes(self._path, seen, here)
 
@@ -463,9 +458,9 @@ class SqliteStore:
             if owner is None:
                 raise _no_store(self._path)
             self._state = {
-                _NODE_ID: owner.encode(),
-                _FIRST_INDEX: rows.pack_number(1),
-                _GENERATION: rows.pack_number(0),
+                NODE_ID: owner.encode(),
+                FIRST_INDEX: rows.pack_number(1),
+                GENERATION: rows.pack_number(0),
             }
             return True
         directory = self._path.parent
@@ -478,7 +473,7 @@ class SqliteStore:
                 f"data directory {directory} has format {version};"
                 f" this version of rafthttp knows formats up to {FORMAT}"
             )
-        self._load_state()
+        self._state = state_row.read(self._path, self._connection)
         if node_id is not None and self.node_id != node_id:
             raise DataDirectoryError(
                 f"data directory {directory} belongs to id {self.node_id!r}, not {node_id!r}"
@@ -499,19 +494,6 @@ def _leave_to_parent() -> None:
 
 
 os.register_at_fork(after_in_child=_leave_to_parent)
-
-
-def _changed(
-    state: Mapping[bytes, bytes], values: Mapping[bytes, bytes | None]
-) -> dict[bytes, bytes]:
-    """Return a copy of `state` with these values set, or deleted if None."""
-    changed = dict(state)
-    for key, value in values.items():
-        if value is None:
-            changed.pop(_STABLE + key, None)
-        else:
-            changed[_STABLE + key] = value
-    return changed
 
 
 def _no_store(path: Path) -> DataDirectoryError:

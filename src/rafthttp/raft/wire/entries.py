@@ -405,9 +405,9 @@ class EntriesDecoder:
         ):
             self._bulk_paused_frames = _BULK_PAUSE_FRAMES
             return 0
-        term, extensions, time_ns = log.term, log.extensions, log.appended_at_ns
+        term, kind, extensions, time_ns = log.term, log.type, log.extensions, log.appended_at_ns
         self._logs += [
-            Log(index, term, LogType.COMMAND, record[data_at:data_end], extensions, time_ns)
+            Log(index, term, kind, record[data_at:data_end], extensions, time_ns)
             for index, record in enumerate(records, first)
         ]
         self._records += records

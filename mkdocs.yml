@@ -68,11 +68,16 @@ nav:
           - how-to/go-members.md
           - how-to/join-another-cluster.md
   - Operations:
+      - how-to/ten-questions.md
       - Set up:
+          - how-to/systemd.md
+          - how-to/kubernetes.md
           - how-to/tls.md
           - how-to/proxies.md
       - Run:
           - how-to/restart-one-by-one.md
+          - how-to/back-up.md
+          - how-to/change-servers.md
           - how-to/autopilot.md
       - Repair:
           - how-to/lost-leadership.md

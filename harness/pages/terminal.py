@@ -6,6 +6,7 @@ to 8109 become free ones. So nothing leaves the machine, and several tests can r
 
 from __future__ import annotations
 
+import asyncio
 import os
 import re
 import signal
@@ -25,6 +26,8 @@ import pytest
 from harness.pages.markdown import assert_shows
 from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, wait_until
+from rafthttp import RaftHttpError
+from rafthttp.http import Administrator, dial_tcp, read_secrets
 
 _PORTS: Final = (*range(8000, 8010), *range(8100, 8110))
 # These run until they are stopped. A reader opens another terminal for the next command.
@@ -162,6 +165,19 @@ class Terminal:
             lambda: all(_answers(self.local(address), path) for address in addresses),
             f"{path} of {addresses}",
         )
+
+    def healthy(self, voters: int, secret_file: str) -> None:
+        """Wait until the cluster of 10.0.0.1:8101 has this many voters, and all are healthy."""
+        secrets = read_secrets(self.directory / self.local(secret_file))
+
+        async def is_healthy() -> bool:
+            async with Administrator(secrets, dial_tcp()) as administrator:
+                with suppress(RaftHttpError):
+                    overview = await administrator.overview(self.local("10.0.0.1:8101"), 5)
+                    return f"{voters} of {voters} voters healthy" in overview["detail"]
+            return False
+
+        wait_until(lambda: asyncio.run(is_healthy()), f"{voters} healthy voters")
 
     def _shell(self, command: str) -> list[str]:
         return ["bash", "-e", "-o", "pipefail", "-c", "\n".join([*self._settings, command])]

@@ -223,7 +223,9 @@ class ServeCluster:
         self, command: str, node: ServeProcess, *arguments: str
     ) -> subprocess.CompletedProcess[str]:
         """Run a command that signs with the members' secret, such as `leave`, for one node."""
-        return run_cli(command, node.url, *arguments, "--secret-file", str(self.secret_file))
+        return run_cli(
+            command, "--url", node.url, *arguments, "--secret-file", str(self.secret_file)
+        )
 
     def logs(self) -> str:
         """Return what all nodes printed, for a failing test."""

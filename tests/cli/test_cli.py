@@ -118,15 +118,18 @@ def test_serve_takes_every_setting_of_security_from_the_environment(
 @pytest.mark.parametrize(
     ("arguments", "says"),
     [
-        (("status",), "URL"),
-        (("status", "ftp://127.0.0.1:1"), "is not http[s]://HOST:PORT"),
-        (("status", "127.0.0.1:1", "--timeout", "1"), "cannot connect: connection refused"),
-        (("status", "http://127.0.0.1:1", "--timeout", "0"), "--timeout is 0"),
-        (("status", "http://127.0.0.1:1", "--timeout", "1"), "cannot connect"),
-        (("leave", "http://127.0.0.1:1"), "cannot connect to 127.0.0.1:1"),
-        (("leave", "127.0.0.1"), "127.0.0.1: "),
-        (("remove", "ftp://127.0.0.1:1", "n1"), "is not a URL of the form http[s]://HOST:PORT"),
-        (("transfer", "127.0.0.1:1", "--timeout", "0"), "--timeout is 0"),
+        (("leave",), "--url"),
+        (("status", "--url", "ftp://127.0.0.1:1"), "is not a URL of the form"),
+        (("status", "--url", "127.0.0.1:1", "--timeout", "1"), "127.0.0.1:1: connection refused"),
+        (("status", "--url", "http://127.0.0.1:1", "--timeout", "0"), "--timeout is 0"),
+        (("status", "--url", "http://127.0.0.1:1", "--timeout", "1"), "cannot connect"),
+        (("leave", "--url", "http://127.0.0.1:1"), "cannot connect to 127.0.0.1:1"),
+        (("leave", "--url", "127.0.0.1:x"), "is not a URL"),
+        (
+            ("remove", "--url", "ftp://127.0.0.1:1", "n1"),
+            "is not a URL of the form http[s]://HOST:PORT",
+        ),
+        (("transfer", "--url", "127.0.0.1:1", "--timeout", "0"), "--timeout is 0"),
         (("kv", "get", "k", "--url", "http://127.0.0.1:1", "--timeout", "1"), "cannot connect"),
         (("kv", "get", "", "--url", "http://127.0.0.1:1"), "key is empty"),
         (("kv", "get", "k", "--url", "non sense"), "is not http[s]://HOST:PORT"),
@@ -214,12 +217,12 @@ def test_put_from_a_file_and_from_stdin(
 
 
 def test_status(capsys: pytest.CaptureFixture[str], node: ServeProcess) -> None:
-    assert cli.run(["status", node.url]) == 0
+    assert cli.run(["status", "--url", node.url]) == 0
     text = capsys.readouterr().out
-    assert f"n1 at {node.address}: leader in term" in text
-    assert "voter" in text
-    assert cli.run(["status", node.url, "--json"]) == 0
-    assert json.loads(capsys.readouterr().out)["state"] == "leader"
+    assert "n1 is healthy. n1 leads term" in text
+    assert f"n1  {node.address}  leader" in text
+    assert cli.run(["status", "--url", node.url, "--json"]) == 0
+    assert json.loads(capsys.readouterr().out)["leader"] == "n1"
 
 
 @pytest.mark.slow

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from rafthttp.cli.output import out, print_error, size_text
-from rafthttp.cli.status import show_status
+from rafthttp.cli.status import describe
 
 
 @pytest.mark.parametrize(
@@ -17,10 +17,10 @@ def test_a_size_is_printed_with_a_fitting_unit(size: int, text: str) -> None:
 
 def test_names_from_a_node_cannot_control_the_terminal(capsys: pytest.CaptureFixture[str]) -> None:
     name = "n1\nforged\x1b[2J"
-    server = {"id": name, "address": name, "suffrage": name}
-    answer: dict[str, Any] = dict.fromkeys(("id", "address", "state", "join_error"), name)
-    answer |= dict.fromkeys(("term", "last_index", "commit_index", "applied_index"), 1)
-    show_status({**answer, "leader": server, "servers": [server]}, {name: name})
+    server: dict[str, Any] = dict.fromkeys(("id", "address", "suffrage", "reason"), name)
+    server |= dict.fromkeys(("report", "answers", "healthy", "lag", "may_stop"))
+    for line in describe({"headline": name, "detail": name, "servers": [server], "leaders": []}):
+        out(line)
     out(f"{name} leads")
     print_error(name)
     printed = capsys.readouterr()

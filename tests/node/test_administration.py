@@ -16,6 +16,7 @@ from harness.servers.endpoints import raw_connection
 from harness.servers.in_process import address_of, loopback_listener, served
 from harness.waiting import until
 from rafthttp import Config, MembershipError, Node, cli, form_cluster
+from rafthttp.http import ForwardRequest, ForwardResponse
 from rafthttp.http.access import token_headers
 from rafthttp.http.administrator import Administrator
 from rafthttp.http.dial import dial_tcp
@@ -66,19 +67,41 @@ async def test_members_leave_and_lead_and_are_removed_by_command(
     async with a_cluster(tmp_path) as (leader, second, third):
         await run(capsys, "secret", tmp_path / "key", "--role", "admin", *secret)
         for file in (secret, key):
-            code, text = await run(capsys, "transfer", third.address, *file)
+            code, text = await run(capsys, "transfer", "--url", third.address, *file)
             assert (code, text[2:]) == (0, " leads")
             await until(partial(all_follow, (leader, second, third), text[:2]))
-        code, text = await run(capsys, "transfer", third.address, *key, "--to", "n9")
+        code, text = await run(capsys, "transfer", "--url", third.address, *key, "--to", "n9")
         assert (code, "the next leader must be a voter of this cluster" in text) == (1, True)
 
-        left = await run(capsys, "leave", f"http://{third.address}", *key)
+        left = await run(capsys, "leave", "--url", f"http://{third.address}", *key)
         assert left == (0, f"{third.id} has left its cluster")
         assert third.has_left
-        assert (await run(capsys, "remove", second.address, leader.id, *key))[0] == 0
+        assert (await run(capsys, "remove", "--url", second.address, leader.id, *key))[0] == 0
         await until(lambda: len(second.raft.get_configuration().configuration.servers) == 1)
-        code, text = await run(capsys, "leave", second.address, *key)
+        code, text = await run(capsys, "leave", "--url", second.address, *key)
         assert (code, "is the last voter of its cluster; stop it instead" in text) == (1, True)
+
+
+@pytest.mark.slow
+async def test_a_change_without_an_answer_has_an_exit_code_of_its_own(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    async with a_cluster(tmp_path) as (leader, *_):
+        assert leader.handler is not None
+        answer, given_up = leader.handler.forward, asyncio.Event()
+
+        async def late(request: ForwardRequest) -> ForwardResponse:
+            assert answer is not None
+            response = await answer(request)
+            await given_up.wait()
+            return response
+
+        leader.handler.forward = late
+        options = ("--url", leader.address, "--secret-file", tmp_path / "secret", "--timeout", "2")
+        code, text = await run(capsys, "transfer", *options)
+        given_up.set()
+    assert (code, "The change may still be made" in text) == (4, True)
+    assert (await run(capsys, "transfer", *options))[0] == 1, "nothing was sent"
 
 
 async def test_a_client_cannot_do_what_administrators_do(tmp_path: Path) -> None:

@@ -33,10 +33,9 @@ def test_a_dead_server_is_removed_after_its_replacement_has_joined(
     n3.kill()
 
     wait_until(lambda: silent() >= 2.5, f"{n3.id} is dead")
-    status_output = run_cli("status", n2.url).stdout
+    status_output = run_cli("status", "--url", n2.url).stdout
     (line,) = [line for line in status_output.splitlines() if line.startswith(f"{n3.id}  ")]
-    assert "no answer" in line
-    assert "silent for" in line
+    assert "connection refused" in line
     assert n3.id in members(cluster, leader), "of three none can be spared"
 
     n4 = cluster.add()

@@ -103,23 +103,22 @@ def test_one_that_left_and_restarts_with_its_data_stays_out_and_harms_nobody(
     assert (cluster.status(cluster["n1"]) or {})["term"] == term
     assert "n3 left its cluster, or was removed. To add it again" in n3.output()
     assert (cluster.status(n3) or {})["member"] is False
-    status_output = run_cli("status", n3.url).stdout
-    assert "n3 is not a member of a cluster. To add it again" in " ".join(status_output.split())
+    status_output = run_cli("status", "--url", n3.url).stdout
+    assert "n3 is not a member of a cluster" in status_output
+    assert "To add it again" in status_output
 
 
 def test_status_tells_of_every_member_and_marks_who_does_not_answer(cluster: ServeCluster) -> None:
     leader = cluster.leader()
     follower, dead = (node for node in cluster.nodes if node is not leader)
     dead.kill()
-    status_output = run_cli("status", follower.address, timeout=20)  # http is understood
-    assert (status_output.returncode, status_output.stderr) == (0, "")
-    rows = {line.split()[0]: line.split()[1:] for line in status_output.stdout.splitlines()[2:]}
-    index = str((cluster.status(leader) or {})["last_index"])
-    assert rows[leader.id][:4] == [leader.address, "voter", "leader", index]
-    assert rows[follower.id][:4] == [follower.address, "voter", "follower", index]
-    assert rows[dead.id][:3] == ["does", "not", "answer:"]
-    assert f"{dead.id}  {dead.address}  voter     no answer" in status_output.stdout
-    assert "cannot connect: connection refused" in status_output.stdout
+    status_output = run_cli("status", "--url", follower.address, timeout=20)  # http is understood
+    assert (status_output.returncode, status_output.stderr) == (3, "")
+    rows = {line.split()[0]: line.split()[1:] for line in status_output.stdout.splitlines()[3:6]}
+    assert rows[leader.id][:2] == [leader.address, "leader"]
+    assert rows[follower.id][:2] == [follower.address, "follower"]
+    assert rows[dead.id][:2] == [dead.address, "-"]
+    assert "connection refused" in " ".join(rows[dead.id])
 
 
 @pytest.fixture

@@ -106,15 +106,15 @@ def test_a_cluster_with_mutual_tls_reloads_its_certificates(
     url = f"https://{follower.address}"
     put = run_cli("kv", "put", "k", "v1", "--url", url, *files.options)
     assert put.returncode == 0, put.stderr
-    shown = run_cli("status", url, *files.options)
+    shown = run_cli("status", "--url", url, *files.options)
     assert shown.returncode == 0, shown.stderr
     assert leader.id in shown.stdout
 
-    stranger = run_cli("status", url, "--tls-ca", str(files.ca), "--timeout", "1")
+    stranger = run_cli("status", "--url", url, "--tls-ca", str(files.ca), "--timeout", "1")
     assert stranger.returncode == 1
     # What the kernel delivers first, the alert or the reset, differs from run to run.
     assert "certificate" in stranger.stderr
-    distrustful = run_cli("status", url, "--timeout", "1", *files.options[:4])
+    distrustful = run_cli("status", "--url", url, "--timeout", "1", *files.options[:4])
     assert distrustful.returncode == 1
     assert "its TLS certificate is not accepted: " in distrustful.stderr
 

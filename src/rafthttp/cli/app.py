@@ -13,7 +13,6 @@ from rafthttp.cli.output import CommandFailedError, out
 from rafthttp.cli.plain import PLAIN_COMMANDS, parser_of
 from rafthttp.cli.recover import recover
 from rafthttp.cli.serve import serve
-from rafthttp.cli.status import status
 
 app: Final = typer.Typer(
     name="rafthttp",
@@ -48,11 +47,8 @@ def _options(
 
 app.command()(serve)
 app.command()(cluster)
-app.command()(status)
 app.command()(recover)
 app.add_typer(kv_app, name="kv")
-for _name in PLAIN_COMMANDS:  # only for the list in `rafthttp --help`: `cli.run` runs them
-    app.command(_name, help=parser_of(_name).description)(lambda: None)
 
 # The base class of usage errors. Newer versions of typer include their own copy of click, so it is
 # found through a subclass that every version exports.
@@ -68,6 +64,9 @@ def run(arguments: list[str]) -> int:
     Raises:
         CommandFailedError: the command failed, or its options cannot be understood.
     """
+    if not arguments or arguments[0] not in ("serve", "cluster", "recover", "kv"):
+        for name in PLAIN_COMMANDS:  # only for the list in `rafthttp --help`: `cli.run` runs them
+            app.command(name, help=parser_of(name).description)(lambda: None)
     command = typer.main.get_command(app)
     try:
         code: object = command.main(arguments, prog_name="rafthttp", standalone_mode=False)

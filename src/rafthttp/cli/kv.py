@@ -14,16 +14,15 @@ import msgspec
 import typer
 
 from rafthttp.cli.options import (
-    DEFAULT_URL,
     Timeout,
     TokenFile,
     Urls,
     client_context,
     explained,
-    read_token,
     with_tls,
 )
-from rafthttp.cli.output import CommandFailedError
+from rafthttp.cli.output import CommandFailedError, ExitCode
+from rafthttp.cli.plain import DEFAULT_URL, read_token
 from rafthttp.kv.client import KVClient, ServiceError
 from rafthttp.kv.model import Consistency
 
@@ -80,7 +79,7 @@ def put(
 ) -> None:
     """Store a value."""
     if value is not None and file is not None:
-        raise CommandFailedError("give VALUE or --file, not both")
+        raise CommandFailedError("give VALUE or --file, not both", ExitCode.USAGE)
     if value is not None:
         data = value.encode("utf-8", "surrogateescape")
     elif file is not None:
@@ -141,7 +140,7 @@ def _with_client(
     call: Callable[[KVClient], Awaitable[_T]],
 ) -> _T:
     if not timeout > 0:
-        raise CommandFailedError(f"--timeout is {timeout:g}; it must be above 0")
+        raise CommandFailedError(f"--timeout is {timeout:g}; it must be above 0", ExitCode.USAGE)
     token = read_token(token_file)
 
     async def run() -> _T:
@@ -158,6 +157,9 @@ def _with_client(
     except ServiceError as error:
         unknown = error.outcome.value == "unknown"
         tail = " (the change may have been made all the same)" if unknown else ""
-        raise CommandFailedError(f"{explained(error, token_file)}{tail}") from None
+        code = ExitCode.OUTCOME_UNKNOWN if unknown else ExitCode.FAILED
+        if not unknown and error.status == 503:
+            code = ExitCode.NOT_HEALTHY
+        raise CommandFailedError(f"{explained(error, token_file)}{tail}", code) from None
     except ValueError as error:
         raise CommandFailedError(str(error)) from None

@@ -7,6 +7,8 @@ from argparse import Namespace
 from rafthttp.cli.administrator import administer, administrator_parser
 from rafthttp.cli.output import out
 from rafthttp.cli.plain import Parser
+from rafthttp.cli.remove import check_removal
+from rafthttp.http import Administrator
 
 
 def parser() -> Parser:
@@ -18,5 +20,11 @@ def parser() -> Parser:
 
 def run(options: Namespace) -> None:
     """Ask the member itself."""
-    left = administer(options, lambda admin, member: admin.leave(member, options.timeout))
+
+    async def leave(admin: Administrator, member: str) -> str:
+        overview = await admin.overview(member, options.timeout)
+        check_removal(overview, overview["asked"])
+        return await admin.leave(member, options.timeout)
+
+    left = administer(options, leave)
     out(f"{left} has left its cluster")

@@ -13,14 +13,16 @@ from typing import Annotated, Any
 
 import typer
 
-from rafthttp.cli.output import CommandFailedError
 from rafthttp.cli.tls import CA_HELP, CERT_HELP, KEY_HELP, read_tls
 from rafthttp.kv.client import ServiceError
 
 Urls = Annotated[
     list[str] | None,
     typer.Option(
-        "--url", metavar="URL", help="A node. Can be repeated. [default: http://127.0.0.1:8101]"
+        "--url",
+        metavar="URL",
+        envvar="RAFTHTTP_URL",
+        help="A node. Can be repeated. [default: http://127.0.0.1:8101]",
     ),
 ]
 TokenFile = Annotated[
@@ -45,27 +47,6 @@ SecretFile = Annotated[
 Timeout = Annotated[
     float, typer.Option("--timeout", help="Seconds for one request with all its attempts.")
 ]
-
-DEFAULT_URL = "http://127.0.0.1:8101"
-
-
-def read_token(path: Path | None) -> str | None:
-    """Read the first token from a file as `serve` uses it: lines with `TOKEN` or `NAME:TOKEN`.
-
-    Raises:
-        CommandFailedError: the file cannot be read, or is empty.
-    """
-    if path is None:
-        return None
-    try:
-        lines = path.read_text("utf-8").split()
-    except OSError as error:
-        raise CommandFailedError(f"cannot read the token file {path}: {error.strerror}") from None
-    except UnicodeDecodeError:
-        raise CommandFailedError(f"the token file {path} is not text") from None
-    if not lines:
-        raise CommandFailedError(f"the token file {path} is empty")
-    return lines[0].rpartition(":")[2]
 
 
 def explained(error: ServiceError, token_file: Path | None) -> str:

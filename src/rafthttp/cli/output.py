@@ -6,9 +6,21 @@ Texts may come from other machines, so control characters in them are escaped.
 from __future__ import annotations
 
 import sys
+import time
+from enum import IntEnum
 
 from rafthttp import RaftHttpError
 from rafthttp.raft.errors import one_line
+
+
+class ExitCode(IntEnum):
+    """How a command ended."""
+
+    DONE = 0
+    FAILED = 1
+    USAGE = 2
+    NOT_HEALTHY = 3
+    OUTCOME_UNKNOWN = 4
 
 
 class CommandFailedError(RaftHttpError):
@@ -18,7 +30,7 @@ class CommandFailedError(RaftHttpError):
         code: the process's exit code.
     """
 
-    def __init__(self, text: str, code: int = 1) -> None:
+    def __init__(self, text: str, code: int = ExitCode.FAILED) -> None:
         super().__init__(text)
         self.code = code
 
@@ -38,6 +50,11 @@ def note(text: str) -> None:
     """Print a notice on stderr, which may have several lines."""
     for line in text.split("\n"):
         print(one_line(line), file=sys.stderr, flush=True)  # noqa: T201 - the command line's output
+
+
+def time_text(unix_seconds: float) -> str:
+    """Format a time in UTC."""
+    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(unix_seconds))
 
 
 def size_text(size_bytes: int) -> str:

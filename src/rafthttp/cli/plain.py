@@ -1,7 +1,7 @@
 """Commands that need no package beyond those of `pip install raft-http`.
 
 Each is a module with a function `parser`, which returns its options, and one `run`, which gets
-them. `app` has the other commands.
+them and may return an exit code. `app` has the other commands.
 """
 
 from __future__ import annotations
@@ -12,10 +12,16 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
-from rafthttp.cli.output import CommandFailedError
+from rafthttp.cli.output import CommandFailedError, ExitCode
+
+DEFAULT_URL: Final = "http://127.0.0.1:8101"
 
 PLAIN_COMMANDS: Final = {
-    name: f"rafthttp.cli.{name}" for name in ("dev", "leave", "remove", "secret", "transfer")
+    name: f"rafthttp.cli.{name}"
+    for name in (
+        *("dev", "secret", "status", "transfer", "leave", "remove"),
+        *("snapshot", "backup", "restore", "inspect"),
+    )
 }
 """The module of each command."""
 
@@ -39,7 +45,7 @@ class Parser(argparse.ArgumentParser):
 
     def error(self, message: str) -> NoReturn:
         """Refuse the options."""
-        raise CommandFailedError(f"{message} (see `{self.prog} --help`)", code=2)
+        raise CommandFailedError(f"{message} (see `{self.prog} --help`)", ExitCode.USAGE)
 
 
 def parser_of(command: str) -> Parser:
@@ -56,10 +62,42 @@ def run(arguments: list[str]) -> int:
     """
     command, *options = arguments
     try:
-        _module(command).run(parser_of(command).parse_args(options))
+        code: ExitCode | None = _module(command).run(parser_of(command).parse_args(options))
     except SystemExit:  # after --help
         return 0
-    return 0
+    return code or ExitCode.DONE
+
+
+def read_token(path: Path | None) -> str | None:
+    """Read the first token from a file as `serve` uses it: lines with `TOKEN` or `NAME:TOKEN`.
+
+    Raises:
+        CommandFailedError: the file cannot be read, or is empty.
+    """
+    if path is None:
+        return None
+    try:
+        lines = path.read_text("utf-8").split()
+    except OSError as error:
+        raise CommandFailedError(f"cannot read the token file {path}: {error.strerror}") from None
+    except UnicodeDecodeError:
+        raise CommandFailedError(f"the token file {path} is not text") from None
+    if not lines:
+        raise CommandFailedError(f"the token file {path} is empty")
+    return lines[0].rpartition(":")[2]
+
+
+def parse_address(text: str, option: str) -> tuple[str, int]:
+    """Split `HOST:PORT`. Errors name the option that the text comes from.
+
+    Raises:
+        CommandFailedError: the text has another form.
+    """
+    host, colon, port = text.rpartition(":")
+    bare = host[1:-1] if host.startswith("[") and host.endswith("]") else host
+    if not colon or not bare or not port.isdecimal() or not 1 <= int(port[:6]) <= 65535:
+        raise CommandFailedError(f"{option} is {text!r}; it must be HOST:PORT", ExitCode.USAGE)
+    return bare, int(port)
 
 
 def _module(command: str) -> Any:

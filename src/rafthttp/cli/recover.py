@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import closing
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated
 
 import typer
 
@@ -19,8 +19,9 @@ from rafthttp import (
     ServerID,
     recover_cluster,
 )
+from rafthttp.cli.inspect import SNAPSHOTS
 from rafthttp.cli.output import CommandFailedError, note, out, size_text
-from rafthttp.cli.serve import parse_address
+from rafthttp.cli.plain import parse_address
 from rafthttp.kv.state import KeyValues
 from rafthttp.raft import (
     FileSnapshotStore,
@@ -29,8 +30,6 @@ from rafthttp.raft import (
     get_configuration,
     read_config_json,
 )
-
-_SNAPSHOTS: Final = "snapshots"  # where `Node` keeps them
 
 
 def recover(
@@ -52,7 +51,7 @@ def recover(
     for number, server in enumerate(configuration):
         parse_address(server.address, f"{servers}: [{number}].address")
     with closing(SqliteStore.open(data_dir, None)) as store:
-        snapshots = FileSnapshotStore(data_dir / _SNAPSHOTS)
+        snapshots = FileSnapshotStore(data_dir / SNAPSHOTS)
         if configuration.get(store.node_id) is None:
             raise CommandFailedError(
                 f"{data_dir} has the data of {store.node_id}, which is not in {servers}"

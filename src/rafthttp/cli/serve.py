@@ -14,6 +14,7 @@ from rafthttp.admin import LogFormatter
 from rafthttp.admin.access import Network
 from rafthttp.cli.options import SecretFile
 from rafthttp.cli.output import CommandFailedError
+from rafthttp.cli.plain import parse_address
 from rafthttp.cli.tls import CERT_HELP, KEY_HELP, read_tls
 from rafthttp.http import TLSFiles, Tokens
 
@@ -46,6 +47,7 @@ class ServeOptions:
     min_quorum: int
     hand_over: float
     snapshot_threshold: int
+    snapshot_threshold_bytes: int
     snapshot_interval: float
     trailing_logs: int
     disk_timeout: float
@@ -167,6 +169,9 @@ def serve(
     snapshot_threshold: Annotated[
         int, typer.Option(help="Take a snapshot after this many entries.")
     ] = 8192,
+    snapshot_threshold_bytes: Annotated[
+        int, typer.Option(help="Take a snapshot after this many bytes of writes.")
+    ] = 256 << 20,
     snapshot_interval: Annotated[
         float, typer.Option(help="Seconds between checks whether a snapshot is due.")
     ] = 120.0,
@@ -234,6 +239,7 @@ def serve(
         min_quorum=min_quorum,
         hand_over=hand_over,
         snapshot_threshold=snapshot_threshold,
+        snapshot_threshold_bytes=snapshot_threshold_bytes,
         snapshot_interval=snapshot_interval,
         trailing_logs=trailing_logs,
         disk_timeout=disk_timeout,
@@ -257,19 +263,6 @@ def _tls(
     if tls is not None and tls.cert is None:
         raise CommandFailedError("--tls-ca needs --tls-cert and --tls-key too")
     return tls
-
-
-def parse_address(text: str, option: str) -> tuple[str, int]:
-    """Split `HOST:PORT`. Errors name the option that the text comes from.
-
-    Raises:
-        CommandFailedError: the text has another form.
-    """
-    host, colon, port = text.rpartition(":")
-    bare = host[1:-1] if host.startswith("[") and host.endswith("]") else host
-    if not colon or not bare or not port.isdecimal() or not 1 <= int(port[:6]) <= 65535:
-        raise CommandFailedError(f"{option} is {text!r}; it must be HOST:PORT")
-    return bare, int(port)
 
 
 def _check_path(path: str) -> None:

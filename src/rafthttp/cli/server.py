@@ -112,6 +112,7 @@ def _config(options: ServeOptions) -> Config:
         lease_reads=leases,
         fast_failover=not leases,
         snapshot_threshold=options.snapshot_threshold,
+        snapshot_threshold_bytes=options.snapshot_threshold_bytes,
         snapshot_interval=options.snapshot_interval,
         trailing_logs=options.trailing_logs,
         disk_timeout=options.disk_timeout,

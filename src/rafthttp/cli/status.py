@@ -1,152 +1,156 @@
-"""`rafthttp status`: show the node at a URL, and then every other member of its cluster."""
+"""`rafthttp status`: show a cluster as the dashboard does.
+
+It asks for `/servers`, as a client. An application need not have that route, and an administrator
+need not have a token: then it sends a signed request to the endpoint for members.
+"""
 
 from __future__ import annotations
 
-import asyncio
 import json
+import os
+import sys
+import time
+from argparse import Namespace
+from collections.abc import Iterator, Sequence
+from contextlib import closing, suppress
+from http import HTTPStatus
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
-from typing import Annotated, Any, Final
-from urllib.parse import urlsplit
+from typing import Any, Final
 
-import typer
-from rich.console import Console
-from rich.markup import escape
-from rich.table import Table
-from rich.text import Text
+from rafthttp.cli.administrator import administer, administrator_parser, member_url
+from rafthttp.cli.output import CommandFailedError, ExitCode, out, size_text, time_text
+from rafthttp.cli.plain import Parser, read_token
 
-from rafthttp.cli.options import TokenFile, client_context, explained, read_token, with_tls
-from rafthttp.cli.output import CommandFailedError, out
-from rafthttp.kv.client import KVClient, ServiceError
-from rafthttp.raft.errors import one_line
-
-# A running member answers in milliseconds. One that does not should not delay the output for long.
-_MEMBER_SECONDS: Final = 1.0
-_MEMBERS_AT_ONCE: Final = 16
-
-Url = Annotated[str, typer.Argument(metavar="URL", help="A node, http[s]://HOST:PORT.")]
+_WATCH_SECONDS: Final = 1.0
+_CLEAR_SCREEN: Final = "\x1b[H\x1b[2J"
+_ANSWER_BYTES_MAX: Final = 1 << 20
+_COLUMNS: Final = (
+    *("id", "address", "role", "behind", "flush p99"),
+    *("disk free", "version", "may stop", "health"),
+)
 
 
-@with_tls
-def status(
-    url: Url,
-    token_file: TokenFile = None,
-    as_json: Annotated[
-        bool, typer.Option("--json", help="Print the node's answer as JSON.")
-    ] = False,
-    timeout: Annotated[float, typer.Option(help="Seconds to wait for the answer.")] = 5.0,
-) -> None:
-    """Show the state of a node and of the other members of its cluster."""
-    answer = _ask(url, token_file, timeout)
-    if as_json:
-        for line in json.dumps(answer, indent=2).splitlines():
-            out(line)
+def parser() -> Parser:
+    """Return the options."""
+    parser = administrator_parser("status", "Show who leads, and which servers are healthy.", 5.0)
+    parser.add_argument(
+        "--token-file",
+        metavar="FILE",
+        type=Path,
+        default=os.environ.get("RAFTHTTP_TOKEN_FILE") or None,
+        help="a client's token, instead of a secret. Also from RAFTHTTP_TOKEN_FILE",
+    )
+    parser.add_argument("--watch", action="store_true", help="ask every second, until Ctrl-C")
+    parser.add_argument("--history", action="store_true", help="show the last 100 leaders")
+    parser.add_argument("--json", action="store_true", help="print the answer as JSON")
+    return parser
+
+
+def run(options: Namespace) -> ExitCode:
+    """Print the state of the cluster."""
+    while options.watch:
+        _watch(options)
+        time.sleep(_WATCH_SECONDS)
+    overview = _ask(options)
+    for line in _lines(overview, options):
+        out(line)
+    return ExitCode.DONE if overview["healthy"] else ExitCode.NOT_HEALTHY
+
+
+def _watch(options: Namespace) -> None:
+    """Print the state once. A member that does not answer may be restarting."""
+    try:
+        lines = _lines(_ask(options), options)
+    except CommandFailedError as error:
+        if error.code == ExitCode.USAGE:
+            raise
+        lines = [json.dumps({"error": str(error)}) if options.json else str(error)]
+    if not options.json:
+        sys.stdout.write(_CLEAR_SCREEN if sys.stdout.isatty() else "\n")
+        out(time_text(time.time()))
+    for line in lines:
+        out(line)
+
+
+def _lines(overview: dict[str, Any], options: Namespace) -> list[str]:
+    if options.json:
+        return json.dumps(overview, indent=None if options.watch else 2).splitlines()
+    return list(describe(overview, history=options.history))
+
+
+def describe(overview: dict[str, Any], *, history: bool = False) -> Iterator[str]:
+    """Yield the headline, a table of the members, and one of the last leader or of all."""
+    yield f"{overview['headline']}. {overview['detail']}"
+    yield from _table(_COLUMNS, [_server(server) for server in overview["servers"]])
+    leaders = [_leader(one) for one in overview["leaders"][: None if history else 1]]
+    yield from _table(("term", "leader", "since", "why"), leaders)
+
+
+def _server(server: dict[str, Any]) -> list[object]:
+    last: dict[str, Any] = server["report"] or {}
+    report = last if server["answers"] else {}
+    flush, free = report.get("store_logs"), report.get("disk_free_bytes")
+    health = {True: "healthy", False: None, None: "unknown"}[server["healthy"]]
+    return [
+        server["id"],
+        server["address"],
+        report.get("state") if server["suffrage"] == "voter" else server["suffrage"],
+        server["lag"],
+        None if flush is None else f"{flush['p99'] * 1000:.1f} ms",
+        None if free is None else size_text(free),
+        last.get("version"),
+        "yes" if server["may_stop"] else "no",
+        "; ".join(filter(None, (health, server["reason"]))),
+    ]
+
+
+def _leader(change: dict[str, Any]) -> list[object]:
+    why = change["reason"] or "unknown"
+    if change["end_reason"]:
+        why += f"; stepped down: {change['end_reason']}"
+    return [change["term"], change["leader"], time_text(change["since"]), why]
+
+
+def _table(names: Sequence[str], rows: Sequence[Sequence[object]]) -> Iterator[str]:
+    if not rows:
         return
-    others = asyncio.run(_ask_members(url, answer, read_token(token_file), timeout))
-    show_status(answer, others)
+    cells = [names, *(["-" if cell is None else str(cell) for cell in row] for row in rows)]
+    widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
+    yield ""
+    for row in cells:
+        yield "  ".join(map(str.ljust, row, widths)).rstrip()
 
 
-def show_status(answer: dict[str, Any], others: dict[str, dict[str, Any] | str]) -> None:
-    """Print the node, then a table of the members, then what is wrong."""
-    console = Console(highlight=False, soft_wrap=True)  # a line of a pipe has no width
-    leader = answer["leader"]
-    console.print(
-        f"[bold]{_safe(answer['id'])}[/] at {_safe(answer['address'])}: {_safe(answer['state'])} in"
-        f" term {answer['term']},"
-        f" {'no leader known' if leader is None else 'leader ' + _safe(leader['id'])}"
-    )
-    console.print(
-        f"log to {answer['last_index']}, committed to {answer['commit_index']},"
-        f" applied to {answer['applied_index']}"
-    )
-    health = _health([answer, *(said for said in others.values() if not isinstance(said, str))])
-    names = ("id", "address", "suffrage", "role", "log", "applied", "health")
-    table = Table(*names, box=None, pad_edge=False)
-    for server in answer["servers"]:
-        said = answer if server["id"] == answer["id"] else others[server["id"]]
-        figures = ["no answer", "", ""]
-        if not isinstance(said, str):
-            figures = [said["state"], str(said["last_index"]), str(said["applied_index"])]
-        well = health.get(server["id"], "")
-        cells = [server["id"], server["address"], server["suffrage"], *figures, well]
-        table.add_row(*(Text(one_line(cell)) for cell in cells))
-    console.print(table)
-    for server_id, said in others.items():
-        if isinstance(said, str):
-            console.print(f"{_safe(server_id)} does not answer: {_safe(said)}")
-    if answer.get("member") is False and not answer.get("join_error"):
-        console.print(
-            f"{_safe(answer['id'])} is not a member of a cluster. To add it again, stop it, empty"
-            " its data directory, and start it as before"
-        )
-    if answer.get("join_error"):
-        console.print(f"not joined yet: {_safe(answer['join_error'])}")
-
-
-def _safe(text: str) -> str:
-    """Return a node's text for `Console.print`, without markup and control characters."""
-    return escape(one_line(text))
-
-
-def _health(answers: list[dict[str, Any]]) -> dict[str, str]:
-    """Return the leader's view of each member, by id. It is empty if the leader did not answer."""
-    for answer in answers:
-        if answer.get("state") == "leader" and isinstance(answer.get("health"), dict):
-            return {server["id"]: _health_text(server) for server in answer["health"]["servers"]}
-    return {}
-
-
-def _health_text(server: dict[str, Any]) -> str:
-    if server["healthy"]:
-        return "healthy"
-    if server["last_contact"] is None:
-        return "no reply yet"
-    if server["silent_for"] >= 1:
-        return f"silent for {server['silent_for']:.0f} s"
-    return f"{server['lag']} entries behind, replied {server['last_contact']:.1f} s ago"
-
-
-async def _ask_members(
-    url: str, answer: dict[str, Any], token: str | None, timeout: float
-) -> dict[str, dict[str, Any] | str]:
-    """Return, by id, the status of each other member, or the reason why it did not answer."""
-    parts = urlsplit(url if "://" in url else f"//{url}")
-    scheme = parts.scheme or ("http" if client_context() is None else "https")
-    slots = asyncio.Semaphore(_MEMBERS_AT_ONCE)
-
-    async def ask(server: dict[str, Any]) -> dict[str, Any] | str:
-        # All members are served below the same prefix.
-        at = f"{scheme}://{server['address']}{parts.path}"
-        try:
-            async with slots, _client(at, token, min(timeout, _MEMBER_SECONDS)) as client:
-                said = await client.status()
-        except (ServiceError, CommandFailedError) as error:
-            return str(error).removeprefix(f"{at}: ")
-        if said["id"] != server["id"]:
-            return f"another node, {said['id']}, answers at {server['address']}"
-        return said
-
-    asked = [server for server in answer["servers"] if server["id"] != answer["id"]]
-    said = await asyncio.gather(*map(ask, asked))
-    return {server["id"]: one for server, one in zip(asked, said, strict=True)}
-
-
-def _ask(url: str, token_file: Path | None, timeout: float) -> dict[str, Any]:
-    token = read_token(token_file)
-
-    async def run() -> dict[str, Any]:
-        async with _client(url, token, timeout) as client:
-            return await client.status()
-
+def _ask(options: Namespace) -> dict[str, Any]:
+    status, body = _get_servers(options)
+    with suppress(ValueError, KeyError, TypeError):  # the application's own page
+        overview: dict[str, Any] = json.loads(body)
+        if status == HTTPStatus.OK and overview["headline"]:
+            return overview
     try:
-        return asyncio.run(run())
-    except ServiceError as error:
-        raise CommandFailedError(explained(error, token_file)) from None
+        return administer(options, lambda admin, member: admin.overview(member, options.timeout))
+    except CommandFailedError:
+        if status != HTTPStatus.UNAUTHORIZED or options.secret_file is not None:
+            raise
+    if options.token_file is None:
+        raise CommandFailedError(f"{options.url} needs --token-file FILE or --secret-file FILE")
+    raise CommandFailedError(f"{options.url} does not accept the token in {options.token_file}")
 
 
-def _client(url: str, token: str | None, timeout: float) -> KVClient:
-    if not timeout > 0:
-        raise CommandFailedError(f"--timeout is {timeout:g}; it must be above 0")
+def _get_servers(options: Namespace) -> tuple[int, bytes]:
+    url, tls = member_url(options)
+    token = read_token(options.token_file)
+    headers = {} if token is None else {"Authorization": f"Bearer {token}"}
     try:
-        return KVClient([url], token=token, timeout=timeout, ssl=client_context(), discover=False)
-    except ValueError as error:
-        raise CommandFailedError(str(error)) from None
+        connection = HTTPConnection(url.netloc, timeout=options.timeout)
+        if tls is not None:
+            connection = HTTPSConnection(url.netloc, timeout=options.timeout, context=tls.client)
+        with closing(connection):
+            connection.request("GET", f"{url.path.rstrip('/')}/servers", headers=headers)
+            with connection.getresponse() as response:
+                return response.status, response.read(_ANSWER_BYTES_MAX)
+    except (TimeoutError, UnicodeError) as error:
+        raise CommandFailedError(f"no answer from {url.netloc}: {error}") from None
+    except (OSError, HTTPException):
+        return 0, b""  # the signed request explains what is wrong with the connection

@@ -1,12 +1,14 @@
-"""Ask members, as an administrator, to leave their cluster or to let another one lead."""
+"""Ask members, as an administrator, to change their cluster, to describe it, or for a backup."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from http import HTTPStatus
-from typing import Final, Self
+from typing import Any, BinaryIO, Final, Self
 from urllib.parse import urlsplit
+
+import msgspec
 
 from rafthttp.http.client import MemberClient
 from rafthttp.http.connection import ClientResponse
@@ -14,17 +16,21 @@ from rafthttp.http.dial import Dial
 from rafthttp.http.handshake import printable
 from rafthttp.http.identity import Identity
 from rafthttp.http.membership import ChangeKind
-from rafthttp.http.membership_client import RESPONSE_SIZE_BYTES_MAX, request_change
+from rafthttp.http.membership_client import request_change
 from rafthttp.http.validation import parse_address, parse_path
-from rafthttp.raft.errors import MembershipError
+from rafthttp.raft.backup_file import BackupInfo, write_backup
+from rafthttp.raft.errors import ForwardError, MembershipError, Outcome, PeerUnreachableError
 from rafthttp.raft.types import ServerAddress
+
+PIECE_BYTES: Final = 1 << 20
+"""The largest answer, and so one piece of a backup. A member signs it in a few milliseconds."""
 
 _ASKED_MAX: Final = 3
 """Members asked to let another one lead: the leader may change twice in the meantime."""
 
 
 class Administrator:
-    """Sends requests that change a cluster. Use it with `async with`.
+    """Sends the requests of an administrator. Use it with `async with`.
 
     Args:
         secrets: The members' secrets, or the keys of administrators; the first signs.
@@ -56,10 +62,11 @@ class Administrator:
 
         Raises:
             MembershipError: The member refused.
-            PeerUnreachableError: There is no response of a member. The member may still leave.
+            PeerUnreachableError: The request was not sent.
+            ForwardError: Unknown outcome: the member may still leave.
         """
-        response = await self._call(parse_address(member), "leave", "", timeout)
-        return self._text(response, member)
+        response = await self._change(parse_address(member), "leave", "", timeout)
+        return printable(_body(response, member))
 
     async def transfer(self, member: str, to: str | None, timeout: float) -> str:
         """Have the leader let another voter lead; return the id of the new leader.
@@ -71,17 +78,19 @@ class Administrator:
 
         Raises:
             MembershipError: The leader refused or failed, and goes on.
-            PeerUnreachableError: There is no response of a member.
+            PeerUnreachableError: The request was not sent.
+            ForwardError: Unknown outcome: the leader may still change.
         """
         asked = parse_address(member)
-        async with asyncio.timeout(timeout):
-            response = await self._call(asked, "transfer", to or "", timeout)
-            for _ in range(_ASKED_MAX - 1):
-                if response.status != HTTPStatus.PERMANENT_REDIRECT:
-                    break
-                asked = parse_address(urlsplit(response.headers.get("Location") or "").netloc)
-                response = await self._call(asked, "transfer", to or "", timeout)
-        return self._text(response, asked)
+        clock = asyncio.get_running_loop().time
+        deadline = clock() + timeout
+        response = await self._change(asked, "transfer", to or "", timeout)
+        for _ in range(_ASKED_MAX - 1):
+            if response.status != HTTPStatus.PERMANENT_REDIRECT:
+                break
+            asked = parse_address(urlsplit(response.headers.get("Location") or "").netloc)
+            response = await self._change(asked, "transfer", to or "", deadline - clock())
+        return printable(_body(response, asked))
 
     async def remove(self, member: str, server_id: str, timeout: float) -> None:
         """Have a cluster remove a server, such as one that is lost for good.
@@ -92,11 +101,79 @@ class Administrator:
             timeout: Seconds for everything.
 
         Raises:
-            MembershipError: The cluster refused, or did not confirm it in time.
+            MembershipError: The cluster refused.
+            ForwardError: Unknown outcome: the cluster did not confirm it in time.
         """
-        await request_change(
-            self._client, ChangeKind.LEAVE, server_id, "", member, timeout, scheme=self._scheme
-        )
+        try:
+            await request_change(
+                self._client, ChangeKind.LEAVE, server_id, "", member, timeout, scheme=self._scheme
+            )
+        except MembershipError as error:
+            if error.status is not None and 400 <= error.status < 500:
+                raise
+            raise ForwardError(str(error), outcome=Outcome.UNKNOWN) from error
+
+    async def overview(self, member: str, timeout: float) -> dict[str, Any]:
+        """Return `Node.overview()` of a member, as plain values."""
+        answer = await self._ask(member, "overview", "", timeout)
+        return msgspec.json.decode(answer, type=dict[str, Any])
+
+    async def snapshot(self, member: str, timeout: float) -> tuple[str, int, int]:
+        """Have a member take a snapshot; return its id, and the snapshot's index and size."""
+        answer = await self._ask(member, "snapshot", "", timeout)
+        return msgspec.json.decode(answer, type=tuple[str, int, int])
+
+    async def backup(
+        self,
+        member: str,
+        file: BinaryIO,
+        timeout: float,
+        *,
+        stale: bool = False,
+        on_progress: Callable[[int, int], object] = lambda _, __: None,
+    ) -> BackupInfo:
+        """Write a backup with every change that was acknowledged before this call.
+
+        Args:
+            member: Any member.
+            file: Is written on the event loop. After an error, its content is no backup.
+            timeout: Seconds for the member's snapshot, and for each piece of it.
+            stale: Take what the member has, also without a quorum.
+            on_progress: Gets the bytes of the state that have arrived, and those in total.
+
+        Raises:
+            MembershipError: The member refused; with the status 503 if it reaches no quorum.
+            PeerUnreachableError: There is no response of a member.
+        """
+        answer = await self._ask(member, "backup", "stale" if stale else "", timeout)
+        key, info = msgspec.json.decode(answer, type=tuple[str, BackupInfo])
+
+        async def pieces() -> AsyncIterator[bytes]:
+            done = 0
+            while done < info.size:
+                piece = await self._ask(member, "backup.read", key, timeout)
+                done += len(piece)
+                on_progress(done, info.size)
+                yield piece
+
+        await write_backup(file, info, pieces())
+        return info
+
+    async def _ask(self, member: str, op: str, body: str, timeout: float) -> bytes:
+        return _body(await self._call(parse_address(member), op, body, timeout), member)
+
+    async def _change(
+        self, member: ServerAddress, op: str, body: str, timeout: float
+    ) -> ClientResponse:
+        try:
+            response = await self._call(member, op, body, timeout)
+        except PeerUnreachableError as error:
+            if error.never_sent:
+                raise
+            raise ForwardError(str(error), outcome=Outcome.UNKNOWN) from error
+        if response.status == HTTPStatus.GATEWAY_TIMEOUT:
+            raise ForwardError(printable(response.body), outcome=Outcome.UNKNOWN)
+        return response
 
     async def _call(
         self, member: ServerAddress, op: str, body: str, timeout: float
@@ -107,15 +184,13 @@ class Administrator:
             f"op={op}",
             body.encode("utf-8"),
             timeout,
-            response_size_bytes_max=RESPONSE_SIZE_BYTES_MAX,
-            keep_alive=False,
+            response_size_bytes_max=PIECE_BYTES,
+            keep_alive=op == "backup.read",
         )
 
-    @staticmethod
-    def _text(response: ClientResponse, member: str) -> str:
-        text = printable(response.body)
-        if response.status != HTTPStatus.OK:
-            raise MembershipError(
-                f"{member} answered {response.status}: {text}", status=response.status
-            )
-        return text
+
+def _body(response: ClientResponse, member: str) -> bytes:
+    if response.status != HTTPStatus.OK:
+        text = f"{member} answered {response.status}: {printable(response.body)}"
+        raise MembershipError(text, status=response.status)
+    return response.body

@@ -1,7 +1,7 @@
 """Which signed requests `Handler` answers, and for whom.
 
-Members may do everything. Administrators may remove members and let another one lead. Clients of an
-application may only send its calls. Each role signs with a key of its own (`identity.role_key`).
+Members may do everything. Administrators may remove members, change the leader, and back up.
+Clients may only send an application's calls. Each role signs with a key of its own.
 """
 
 from __future__ import annotations
@@ -16,7 +16,9 @@ from rafthttp.http.signatures import DIGEST_HEADER
 from rafthttp.raft.errors import RequestRefusedError
 
 OPERATIONS: Final[Mapping[Role, frozenset[str]]] = {
-    Role.ADMIN: frozenset({"call", "leave", "transfer"}),
+    Role.ADMIN: frozenset(
+        {"call", "leave", "transfer", "overview", "snapshot", "backup", "backup.read"}
+    ),
     Role.CLIENT: frozenset({"call"}),
 }
 """The forwarded calls (`op=` in the query) that others than members may send."""

@@ -121,6 +121,8 @@ async def connect(
     except (ConnectionResetError, ConnectionAbortedError, BrokenPipeError) as error:
         why = f": {error}" if context is None else f" during the TLS handshake; {_MAYBE_REFUSED}"
         raise PeerUnreachableError(f"{address} closed the connection{why}") from error
+    except ConnectionRefusedError as error:
+        raise PeerUnreachableError(f"cannot connect to {address}: connection refused") from error
     except (OSError, UnicodeError) as error:
         raise PeerUnreachableError(f"cannot connect to {address}: {error}") from error
     return stream

@@ -10,9 +10,12 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Final, Protocol
 
+import msgspec
+
 from rafthttp.http.handler import ForwardRequest, ForwardResponse
 from rafthttp.node.forward_endpoint import answer_forward
-from rafthttp.raft.errors import NotLeaderError, RaftHttpError
+from rafthttp.node.overview import Overview
+from rafthttp.raft.errors import MembershipError, NotLeaderError, Outcome, RaftError, RaftHttpError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.types import Leader, ServerID
 
@@ -37,6 +40,19 @@ class AdministeredNode(Protocol):
         """The consensus server."""
         ...
 
+    @property
+    def cluster_id(self) -> str | None:
+        """The id of the cluster."""
+        ...
+
+    async def linearizable(self) -> None:
+        """Wait until this node has every acknowledged change."""
+        ...
+
+    async def overview(self) -> Overview:
+        """Ask all members how they are."""
+        ...
+
     async def leave(self) -> None:
         """Leave the cluster."""
         ...
@@ -51,7 +67,8 @@ async def answer_request(node: AdministeredNode, request: ForwardRequest) -> For
     answer = _ANSWERS.get(request.op)
     if answer is None:
         return await answer_forward(lambda: node.raft, request)
-    _log.info("%s: asked to %s by %s", node.id, request.op, request.client or "a member")
+    if answer is not _overview:
+        _log.info("%s: asked to %s by %s", node.id, request.op, request.client or "a member")
     try:
         return await answer(node, request.body.decode("utf-8", "replace"))
     except NotLeaderError as error:
@@ -60,7 +77,15 @@ async def answer_request(node: AdministeredNode, request: ForwardRequest) -> For
         location = f"http://{error.leader.address}{node.path}"
         return ForwardResponse(308, str(error).encode(), (("Location", location),))
     except RaftHttpError as error:
-        return ForwardResponse(503, str(error).encode())
+        is_unknown = isinstance(error, RaftError) and error.outcome is Outcome.UNKNOWN
+        if isinstance(error, MembershipError) and error.address is not None:  # a member was asked
+            is_unknown = error.status is None or not 400 <= error.status < 500
+        return ForwardResponse(504 if is_unknown else 503, str(error).encode())
+
+
+async def _overview(node: AdministeredNode, body: str) -> ForwardResponse:
+    del body
+    return ForwardResponse(200, msgspec.json.encode(await node.overview()))
 
 
 async def _leave(node: AdministeredNode, body: str) -> ForwardResponse:
@@ -83,5 +108,6 @@ async def _transfer(node: AdministeredNode, to: str) -> ForwardResponse:
 
 _ANSWERS: Final[Mapping[str, Callable[[AdministeredNode, str], Awaitable[ForwardResponse]]]] = {
     "leave": _leave,
+    "overview": _overview,
     "transfer": _transfer,
 }

@@ -16,12 +16,14 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, S
 
 from rafthttp.http.access import Authorize, HeadersFactory
 from rafthttp.http.dial import Dial
+from rafthttp.http.handler import ForwardHandler
 from rafthttp.http.probes import probe_paths
 from rafthttp.http.tls_files import TLSFiles
 from rafthttp.http.validation import parse_path
 from rafthttp.node.administration import answer_request
 from rafthttp.node.agreement import Agreement, answer_state_request
 from rafthttp.node.autopilot import Autopilot, AutopilotConfig
+from rafthttp.node.backups import Backups
 from rafthttp.node.connections import Connections
 from rafthttp.node.endpoint import Endpoint
 from rafthttp.node.formation import Introduction
@@ -521,7 +523,9 @@ class Node(NodeStatus, Generic[M]):
             membership = await Membership.open(config, address, settings.members or (), stores)
             identity = await open_identity(server_id, settings, stack)
 
-            answer = partial(answer_request, self)
+            backups = Backups(self, stores.snapshots, partial(answer_request, self))
+            stack.callback(backups.close)
+            answer: ForwardHandler = backups.answer
             if self._typed is not None:
                 answer = partial(answer_state_request, self._typed, answer)
 

@@ -1,3 +1,5 @@
+from rafthttp.raft.backup_file import BackupInfo as BackupInfo
+from rafthttp.raft.backup_file import read_backup as read_backup
 from rafthttp.raft.bootstrap import bootstrap_cluster as bootstrap_cluster
 from rafthttp.raft.bootstrap import has_existing_state as has_existing_state
 from rafthttp.raft.compiled import IS_COMPILED as IS_COMPILED
@@ -17,6 +19,8 @@ from rafthttp.raft.raft import Raft as Raft
 from rafthttp.raft.recover import Recovered as Recovered
 from rafthttp.raft.recover import StoredConfiguration as StoredConfiguration
 from rafthttp.raft.recover import get_configuration as get_configuration
+from rafthttp.raft.restore import Restored as Restored
+from rafthttp.raft.restore import restore_backup as restore_backup
 from rafthttp.raft.status import LatestConfiguration as LatestConfiguration
 from rafthttp.raft.status import PeerProgress as PeerProgress
 from rafthttp.raft.storage.memory import DiscardSnapshotStore as DiscardSnapshotStore

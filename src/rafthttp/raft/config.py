@@ -23,6 +23,7 @@ _BOUNDS: Final[dict[str, tuple[float, float]]] = {
     "trailing_logs": (0, 1 << 40),
     "snapshot_interval": (0.005, 7 * 86400),
     "snapshot_threshold": (1, 1 << 40),
+    "snapshot_threshold_bytes": (1 << 20, 1 << 60),
     "entry_size_bytes_max": (1, 128 << 20),
     "append_size_bytes_max": (1, 128 << 20),
     "append_entries_max": (1, 1 << 20),
@@ -62,8 +63,11 @@ class Config:
         snapshot_interval: how often the server checks whether a snapshot is due. The actual time is
             random, between once and twice this value.
         snapshot_threshold: a snapshot is due after this number of new entries.
+        snapshot_threshold_bytes: a snapshot is taken at once after this many bytes of new commands,
+            or after as many as the last snapshot has, if that is more.
         trailing_logs: the number of entries that stay in the log behind a snapshot, so that a
-            follower that lags a little does not need the whole snapshot.
+            follower that lags a little does not need the whole snapshot. Fewer stay if they are
+            larger than both 12 MiB and the snapshot.
         shutdown_on_remove: a leader that removes itself from the cluster shuts down. A removed
             follower does not, because no leader tells it of the removal. Off by default, unlike in
             hashicorp/raft: the process belongs to the application, which may have a response to
@@ -101,6 +105,7 @@ class Config:
     lease_reads: bool = False
     snapshot_interval: float = 120.0
     snapshot_threshold: int = 8192
+    snapshot_threshold_bytes: int = 256 << 20
     trailing_logs: int = 10240
     shutdown_on_remove: bool = False
     no_snapshot_restore_on_start: bool = False

@@ -58,9 +58,11 @@ class StoredConfiguration(LatestConfiguration):
         configuration: the members.
         index: the index of the entry with this configuration; 0 if none is stored.
         last: the term and index of the last entry, in the log or in the newest snapshot.
+        cluster_id: the id of the server's cluster, if it has one.
     """
 
     last: LogPosition
+    cluster_id: str | None = None
 
 
 async def recover_cluster(
@@ -110,10 +112,11 @@ def get_configuration(
 
     state = stored_state.inspect(log_store, snapshot_store, verify)
     last = LogPosition(_last_term(state), state.last_index)
+    cluster_id = (log_store.get(CLUSTER_ID) or b"").decode() or None
     if not state.configurations:
-        return StoredConfiguration(Configuration(), 0, last)
+        return StoredConfiguration(Configuration(), 0, last, cluster_id)
     index, configuration = state.configurations[-1]
-    return StoredConfiguration(configuration, index, last)
+    return StoredConfiguration(configuration, index, last, cluster_id)
 
 
 def _recover(

@@ -42,6 +42,7 @@ class Applier:
 
     Attributes:
         applied: the state machine has applied everything up to this index.
+        on_applied: gets the last index of each batch, and the size of its commands in bytes.
         ended: whether the state machine must no longer be used, because it failed or the server
             stops.
     """
@@ -75,6 +76,7 @@ class Applier:
         self._holder = asyncio.Lock()
         self.ended = False
         self.batch_time = Histogram()
+        self.on_applied: Callable[[Index, int], None] | None = None
 
     def advance(self, to: Index) -> None:
         """Apply everything up to `to`, which is committed."""
@@ -204,6 +206,8 @@ class Applier:
         if self._ready:
             logs = logs[:count]
         self.applied += count
+        if self.on_applied is not None:
+            self.on_applied(self.applied, sum([len(log.data) for log in logs]))
         self._pending.answer(logs, results)
         # An exception in `results` refers to this frame, which refers to `results`. Break the
         # cycle.

@@ -27,6 +27,7 @@ from rafthttp.raft.fsm import FSM, FSMSnapshot
 from rafthttp.raft.runtime import snapshot_bytes
 from rafthttp.raft.runtime.applier import Applier
 from rafthttp.raft.runtime.log_events import event
+from rafthttp.raft.runtime.log_size import LogSize
 from rafthttp.raft.runtime.requested_snapshots import RequestedSnapshots
 from rafthttp.raft.runtime.snapshot_bytes import Progress, Target
 from rafthttp.raft.runtime.worker import Worker, Workers, forget
@@ -138,19 +139,22 @@ class Snapshots:
         """A snapshot that hangs. One more may be taken beside it."""
         self._is_lost = False
         self._schedule: asyncio.Task[None] | None = None
-        self._interval_changed = asyncio.Event()
+        self._woken = asyncio.Event()
+        """Set when the interval changes, or when a snapshot is due by bytes."""
+        self._log_size = LogSize(config.snapshot_threshold_bytes, self._woken.set)
         self._closed = False
 
     def start(self) -> None:
         """Take snapshots when they are due, from now on."""
         if self.store is not None:
+            self._owner.applier.on_applied = self._log_size.applied
             self._schedule = asyncio.get_running_loop().create_task(self._run())
             self._schedule.add_done_callback(self._schedule_ended)
 
     def reconfigure(self, config: Config) -> None:
         """Use changed settings. A new interval starts at once."""
         if config.snapshot_interval != self.config.snapshot_interval:
-            self._interval_changed.set()
+            self._woken.set()
         self.config = config
 
     async def take(self) -> SnapshotMeta:
@@ -211,11 +215,14 @@ class Snapshots:
         if applied_term is not None and applied_term > term and self._taking is None:
             self._begin()
 
-    async def compact(self, index: Index) -> None:
-        """Remove the entries that a durable snapshot covers, except the last `trailing_logs`."""
+    async def compact(self, index: Index, at_least: Index = 0) -> None:
+        """Remove the entries that a durable snapshot covers, except the last `trailing_logs`.
+
+        Those up to `at_least` are removed in any case.
+        """
         owner = self._owner
         core = owner.core
-        last = index - self.config.trailing_logs
+        last = max(index - self.config.trailing_logs, at_least)
         # Tell the core first, so that it no longer sends the entries that are about to be deleted.
         # A sender that is reading one of them gets an error, and the core then checks again what
         # that member needs.
@@ -253,13 +260,15 @@ class Snapshots:
     async def _run(self) -> None:
         """Check regularly whether a snapshot is due. Each server checks at other, random times."""
         while True:
-            self._interval_changed.clear()
             pause = self.config.snapshot_interval * (1 + random.random())  # noqa: S311 - no secret
             with suppress(TimeoutError):
                 async with asyncio.timeout(pause):
-                    await self._interval_changed.wait()
-                    continue
-            if self._owner.applier.applied - self.last_index >= self.config.snapshot_threshold:
+                    await self._woken.wait()
+                    self._woken.clear()
+                    if not self._log_size.is_due:
+                        continue
+            entries = self._owner.applier.applied - self.last_index
+            if entries >= self.config.snapshot_threshold or self._log_size.is_due:
                 try:
                     await self.take()
                 except NothingNewToSnapshotError:
@@ -282,6 +291,7 @@ class Snapshots:
             self._owner.fail(error)
 
     def _begin(self) -> _Taking:
+        self._log_size.attempted()
         taking = self._taking = _Taking()
         taking.task = asyncio.get_running_loop().create_task(self._take(taking))
         taking.task.add_done_callback(lambda _: self._ended(taking))
@@ -322,7 +332,7 @@ class Snapshots:
         )
         if meta.index >= self.last_index:
             self.last_index, self.last_term = meta.index, meta.term
-            await self.compact(meta.index)
+            await self.compact(meta.index, self._log_size.taken(meta.index, meta.size))
         return meta
 
     async def _written(

@@ -1,0 +1,4 @@
+# Build it from the root of the repository. For your own application, use the image that you have.
+FROM python:3.13-slim
+RUN --mount=target=/source pip install --no-cache-dir '/source[server,speed]'
+USER 10001

@@ -1,0 +1,74 @@
+"""`rafthttp backup`: write the state of a running cluster to a file."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from argparse import Namespace
+from collections.abc import Generator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import BinaryIO
+
+from rafthttp.cli.administrator import SNAPSHOT_SECONDS, administer, administrator_parser
+from rafthttp.cli.output import CommandFailedError, ExitCode, out, size_text
+from rafthttp.cli.plain import Parser
+from rafthttp.cli.progress import progress_bar
+
+
+def parser() -> Parser:
+    """Return the options."""
+    parser = administrator_parser(
+        "backup", "Write one consistent state of a running cluster to a file.", SNAPSHOT_SECONDS
+    )
+    parser.add_argument(
+        "file", metavar="FILE", type=Path, help="a .tar.gz; only a complete backup replaces it"
+    )
+    parser.add_argument(
+        "--stale",
+        action="store_true",
+        help="take what this member has, also without a quorum; the newest writes may be missing",
+    )
+    return parser
+
+
+def run(options: Namespace) -> None:
+    """Fetch the backup from one member."""
+    path: Path = options.file
+    try:
+        with _replacing(path) as file, progress_bar("Backing up") as advance:
+            info = administer(
+                options,
+                lambda admin, member: admin.backup(
+                    member, file, options.timeout, stale=options.stale, on_progress=advance
+                ),
+            )
+    except OSError as error:
+        raise CommandFailedError(f"cannot write {path}: {error.strerror}") from None
+    except CommandFailedError as error:
+        advice = "; --stale needs no quorum" if error.code == ExitCode.NOT_HEALTHY else ""
+        raise CommandFailedError(f"{error}. No backup was written{advice}", error.code) from None
+    out(f"Wrote {path} ({size_text(path.stat().st_size)}): the state at entry {info.index}")
+
+
+@contextmanager
+def _replacing(path: Path) -> Generator[BinaryIO]:
+    """Yield a file that only this user can read. It gets its name once all of it is on disk."""
+    if path.exists() and not path.is_file():
+        raise CommandFailedError(f"{path} is not a regular file")
+    path = path.resolve()
+    descriptor, partial = tempfile.mkstemp(".partial", f"{path.name}.", path.parent)
+    try:
+        with open(descriptor, "wb") as file:
+            yield file
+            file.flush()
+            os.fsync(descriptor)
+        os.replace(partial, path)
+    finally:
+        Path(partial).unlink(missing_ok=True)
+    with suppress(OSError):  # not every system can flush a directory
+        directory = os.open(path.parent, os.O_RDONLY)
+        try:
+            os.fsync(directory)
+        finally:
+            os.close(directory)

@@ -1,0 +1,174 @@
+"""The files in deploy/: checked by their own tools, and run as far as one machine allows.
+
+Neither systemd nor Kubernetes runs here. The tests read commands, variables, files and probes from
+the unit and the manifests, and start them as local processes on 127.0.0.1 to 127.0.0.3.
+"""
+
+import re
+import shlex
+import shutil
+import sys
+from pathlib import Path
+from string import Template
+from typing import Any
+
+import httpx
+import pytest
+import yaml
+
+from harness.pages import Terminal, block, blocks
+from harness.pages.markdown import ROOT
+
+SYSTEMD = "docs/how-to/systemd.md"
+KUBERNETES = "docs/how-to/kubernetes.md"
+HOSTS = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
+
+
+def assignments(variables: dict[str, str]) -> str:
+    return shlex.join(f"{name}={value}" for name, value in variables.items())
+
+
+def write(terminal: Terminal, tokens: Path, *, application: bool) -> int:
+    """Write what can be written only once, and return the status."""
+    method, path = ("POST", "seats/A1?user=ann") if application else ("PUT", "kv/A1")
+    headers = {"Authorization": f"Bearer {tokens.read_text().strip()}", "If-None-Match": "*"}
+    url = terminal.local(f"http://10.0.0.3:8101/{path}")
+    return httpx.request(method, url, headers=headers, timeout=30, trust_env=False).status_code
+
+
+def start_unit(terminal: Terminal, unit: str, host: str) -> None:
+    """Start the command of a unit with the variables and credentials that systemd gives it."""
+    own = terminal.directory / f"host{host[-1]}"
+    own.mkdir()
+
+    def values(key: str) -> list[str]:
+        return re.findall(rf"^{key}=(.*)", re.sub("%[Sd]", str(own), unit), re.MULTILINE)
+
+    for name, source in (value.split(":") for value in values("LoadCredential")):
+        shutil.copy(terminal.local(source), own / name)
+    assert values("EnvironmentFile") == ["/etc/rafthttp/environment"]
+    file = block(SYSTEMD, "RAFTHTTP_ID=").replace("n1", f"n{host[-1]}").replace(HOSTS[0], host, 1)
+    variables = dict(line.split("=") for line in (*values("Environment"), *file.split()))
+    assert variables["RAFTHTTP_DATA_DIR"] == str(own / values("StateDirectory")[0])
+    line = Template(values("ExecStart")[-1]).substitute(variables).replace("0.0.0.0", host)
+    terminal.start(f"-C {['/', *values('WorkingDirectory')][-1]} {assignments(variables)} {line}")
+
+
+@pytest.mark.parametrize("application", [False, pytest.param(True, marks=pytest.mark.soak)])
+def test_the_unit_starts_a_cluster(tmp_path: Path, application: bool) -> None:
+    if shutil.which("systemd-analyze") is None:
+        pytest.skip("systemd is not installed")
+    for name in ("deploy", "examples"):
+        (tmp_path / name).symlink_to(ROOT / name)
+    places = {"/etc/": f"{tmp_path}/etc/", "/opt/rafthttp": f"{tmp_path}/program"}
+    with Terminal(tmp_path, places) as terminal:
+        if application:  # only `make soak` has the time to install packages
+            terminal.run(block(SYSTEMD, "-m venv").replace("'.[", f"fastapi '{ROOT}["))
+            terminal.run(block(SYSTEMD, "application.conf"))
+        else:
+            (tmp_path / "program").symlink_to(sys.prefix)
+        terminal.run(block(SYSTEMD, "rafthttp secret"))
+        terminal.run(block(SYSTEMD, "systemd/rafthttp.service"))
+        files = sorted(one for one in (tmp_path / "etc/systemd").rglob("*") if one.is_file())
+        unit = "".join(file.read_text() for file in files)
+        for file in files:
+            file.write_text(terminal.local(file.read_text()))
+        verify = "$ systemd-analyze verify --recursive-errors=no /etc/systemd/system/*.service"
+        assert terminal.run(verify) == ""
+        terminal.run(block(SYSTEMD, "systemctl enable").replace("--now", f"--root {tmp_path}"))
+        for host in HOSTS:
+            start_unit(terminal, unit, host)
+        terminal.healthy(3, "/etc/rafthttp/secret")
+        terminal.run(block(SYSTEMD, "rafthttp status"))
+        assert write(terminal, tmp_path / "etc/rafthttp/tokens", application=application) < 300
+
+
+def manifests() -> dict[str, Any]:
+    """Return all objects by the names that kubectl has for them."""
+    files = (ROOT / "deploy/kubernetes").glob("*.yaml")
+    objects = [one for file in files for one in yaml.safe_load_all(file.read_text())]
+    return {f"{one['kind'].lower()}/{one['metadata']['name']}": one for one in objects}
+
+
+def test_the_manifests_are_valid_and_fit_together(tmp_path: Path) -> None:
+    with Terminal(tmp_path) as terminal:
+        checked = terminal.run(f"$ kubernetes-validate --strict {ROOT}/deploy/kubernetes/*.yaml")
+    objects = manifests()
+    assert checked.count(" passed for resource ") == len(objects), checked
+    members = objects["statefulset/rafthttp"]["spec"]
+    assert members["podManagementPolicy"] == "Parallel"
+    names = objects[f"service/{members['serviceName']}"]["spec"]
+    assert names["publishNotReadyAddresses"]
+    labels = members["template"]["metadata"]["labels"]
+    assert names["selector"] == objects["service/rafthttp"]["spec"]["selector"] == labels
+    assert objects["poddisruptionbudget/rafthttp"]["spec"]["selector"]["matchLabels"] == labels
+    commands = "".join(blocks(KUBERNETES, "console"))
+    assert members["template"]["spec"]["containers"][0]["image"] in commands
+    assert set(re.findall(r"\b(?:pod|statefulset)/\S+", commands)) <= set(objects)
+    assert all((ROOT / file).is_file() for file in re.findall(r"-f (\S+)", commands))
+
+
+class Pods:
+    """Runs the containers of the manifests as local processes. Each volume is a directory."""
+
+    def __init__(self, terminal: Terminal, *, application: bool) -> None:
+        self.terminal = terminal
+        self.namespace = "first"
+        self.members = manifests()["statefulset/rafthttp"]["spec"]
+        self.container = self.members["template"]["spec"]["containers"][0]
+        if application:
+            self.container |= yaml.safe_load(block(KUBERNETES, "command:"))
+
+    def line(self, pod: str, command: str) -> str:
+        """Return a command with the variables, volumes and DNS names that it has in a pod."""
+        container, claim = self.container, f"data-{pod}"
+        if single := manifests().get(f"pod/{pod}"):
+            container = single["spec"]["containers"][0]
+            claim = single["spec"]["volumes"][0]["persistentVolumeClaim"]["claimName"]
+        variables: dict[str, str] = {}
+        for variable in container["env"]:
+            value = variable.get("value", pod)
+            variables[variable["name"]] = re.sub(r"\$\((\w+)\)", lambda m: variables[m[1]], value)
+        line = f"{assignments(variables)} {command}"
+        volumes = {"data": f"{self.namespace}/{claim}", "secrets": ".", "tmp": "."}
+        for mount in container["volumeMounts"]:
+            line = line.replace(f"{mount['mountPath']}/", f"{volumes[mount['name']]}/")
+        for number, host in enumerate(HOSTS):
+            line = line.replace(f"rafthttp-{number}.{self.members['serviceName']}", host)
+            if pod == f"rafthttp-{number}":
+                line = f"RAFTHTTP_URL={host}:8101 {line.replace('0.0.0.0', host)}"
+        return line
+
+    def start(self) -> None:
+        for number in range(self.members["replicas"]):
+            command = shlex.join(self.container["command"])
+            self.terminal.start(self.line(f"rafthttp-{number}", command))
+        addresses = [f"{host}:{self.container['ports'][0]['containerPort']}" for host in HOSTS]
+        for probe in ("startupProbe", "livenessProbe", "readinessProbe"):
+            self.terminal.ready(*addresses, path=self.container[probe]["httpGet"]["path"])
+        self.terminal.healthy(3, "secret")
+
+    def follow(self, code: str) -> None:
+        """Run those commands of a block that do not only concern Kubernetes."""
+        for step in re.split(r"^\$ ", code, flags=re.MULTILINE)[1:]:
+            if inside := re.match(r"kubectl exec (?:-i )?(\S+) -- (.*)", step, re.DOTALL):
+                self.terminal.run(f"$ env {self.line(inside[1], inside[2])}")
+            elif "cluster.yaml" in step:
+                self.start()
+            elif not step.startswith("kubectl"):
+                self.terminal.run(f"$ {step}")
+
+
+@pytest.mark.parametrize("application", [True, pytest.param(False, marks=pytest.mark.soak)])
+def test_the_manifests_start_and_restore_a_cluster(tmp_path: Path, application: bool) -> None:
+    shutil.copy(ROOT / "examples/seats.py", tmp_path / "app.py")
+    with Terminal(tmp_path) as terminal:
+        pods = Pods(terminal, application=application)
+        pods.follow(block(KUBERNETES, "create secret"))
+        assert write(terminal, tmp_path / "tokens", application=application) < 300
+        pods.follow(block(KUBERNETES, "rafthttp backup"))
+        for server in terminal.servers:
+            server.stop()
+        pods.namespace = "second"
+        pods.follow(block(KUBERNETES, "rafthttp restore"))
+        assert write(terminal, tmp_path / "tokens", application=application) in {409, 412}

@@ -1,0 +1,116 @@
+"""Restore a cluster of processes: with a crash, beside old members, and with a gigabyte."""
+
+import os
+import pty
+import random
+import re
+import subprocess
+import time
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from harness.servers.processes import ServeCluster, ServeProcess, command, run_cli
+from harness.waiting import wait_until
+
+
+def restore_arguments(cluster: ServeCluster, file: Path) -> list[str]:
+    """Kill all members, move their data away, and put the one to restore first."""
+    cluster.nodes.sort(key=lambda node: node.address)
+    for node in cluster.nodes:
+        node.kill()
+        node.data_dir.rename(node.data_dir.with_suffix(".old"))
+    first, members = cluster.nodes[0], ",".join(node.address for node in cluster.nodes)
+    settings = ["--id", first.id, "--address", first.address, "--members", members]
+    return ["restore", str(file), "--data-dir", str(first.data_dir), *settings]
+
+
+def test_a_restore_survives_old_members_and_a_killed_leader(
+    cluster: ServeCluster, tmp_path: Path
+) -> None:
+    def put(node: ServeProcess, value: bytes, key: str = "k") -> None:
+        cluster.http.put(f"{node.url}/kv/{key}", content=value).raise_for_status()
+
+    def get(node: ServeProcess) -> bytes:
+        return cluster.http.get(f"{node.url}/kv/k").content
+
+    leader = cluster.leader()
+    for number in range(20):
+        put(leader, bytes(1_000_000), f"large{number}")
+    put(leader, b"saved")
+    assert cluster.administer("backup", leader, str(tmp_path / "backup")).returncode == 0
+    assert run_cli(*restore_arguments(cluster, tmp_path / "backup")).returncode == 0
+
+    # The old members have a quorum, a higher term, the secret, and the new leader's address.
+    first, *others = cluster.nodes
+    cluster.start(first)
+    for node in others:
+        cluster.start(node, "--data-dir", str(node.data_dir.with_suffix(".old")))
+    wait_until(lambda: all((cluster.status(node) or {}).get("leader") for node in cluster.nodes))
+    put(others[0], b"of the old cluster")
+    wait_until(lambda: any("belongs to the cluster" in node.output() for node in others))
+    assert get(first) == b"saved"
+    assert len((cluster.status(first) or {})["servers"]) == 1
+    put(first, b"of the new cluster")
+
+    for node in others:
+        node.kill()
+    for node in others:
+        cluster.start(node)
+    wait_until(lambda: any(any(node.data_dir.glob("snapshots/*")) for node in others), "it sends")
+    first.kill()
+    cluster.start(first)
+    cluster.wait_until_whole()
+    first.kill()
+    cluster.wait_until_whole()
+    assert [get(node) for node in others] == 2 * [b"of the new cluster"]
+
+
+def peak_mb(pid: int) -> int:
+    found = re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())
+    return int(found[1]) * 1024 // 10**6 if found else 0
+
+
+def run_on_terminal(*arguments: str) -> None:
+    """Check that a command shows its progress, and needs little memory."""
+    screen, terminal = pty.openpty()
+    shown, peak, began = b"", 0, time.monotonic()
+    with subprocess.Popen(command(*arguments), stderr=terminal) as process:
+        os.close(terminal)
+        with suppress(OSError):  # the process has closed its terminal
+            while data := os.read(screen, 4096):
+                shown, peak = shown + data, max(peak, peak_mb(process.pid))
+    os.close(screen)
+    print(f"{arguments[0]}: {time.monotonic() - began:.0f} s, {peak} MB")
+    assert process.returncode == 0, shown[-500:]
+    assert len(set(re.findall(rb"\] +(\d+)% of 1.0 GB", shown))) > 3
+    assert 0 < peak < 80
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(1500)
+def test_a_gigabyte_goes_through_in_bounded_memory(cluster: ServeCluster, tmp_path: Path) -> None:
+    def value(number: int) -> bytes:
+        return random.Random(number).randbytes(1_000_000)
+
+    leader, file = cluster.leader(), tmp_path / "backup"
+    assert leader.process is not None
+    for number in range(1000):
+        cluster.http.put(f"{leader.url}/kv/{number}", content=value(number)).raise_for_status()
+    Path(f"/proc/{leader.process.pid}/clear_refs").write_text("5")  # resets the peak
+    before = peak_mb(leader.process.pid)
+    secret = ("--secret-file", str(cluster.secret_file))
+    run_on_terminal("backup", str(file), "--url", leader.url, *secret)
+    grown = peak_mb(leader.process.pid) - before
+    print(f"the member had {before} MB, and needed {grown} MB more")
+    assert grown < 100
+    run_on_terminal("inspect", str(file))
+    run_on_terminal(*restore_arguments(cluster, file))
+    for node in cluster.nodes:
+        cluster.start(node)
+    cluster.wait_until_whole(600)
+    print("restored members:", [peak_mb(one.process.pid) for one in cluster.nodes if one.process])
+    for number in range(1000):
+        url = cluster.nodes[number % 3].url
+        assert cluster.http.get(f"{url}/kv/{number}").content == value(number)

@@ -1,6 +1,6 @@
 """A leader that a test controls by hand, to test one follower.
 
-It sends real wire bytes over in-memory streams, and has no consensus core.
+It sends real wire bytes, and has no consensus core.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from typing import Any, BinaryIO, cast
 from harness.file_source import FileSource
 from rafthttp.raft.transport.inmem import InmemTransport
 from rafthttp.raft.transport.memory import InmemNetwork
+from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.transport.outbound import AppendFrame
 from rafthttp.raft.transport.protocols import InboundRpc, SnapshotReader
 from rafthttp.raft.types import Configuration, Index, LogType, Server, ServerID, Term
@@ -30,7 +31,7 @@ class ScriptedLeader:
     """The transport of a server that sends what the test wants.
 
     Args:
-        network: connects the servers.
+        network: connects the servers in memory; or the leader's own transport, for sockets.
         server: the leader's ID and address.
         target: the server under test.
         configuration: sent with snapshots.
@@ -39,7 +40,7 @@ class ScriptedLeader:
 
     def __init__(
         self,
-        network: InmemNetwork,
+        network: InmemNetwork | NetworkTransport,
         server: Server,
         target: Server,
         configuration: Configuration,
@@ -49,7 +50,11 @@ class ScriptedLeader:
         self._server = server
         self._target = target
         self._configuration = configuration
-        self._transport = InmemTransport(network, server.address)
+        self._transport = (
+            InmemTransport(network, server.address)
+            if isinstance(network, InmemNetwork)
+            else network
+        )
         self._transport.start(RPCHeader(id=server.id, address=server.address), _RefusingHandler())
 
     async def heartbeat(self) -> AppendEntriesResponse:

@@ -12,16 +12,16 @@ from aiohttp import web
 
 @asynccontextmanager
 async def aiohttp_server(
-    app: web.Application, *, ssl: ssl_module.SSLContext | None = None, **options: Any
+    app: web.Application, *, port: int = 0, ssl: ssl_module.SSLContext | None = None, **options: Any
 ) -> AsyncGenerator[int]:
-    """Serve an application on a free port of 127.0.0.1, and yield the port.
+    """Serve an application on 127.0.0.1, by default at a free port, and yield the port.
 
     `options` are those of `web.AppRunner`.
     """
     runner = web.AppRunner(app, access_log=None, **options)
     await runner.setup()
     try:
-        site = web.TCPSite(runner, "127.0.0.1", 0, ssl_context=ssl)
+        site = web.TCPSite(runner, "127.0.0.1", port, ssl_context=ssl)
         await site.start()
         yield int(runner.addresses[0][1])
     finally:

@@ -136,13 +136,13 @@ async def raw_connection(port: int, host: str = "127.0.0.1") -> AsyncGenerator[R
 
 @asynccontextmanager
 async def uvicorn_server(
-    app: Any, http: type[asyncio.Protocol] | str, **options: Any
+    app: Any, http: type[asyncio.Protocol] | str, port: int = 0, **options: Any
 ) -> AsyncGenerator[tuple[int, uvicorn.Server]]:
-    """Serve an ASGI application with uvicorn on a free port of 127.0.0.1; yield port and server."""
+    """Serve an application with uvicorn on 127.0.0.1 (0: a free port); yield port and server."""
     with socket.socket() as listening:
         listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        listening.bind(("127.0.0.1", 0))
-        port: int = listening.getsockname()[1]
+        listening.bind(("127.0.0.1", port))
+        port = listening.getsockname()[1]
         settings: dict[str, Any] = {"log_level": "warning", "lifespan": "off", "ws": "none"}
         config = uvicorn.Config(app, http=http, **(settings | options))
         server = uvicorn.Server(config)

@@ -31,6 +31,23 @@ class TlsFiles:
 
     directory: Path
 
+    @classmethod
+    def create(cls, directory: Path) -> TlsFiles:
+        """Write the files of a new authority, with a certificate for 127.0.0.1."""
+        import trustme  # slow to import, and servers do not need it
+        from cryptography.hazmat.primitives import serialization as pem
+
+        files = cls(directory)
+        authority: Any = trustme.CA()
+        issued = authority.issue_cert("127.0.0.1", common_name="member")
+        authority.cert_pem.write_to_path(files["ca"])
+        issued.cert_chain_pems[0].write_to_path(files["cert"])
+        # granian only reads keys in PKCS #8.
+        key = pem.load_pem_private_key(issued.private_key_pem.bytes(), None)
+        encoded = key.private_bytes(pem.Encoding.PEM, pem.PrivateFormat.PKCS8, pem.NoEncryption())
+        Path(files["key"]).write_bytes(encoded)
+        return files
+
     def __getitem__(self, name: str) -> str:
         return str(self.directory / f"{name}.pem")
 
@@ -53,13 +70,14 @@ class WebServer:
     """How tests run one web server. It needs `serve` or `command`; with both, it runs in all tests.
 
     Attributes:
-        serve: Serves a handler at `/raft` in the running event loop, and yields the port.
+        serve: Serves a handler at `/raft` in the running event loop, and yields the port. For the
+            port 0 it takes a free one.
         command: Returns the arguments of `python` that serve `served:app` at a port in a process.
         application: The function in `applications.py` that makes `app`.
         carriers: By which it accepts streams.
     """
 
-    serve: Callable[[Handler, TlsFiles | None], AbstractAsyncContextManager[int]] | None = None
+    serve: Callable[[Handler, TlsFiles | None, int], AbstractAsyncContextManager[int]] | None = None
     command: Callable[[int, TlsFiles | None], list[str]] | None = None
     application: str = "asgi_app"
     carriers: tuple[str, ...] = ("websocket",)
@@ -71,30 +89,32 @@ class WebServer:
 
 
 @asynccontextmanager
-async def _listener(handler: Handler, tls: TlsFiles | None) -> AsyncGenerator[int]:
+async def _listener(handler: Handler, tls: TlsFiles | None, at: int) -> AsyncGenerator[int]:
     context = None if tls is None else tls.server_context()
-    async with Listener(handler, "127.0.0.1", 0, ssl=context) as listener:
+    async with Listener(handler, "127.0.0.1", at, ssl=context) as listener:
         yield listener.port
 
 
 @asynccontextmanager
-async def _aiohttp(handler: Handler, tls: TlsFiles | None) -> AsyncGenerator[int]:
+async def _aiohttp(handler: Handler, tls: TlsFiles | None, at: int) -> AsyncGenerator[int]:
     app = web.Application()
     AiohttpEndpoint(handler).mount(app, "/raft")
-    async with aiohttp_server(app, ssl=None if tls is None else tls.server_context()) as port:
+    async with aiohttp_server(
+        app, port=at, ssl=None if tls is None else tls.server_context()
+    ) as port:
         yield port
 
 
 def _uvicorn(
     http: Any, ws: str = "none"
-) -> Callable[[Handler, TlsFiles | None], AbstractAsyncContextManager[int]]:
+) -> Callable[[Handler, TlsFiles | None, int], AbstractAsyncContextManager[int]]:
     @asynccontextmanager
-    async def serve(handler: Handler, tls: TlsFiles | None) -> AsyncGenerator[int]:
+    async def serve(handler: Handler, tls: TlsFiles | None, at: int) -> AsyncGenerator[int]:
         options: dict[str, Any] = {"ws": ws}
         if tls is not None:
             options |= {"ssl_certfile": tls["cert"], "ssl_keyfile": tls["key"]}
             options |= {"ssl_ca_certs": tls["ca"], "ssl_cert_reqs": ssl.CERT_REQUIRED}
-        async with uvicorn_server(handler, http, **options) as (port, _):
+        async with uvicorn_server(handler, http, at, **options) as (port, _):
             yield port
 
     return serve

@@ -8,7 +8,9 @@ from collections.abc import AsyncGenerator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
+from typing import Any
 
+import httpx
 import pytest
 from fastapi import FastAPI
 
@@ -16,6 +18,7 @@ from harness.memory_cluster import Recorder
 from harness.servers.in_process import address_of, loopback_listener, served
 from harness.waiting import until
 from rafthttp import Config, ConfigError, Node, ServerID
+from rafthttp.admin import admin_app
 from rafthttp.node import find_cluster, membership
 
 SECRET = "0123456789abcdef0123456789abcdef"
@@ -130,6 +133,41 @@ async def test_a_node_that_is_alone_in_its_list_adds_nobody(hosts: Callable[[int
             assert len(n1.raft.get_configuration().configuration.servers) == 1
     async with two.node(1) as n1, two.node(2) as n2:
         await until(lambda: is_whole([n1, n2]), "with the longer list it is added")
+
+
+async def test_a_node_that_lost_its_disk_and_its_list_reports_a_conflict(
+    hosts: Callable[[int], Hosts],
+) -> None:
+    two = hosts(2)
+    async with two.node(1) as n1:
+        async with two.node(2) as n2:
+            await until(lambda: is_whole([n1, n2]), "a cluster of two")
+        shutil.rmtree(two.disk(2))
+        async with two.node(2, members=0) as alone:
+            await until(lambda: alone.handler and alone.handler.conflict.text, "n1 dials it")
+            async with httpx.AsyncClient(transport=httpx.ASGITransport(admin_app(alone))) as http:
+                status = (await http.get("http://127.0.0.1/status")).json()
+            assert status["conflict"].startswith(f"n1 of cluster {n1.cluster_id} takes")
+
+
+async def test_a_node_waits_for_a_name_that_does_not_resolve_yet(
+    hosts: Callable[[int], Hosts], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    resolve, unknown = socket.getaddrinfo, {"localhost"}
+
+    def late(host: str, *args: Any, **options: Any) -> Any:
+        if host in unknown:
+            raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+        return resolve(host, *args, **options)
+
+    monkeypatch.setattr(socket, "getaddrinfo", late)
+    two = hosts(2)
+    two.addresses[1] = two.addresses[1].replace("127.0.0.1", "localhost")
+    async with two.node(1) as n1, two.node(2) as n2:
+        await until(lambda: "not known" in (n1.join_error or ""), "it gives the reason")
+        assert n1.raft.last_index == n2.raft.last_index == 0
+        unknown.clear()
+        await until(lambda: is_whole([n1, n2]), "a cluster of two")
 
 
 def uses(node: Node, secrets: list[str]) -> bool:

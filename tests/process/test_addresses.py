@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from harness.servers.ports import free_ports
 from harness.servers.processes import ServeCluster, ServeProcess
 
 pytestmark = pytest.mark.process
@@ -73,3 +74,19 @@ def test_a_node_that_comes_back_at_another_address_is_followed(cluster: ServeClu
     cluster.wait_until_whole()
     assert moved.address in addresses(cluster, leader)
     assert cluster.http.put(f"{moved.url}/kv/here", content=b"v").status_code == 204
+
+
+@pytest.mark.soak
+def test_all_nodes_move_one_after_the_other_the_leader_first(cluster: ServeCluster) -> None:
+    """Each is killed, and takes the address of the one before it, as a container may."""
+    leader = cluster.start_all()
+    free = f"127.0.0.1:{free_ports(1)[0]}"
+    for node in sorted(cluster.nodes, key=lambda node: node is not leader):
+        node.kill()
+        node.address, free = free, node.address
+        cluster.start(node)
+        cluster.wait_until_whole()
+        assert cluster.http.put(f"{node.url}/kv/{node.id}", content=b"v").status_code == 204
+    leader = cluster.wait_until_whole()
+    assert addresses(cluster, leader) == {node.address for node in cluster.nodes}
+    works_after_a_kill(cluster, leader)

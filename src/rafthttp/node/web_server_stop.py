@@ -1,6 +1,7 @@
 """Hands over leadership as soon as the web server of the application begins to stop.
 
-Knows the web server's listening socket. How leadership is handed over is up to `Raft`.
+Knows the web server's listening socket. How leadership is handed over is up to `Raft`. While the
+socket is open, a `DescriptorGuard` keeps its connections from taking all file descriptors.
 """
 
 from __future__ import annotations
@@ -8,8 +9,10 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from contextlib import closing, suppress
 from typing import Final
 
+from rafthttp.http.servers.descriptors import DescriptorGuard
 from rafthttp.http.servers.listening_socket import Listening
 from rafthttp.node.leader_client import LeaderClient
 from rafthttp.raft.raft import Raft
@@ -20,9 +23,9 @@ _log = logging.getLogger("rafthttp.node")
 _CHECK_SECONDS: Final = 0.1
 """Between two checks of a listening socket that was found. One check takes 30 µs."""
 
-_STOPPED_CHECK_SECONDS: Final = 0.4
-"""Added once the socket is gone. Each check then searches for it, as the server may have been
-replaced."""
+_STOPPED_CHECK_SECONDS: Final = 0.5
+"""Between two checks once the socket is gone. Each check then searches for it, as the server may
+have been replaced."""
 
 _FIRST_SEARCH_SECONDS: Final = 0.01
 """Between the first two searches for the socket; every later pause is twice as long. The first ones
@@ -70,8 +73,11 @@ async def hand_over_when_web_server_stops(
         await asyncio.sleep(pause)
         pause = min(2 * pause, _SEARCH_SECONDS_MAX)
     while True:
-        await asyncio.sleep(_CHECK_SECONDS)
+        # An OSError means that no descriptor is free, or that the socket has just been closed.
+        with suppress(OSError):
+            await _guard_while_open(listening, port)
         if is_listening(if_unknown=True):
+            await asyncio.sleep(_CHECK_SECONDS)
             continue
         end_streams()
         if raft.state is State.LEADER:
@@ -85,3 +91,14 @@ async def hand_over_when_web_server_stops(
         if raft.leader_with_id() is None:
             await leader_client.find_leader(raft, seconds)
         await asyncio.sleep(_STOPPED_CHECK_SECONDS)
+
+
+async def _guard_while_open(listening: Listening, port: Callable[[], int | None]) -> None:
+    """Keep descriptors free until the socket that was found last, if any, is closed."""
+    descriptor = listening.descriptor
+    if descriptor < 0:
+        return
+    with closing(DescriptorGuard(descriptor)) as guard:
+        while listening.find(port()) and listening.descriptor == descriptor:
+            guard.check()
+            await asyncio.sleep(_CHECK_SECONDS)

@@ -6,11 +6,8 @@ import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any
 
 import pytest
-import trustme
-from cryptography.hazmat.primitives import serialization as pem
 
 from harness.servers.endpoints import EchoReceiver, RecordingReceiver
 from harness.servers.table import SERVERS, TlsFiles
@@ -77,16 +74,7 @@ CELLS = [
 
 @pytest.fixture(scope="module")
 def tls(tmp_path_factory: pytest.TempPathFactory) -> TlsFiles:
-    files = TlsFiles(tmp_path_factory.mktemp("tls"))
-    authority: Any = trustme.CA()
-    issued = authority.issue_cert("127.0.0.1", common_name="member")
-    authority.cert_pem.write_to_path(files["ca"])
-    issued.cert_chain_pems[0].write_to_path(files["cert"])
-    # granian only reads keys in PKCS #8.
-    key = pem.load_pem_private_key(issued.private_key_pem.bytes(), None)
-    encoded = key.private_bytes(pem.Encoding.PEM, pem.PrivateFormat.PKCS8, pem.NoEncryption())
-    Path(files["key"]).write_bytes(encoded)
-    return files
+    return TlsFiles.create(tmp_path_factory.mktemp("tls"))
 
 
 @asynccontextmanager
@@ -110,7 +98,7 @@ async def echoing(
 
     task = asyncio.create_task(echo())
     try:
-        async with server.serve(handler, tls) as port:
+        async with server.serve(handler, tls, 0) as port:
             yield port
     finally:
         await handler.close()

@@ -86,8 +86,13 @@ class Client:
         self._close()
 
 
+def descriptors_max() -> int:
+    """Return how many files and sockets this process may have open."""
+    return resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+
+
 def _clients_max() -> int:
-    descriptors = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+    descriptors = descriptors_max()
     return min(descriptors - descriptors // NODE_SHARE, CLIENTS_MAX)
 
 

@@ -24,7 +24,8 @@ class Listening:
     """Finds the listening TCP socket of a port, and checks that it is still open."""
 
     def __init__(self) -> None:
-        self._descriptor = -1
+        self.descriptor = -1
+        """Of the socket, once `find` has returned True."""
 
     def find(self, port: int | None) -> bool:
         """Return whether this process listens at the port, or at any port if it is None.
@@ -37,14 +38,14 @@ class Listening:
         Raises:
             OSError: The open files cannot be listed, for example because no descriptor is free.
         """
-        if self._descriptor >= 0 and _is_listening(self._descriptor, port):
+        if self.descriptor >= 0 and _is_listening(self.descriptor, port):
             return True
-        self._descriptor = -1
+        self.descriptor = -1
         for descriptor in _sockets(port):
             _send_at_once(descriptor)
             if _is_listening(descriptor, port):
-                self._descriptor = descriptor
-        return self._descriptor >= 0
+                self.descriptor = descriptor
+        return self.descriptor >= 0
 
 
 def _sockets(port: int | None) -> list[int]:
@@ -53,32 +54,33 @@ def _sockets(port: int | None) -> list[int]:
         return []
     found: list[int] = []
     for name in os.listdir(_DESCRIPTORS):
-        with suppress(OSError, ValueError), _opened(int(name)) as opened:
-            if _has_port(opened, port):
+        with suppress(OSError, ValueError), borrowed(int(name)) as opened:
+            if has_port(opened, port):
                 found.append(int(name))
     return found
 
 
 def _is_listening(descriptor: int, port: int | None) -> bool:
-    with suppress(OSError), _opened(descriptor) as opened:
+    with suppress(OSError), borrowed(descriptor) as opened:
         accepts = opened.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN)
-        return bool(accepts) and _has_port(opened, port)
+        return bool(accepts) and has_port(opened, port)
     return False
 
 
 def _send_at_once(descriptor: int) -> None:
-    with suppress(OSError), _opened(descriptor) as opened:
+    with suppress(OSError), borrowed(descriptor) as opened:
         opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
 
-def _has_port(opened: socket.socket, port: int | None) -> bool:
+def has_port(opened: socket.socket, port: int | None) -> bool:
+    """Return whether a socket has this local port, or any if it is None."""
     if opened.family not in (socket.AF_INET, socket.AF_INET6):
         return False
     return port is None or opened.getsockname()[1] == port
 
 
 @contextmanager
-def _opened(descriptor: int) -> Generator[socket.socket]:
+def borrowed(descriptor: int) -> Generator[socket.socket]:
     """Wrap a descriptor in a socket object, without closing it; OSError if it is not a socket."""
     opened = socket.socket(type=socket.SOCK_STREAM | _NONBLOCK, fileno=descriptor)
     try:

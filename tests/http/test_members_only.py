@@ -353,6 +353,38 @@ async def test_a_response_whose_body_was_removed_is_not_believed() -> None:
         assert caught.value.outcome is Outcome.UNKNOWN
 
 
+@pytest.mark.parametrize(("calls_max", "reason"), [(8, b"too many"), (100, b"too much data")])
+async def test_clients_that_use_up_their_budget_leave_room_for_members_and_administrators(
+    calls_max: int, reason: bytes
+) -> None:
+    held: list[ForwardRequest] = []
+    release = asyncio.Event()
+
+    async def hold(request: ForwardRequest) -> ForwardResponse:
+        if request.body == b"hold":
+            held.append(request)
+            await release.wait()
+        return ForwardResponse(200)
+
+    async def call(role: Role, body: bytes) -> ForwardResponse:
+        async with a_layer("a", role_key(SECRET, role)) as layer:
+            return await layer.forward(local(listener.port), "call", body, 30)
+
+    identity = Identity("n2", [SECRET])
+    n2 = Handler(identity=identity, forward=hold, forwards_max=calls_max, forward_size_bytes_max=4)
+    async with Listener(n2, "127.0.0.1", 0) as listener:
+        calls = asyncio.gather(*(call(Role.CLIENT, b"hold") for _ in range(8)))
+        await until(lambda: len(held) == 8)
+        refused = await call(Role.CLIENT, b"x")
+        assert (refused.status, dict(refused.headers)["raft-outcome"]) == (503, "definite")
+        assert refused.body.startswith(reason)
+        for role in (Role.MEMBER, Role.ADMIN):
+            assert (await call(role, b"x")).status == 200
+        release.set()
+        await calls
+        assert (await call(Role.CLIENT, b"x")).status == 200
+
+
 def test_a_call_that_the_application_refused_is_not_sent_again(on_loop: ServerKind) -> None:
     """Its 401 does not say that nothing was done."""
     calls: list[bytes] = []

@@ -17,6 +17,7 @@ import socket
 import struct
 import sys
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 from rafthttp.http.servers.accepting import HEAD_SECONDS, NODE_SHARE, descriptors_max
@@ -37,6 +38,7 @@ _IN_VAIN_SECONDS: Final = 0.5
 """After a sweep that found only busy connections."""
 
 _WARNING_SECONDS: Final = 60.0
+_OPEN_FILES: Final = Path("/proc/self/fd")
 
 # Of `struct tcp_info` (linux/tcp.h, since 4.6): state, last_data_sent and last_data_recv in
 # milliseconds before now, data_segs_out.
@@ -58,7 +60,7 @@ class DescriptorGuard:
     def __init__(self, listening: int) -> None:
         self._loop = asyncio.get_running_loop()
         self._listening = listening
-        self._next_descriptor = self._lowest_free = 0
+        self._next_descriptor = self._in_use = 0
         self._sweep_at = self._warn_at = -math.inf
         with borrowed(listening) as opened:
             self._port: int = opened.getsockname()[1]
@@ -79,19 +81,15 @@ class DescriptorGuard:
         """Make room if necessary. Also call this regularly: a full queue reports no arrivals."""
         if sys.platform == "linux":
             self._arrivals.poll(0, 1)
-            limit, before = descriptors_max(), self._lowest_free
-            try:
-                self._lowest_free = os.dup(self._arrivals.fileno())
-                os.close(self._lowest_free)
-            except OSError:
-                self._lowest_free = limit
-            if self._lowest_free != before:
+            limit, before = descriptors_max(), self._in_use
+            self._in_use = _count_in_use()
+            if self._in_use != before:
                 # The server is accepting: check again if more connections are queued. Doing so
                 # always would keep the event loop spinning while a server has paused.
                 with suppress(OSError):  # the socket is closed
                     self._arrivals.modify(self._listening, select.EPOLLIN | select.EPOLLET)
             # At half of the node's share, so that `accepting.py` acts first where it can.
-            are_scarce = limit - self._lowest_free <= limit // (2 * NODE_SHARE)
+            are_scarce = limit - self._in_use <= limit // (2 * NODE_SHARE)
             if are_scarce and self._loop.time() >= self._sweep_at:
                 self._sweep(limit)
 
@@ -114,6 +112,19 @@ class DescriptorGuard:
                 limit,
                 self._port,
             )
+
+
+def _count_in_use() -> int:
+    """Return how many descriptors are in use; before Linux 6.2, only up to the first free one."""
+    with suppress(OSError):
+        if count := _OPEN_FILES.stat().st_size:
+            return count
+    try:
+        first_free = os.open(os.devnull, os.O_RDONLY)
+    except OSError:
+        return descriptors_max()
+    os.close(first_free)
+    return first_free
 
 
 def _least_useful(descriptors: list[int], port: int) -> list[int]:

@@ -136,7 +136,7 @@ async def raw_connection(port: int, host: str = "127.0.0.1") -> AsyncGenerator[R
 
 @asynccontextmanager
 async def uvicorn_server(
-    app: Any, http: type[asyncio.Protocol] | str, port: int = 0, **options: Any
+    app: Any, http: type[asyncio.Protocol] | str, port: int = 0, /, **options: Any
 ) -> AsyncGenerator[tuple[int, uvicorn.Server]]:
     """Serve an application with uvicorn on 127.0.0.1 (0: a free port); yield port and server."""
     with socket.socket() as listening:

@@ -112,8 +112,8 @@ def usual_response(data: bytes, status: bytes) -> tuple[Headers, bytes] | None:
     head = _USUAL_HEAD.match(data, 0, HEAD_SIZE_BYTES_MAX)
     if head is None or head[1] != status:
         return None
-    lines = head[2].decode("ascii").splitlines()
-    return Headers([line.partition(": ")[::2] for line in lines]), data[head.end() :]
+    fields = [line.partition(": ") for line in head[2].decode("ascii").splitlines()]
+    return Headers([(name, value) for name, _, value in fields]), data[head.end() :]
 
 
 def response_parser(*fields: tuple[str, str]) -> h11.Connection:

@@ -341,3 +341,7 @@ def test_requests_follow_each_other_on_one_connection() -> None:
 def test_printable_is_one_line_of_bounded_length() -> None:
     assert printable(b"a\r\nb\x00c\xff \x1b[31m") == r"a b\x00c� \x1b[31m"
     assert len(printable("x" * 10_000)) == 201
+
+
+def test_only_spaces_and_tabs_around_a_token_are_ignored() -> None:
+    assert Headers([("Upgrade", "a ,\tB,,raft\x1d")]).tokens("Upgrade") == ("a", "b", "raft\x1d")

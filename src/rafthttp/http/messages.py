@@ -79,7 +79,7 @@ class Headers:
     def tokens(self, name: str) -> tuple[str, ...]:
         """Return the items of a comma-separated list in lower case, from all fields of a name."""
         parts = ",".join(self.get_all(name)).split(",")
-        return tuple(part.strip().lower() for part in parts if part.strip())
+        return tuple(token.lower() for part in parts if (token := part.strip(" \t")))
 
     def __contains__(self, name: str) -> bool:
         return name.lower() in self._first

@@ -57,6 +57,7 @@ nav:
       - Build:
           - how-to/share-state.md
           - how-to/take-a-lock.md
+          - how-to/use-a-client.md
           - how-to/run-a-job.md
           - how-to/retry-safely.md
           - how-to/test-your-application.md

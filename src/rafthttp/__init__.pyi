@@ -1,3 +1,5 @@
+from rafthttp.client.client import AsyncClient as AsyncClient
+from rafthttp.client.client import Client as Client
 from rafthttp.node.autopilot import AutopilotConfig as AutopilotConfig
 from rafthttp.node.form_cluster import form_cluster as form_cluster
 from rafthttp.node.health import ClusterHealth as ClusterHealth
@@ -7,8 +9,6 @@ from rafthttp.raft.config import Config as Config
 from rafthttp.raft.errors import CommandError as CommandError
 from rafthttp.raft.errors import ConfigError as ConfigError
 from rafthttp.raft.errors import EntryTooLargeError as EntryTooLargeError
-from rafthttp.raft.errors import ForwardError as ForwardError
-from rafthttp.raft.errors import LeadershipLostError as LeadershipLostError
 from rafthttp.raft.errors import LockLostError as LockLostError
 from rafthttp.raft.errors import MembershipError as MembershipError
 from rafthttp.raft.errors import NotLeaderError as NotLeaderError

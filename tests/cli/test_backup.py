@@ -127,7 +127,7 @@ async def test_a_refused_command_changes_no_file(
         assert await run("backup", file, *asked) == 0
         assert await run("snapshot", *asked) == 0, "although nothing is new"
         whole = file.read_bytes()
-        await run("secret", key, "--role", "client", *asked[2:])
+        await run("secret", key, "--client", *asked[2:])
         for words in (("backup", file), ("snapshot",)):
             await fails("key of clients does not", *words, *asked, "--secret-file", key)
         await fails("cannot write", "backup", tmp_path / "missing" / "backup", *asked)

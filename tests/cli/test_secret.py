@@ -38,10 +38,10 @@ def test_the_key_of_clients_comes_from_the_first_secret(
     path = tmp_path / "secret"
     path.touch(0o600)
     path.write_text(f"{'a' * 32}\n{'b' * 32}\n")
-    assert cli.run(["secret", "--role", "client", "--secret-file", str(path)]) == 0
+    assert cli.run(["secret", "--client", "--secret-file", str(path)]) == 0
     assert capsys.readouterr().out == f"{role_key('a' * 32, Role.CLIENT)}\n"
     monkeypatch.setenv("RAFTHTTP_SECRET_FILE", str(path))
-    assert cli.run(["secret", "--role", "client", str(tmp_path / "key")]) == 0
+    assert cli.run(["secret", "--client", str(tmp_path / "key")]) == 0
     assert (tmp_path / "key").read_text() == f"{role_key('a' * 32, Role.CLIENT)}\n"
 
 
@@ -49,7 +49,7 @@ def test_the_key_of_clients_comes_from_the_first_secret(
     ("arguments", "says"),
     [
         (("--nonsense",), "unrecognized arguments: --nonsense (see `rafthttp secret --help`)"),
-        (("--role", "client", "--secret-file", "/does/not/exist"), "cannot read /does/not/exist"),
+        (("--client", "--secret-file", "/does/not/exist"), "cannot read /does/not/exist"),
     ],
 )
 def test_a_wrong_option_is_refused_in_one_line(
@@ -64,6 +64,6 @@ def test_a_wrong_option_is_refused_in_one_line(
 
 def test_help_is_as_for_other_commands(capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.run(["secret", "--help"]) == 0
-    assert "--role", "client" in capsys.readouterr().out
+    assert "--client" in capsys.readouterr().out
     assert cli.run(["--help"]) == 0
     assert "Make a new random secret" in capsys.readouterr().out

@@ -65,7 +65,7 @@ async def test_members_leave_and_lead_and_are_removed_by_command(
 ) -> None:
     secret, key = ("--secret-file", tmp_path / "secret"), ("--secret-file", tmp_path / "key")
     async with a_cluster(tmp_path) as (leader, second, third):
-        await run(capsys, "secret", tmp_path / "key", "--role", "admin", *secret)
+        await run(capsys, "secret", tmp_path / "key", "--admin", *secret)
         for file in (secret, key):
             code, text = await run(capsys, "transfer", "--url", third.address, *file)
             assert (code, text[2:]) == (0, " leads")

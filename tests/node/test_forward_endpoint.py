@@ -6,11 +6,12 @@ from typing import Any
 
 import pytest
 
-from rafthttp import CommandError, Leader, LeadershipLostError, Outcome, ServerAddress, ServerID
+from rafthttp import CommandError, Leader, Outcome, ServerAddress, ServerID
 from rafthttp.http import ForwardRequest, ForwardResponse, Principal
 from rafthttp.http.messages import NOTHING_DONE, Headers
 from rafthttp.node import forward_messages as messages
 from rafthttp.node.forward_endpoint import answer_forward
+from rafthttp.raft import LeadershipLostError
 from rafthttp.raft.errors import DifferentLeaderError, ShutdownError
 
 LEADER = Leader(ServerID("n1"), ServerAddress("127.0.0.1:1"))

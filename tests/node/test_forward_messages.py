@@ -10,7 +10,6 @@ from hypothesis import strategies as st
 
 from rafthttp import (
     CommandError,
-    ForwardError,
     Leader,
     Outcome,
     RaftError,
@@ -18,6 +17,7 @@ from rafthttp import (
     ServerID,
 )
 from rafthttp.node import forward_messages as messages
+from rafthttp.raft import ForwardError
 from rafthttp.raft.errors import DifferentLeaderError
 
 LEADER = Leader(ServerID("n1"), ServerAddress("127.0.0.1:1"))

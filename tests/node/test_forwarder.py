@@ -11,7 +11,6 @@ import pytest
 
 from harness.waiting import until
 from rafthttp import (
-    ForwardError,
     Leader,
     Outcome,
     OverloadedError,
@@ -27,6 +26,7 @@ from rafthttp.node.forwarder import (
     RECENT_REQUESTS_MAX,
     Forwarder,
 )
+from rafthttp.raft import ForwardError
 from rafthttp.raft.errors import DifferentLeaderError
 
 LEADER = Leader(ServerID("n1"), ServerAddress("127.0.0.1:1"))

@@ -6,7 +6,6 @@ import pytest
 
 from rafthttp import (
     EntryTooLargeError,
-    ForwardError,
     Leader,
     Outcome,
     RaftError,
@@ -15,6 +14,7 @@ from rafthttp import (
 )
 from rafthttp.node.forward_messages import ForwardRefusedError
 from rafthttp.node.leader_client import raise_for_status
+from rafthttp.raft import ForwardError
 from rafthttp.raft.errors import UnknownLeaderError
 
 LEADER = Leader(ServerID("n1"), ServerAddress("127.0.0.1:1"))

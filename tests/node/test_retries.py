@@ -5,7 +5,6 @@ import asyncio
 import pytest
 
 from rafthttp import (
-    LeadershipLostError,
     Outcome,
     OverloadedError,
     RaftError,
@@ -14,6 +13,7 @@ from rafthttp import (
     TimedOutError,
 )
 from rafthttp.node.retries import retry
+from rafthttp.raft import LeadershipLostError
 from rafthttp.raft.errors import UnknownLeaderError
 
 UNKNOWN = LeadershipLostError("leadership was lost")

@@ -38,7 +38,7 @@ def administrator_parser(command: str, description: str, timeout: float = 15.0) 
             help=f"a member, http[s]://HOST:PORT. Also from RAFTHTTP_URL ({DEFAULT_URL})",
         )
     parser.add_secret_file(
-        "the members' secret, or the key of administrators (`rafthttp secret --role admin`)"
+        "the members' secret, or the key of administrators (`rafthttp secret --admin`)"
     )
     parser.add_argument("--path", default="/raft", help="the path that members connect to (/raft)")
     parser.add_argument(

@@ -16,22 +16,24 @@ def parser() -> Parser:
     parser.add_argument(
         "file", type=Path, nargs="?", help="write it to this new file, which only you can read"
     )
-    parser.add_argument(
-        "--role",
-        choices=[role.value for role in Role],
-        default=Role.MEMBER,
-        help="make the key of administrators or clients instead, from the members' secret",
-    )
-    parser.add_secret_file("the members' secret, for --role")
+    roles = parser.add_mutually_exclusive_group()
+    for role, who in ((Role.CLIENT, "clients"), (Role.ADMIN, "administrators")):
+        roles.add_argument(
+            f"--{role}",
+            dest="role",
+            action="store_const",
+            const=role,
+            help=f"make the key of {who} instead, from the members' secret",
+        )
+    parser.add_secret_file("the members' secret, for --client and --admin")
     return parser
 
 
 def run(options: Namespace) -> None:
     """Print the secret, or write it to a file."""
     secret = new_secret()
-    role = Role(options.role)
-    if role is not Role.MEMBER:
-        secret = role_key(read_secrets(options.secret_file)[0], role)
+    if options.role is not None:
+        secret = role_key(read_secrets(options.secret_file)[0], options.role)
     if options.file is None:
         out(secret)
         return

@@ -281,7 +281,7 @@ class MemberClient:
             raise _no_response(_too_slow(address, timeout), connection) from error
         except (TransportError, OSError) as error:
             text = str(error) if connection is None else f"no response from {address}: {error}"
-            raise _no_response(text, connection) from error
+            raise _no_response(text, connection, getattr(error, "status", None)) from error
         else:
             return checked
         finally:
@@ -400,10 +400,12 @@ class MemberClient:
             request = signature_of(proof)
             signature = self._identity.check_response(response.status, request, response.headers)
             if signature is None:
-                raise PeerUnreachableError(
+                error = PeerUnreachableError(
                     f"{address} answered {response.status} without a member's signature: do both"
                     " servers have the same secret?"
                 )
+                error.status = response.status
+                raise error
             if not signature.covers(response.body):
                 raise PeerUnreachableError(f"the response of {address} was changed on its way")
             signed = Headers(signature.fields.items())
@@ -448,7 +450,10 @@ def _too_slow(address: ServerAddress, timeout: float) -> str:
     return f"{address} did not answer within {timeout:.3g} s"
 
 
-def _no_response(text: str, connection: ClientConnection | None) -> PeerUnreachableError:
+def _no_response(
+    text: str, connection: ClientConnection | None, status: int | None = None
+) -> PeerUnreachableError:
     error = PeerUnreachableError(text)
+    error.status = status
     error.never_sent = connection is None or not connection.sent
     return error

@@ -41,6 +41,7 @@ from rafthttp.raft.errors import (
     StorageFailedError,
     TimedOutError,
     UnknownLeaderError,
+    VersionError,
     describe_error,
 )
 from rafthttp.raft.types import Index, Leader, ServerAddress, ServerID
@@ -79,6 +80,7 @@ _KINDS: Final[dict[str, type[RaftError]]] = {
         StorageFailedError,
         TimedOutError,
         UnknownLeaderError,
+        VersionError,
     )
 }
 

@@ -24,6 +24,7 @@ from rafthttp.node.administration import answer_request
 from rafthttp.node.agreement import Agreement, answer_state_request
 from rafthttp.node.autopilot import Autopilot, AutopilotConfig
 from rafthttp.node.backups import Backups
+from rafthttp.node.client_endpoint import ClientEndpoint
 from rafthttp.node.connections import Connections
 from rafthttp.node.endpoint import Endpoint
 from rafthttp.node.formation import Introduction
@@ -527,7 +528,8 @@ class Node(NodeStatus, Generic[M]):
             stack.callback(backups.close)
             answer: ForwardHandler = backups.answer
             if self._typed is not None:
-                answer = partial(answer_state_request, self._typed, answer)
+                clients = ClientEndpoint(self, self._typed, self._typed_calls(), answer)
+                answer = partial(answer_state_request, self._typed, clients)
 
             def introduction() -> Introduction:
                 return membership.introduction(handler.first_request_at)

@@ -21,6 +21,8 @@ from rafthttp.node.requests import Requests
 from rafthttp.node.settings import NO_ADDRESS
 from rafthttp.node.web_server_stop import hand_over_when_web_server_stops
 from rafthttp.raft.raft import Raft
+from rafthttp.raft.types import State
+from rafthttp.state.abandoned_claims import remove_abandoned_claims
 from rafthttp.state.lock_keeper import LockKeeper
 
 _log = logging.getLogger("rafthttp.node")
@@ -78,6 +80,9 @@ class RunningNode:
         ]
         if self.locks is not None:
             works.append(self.locks.run())
+            works.append(
+                remove_abandoned_claims(self.locks.cluster, lambda: self.raft.state is State.LEADER)
+            )
         for work in works:
             stack.push_async_callback(cancel, asyncio.create_task(work))
 

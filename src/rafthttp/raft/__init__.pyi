@@ -5,6 +5,8 @@ from rafthttp.raft.bootstrap import has_existing_state as has_existing_state
 from rafthttp.raft.compiled import IS_COMPILED as IS_COMPILED
 from rafthttp.raft.config import ReloadableConfig as ReloadableConfig
 from rafthttp.raft.core.reasons import RoleCause as RoleCause
+from rafthttp.raft.errors import ForwardError as ForwardError
+from rafthttp.raft.errors import LeadershipLostError as LeadershipLostError
 from rafthttp.raft.fsm import ConfigurationStore as ConfigurationStore
 from rafthttp.raft.observer import FailedHeartbeatObservation as FailedHeartbeatObservation
 from rafthttp.raft.observer import LeaderObservation as LeaderObservation

@@ -283,9 +283,11 @@ class PeerUnreachableError(TransportError):
 
     Attributes:
         never_sent: whether it is certain that no byte of the request left this server.
+        status: the HTTP status of a response that had no member's signature. It proves nothing.
     """
 
     never_sent = False
+    status: int | None = None
 
 
 class RemoteError(TransportError):

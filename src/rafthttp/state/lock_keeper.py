@@ -52,6 +52,24 @@ def check_ttl(ttl: float) -> None:
         raise ConfigError(f"ttl is {ttl}; it must be at least {TTL_SECONDS_MIN}")
 
 
+def check_timeout(timeout: float | None) -> None:
+    """Check the time to wait for a lock.
+
+    Raises:
+        ConfigError: it is negative.
+    """
+    if timeout is not None and not timeout >= 0:
+        raise ConfigError(f"timeout is {timeout}; it must be at least 0")
+
+
+def why_lost(name: str, ttl: float) -> str:
+    """Return the text of a `LockLostError`."""
+    return (
+        f"the lock {name} was lost: it was not renewed for {RELIED_ON * ttl:g} s, and another"
+        " process may hold it now"
+    )
+
+
 class Lock:
     """A lock that this process holds.
 
@@ -91,7 +109,7 @@ class LockKeeper:
 
     def __init__(self, cluster: ClusterClient, owner: str, timeout: float) -> None:
         self.leases = Leases(cluster.state)
-        self._cluster = cluster
+        self.cluster = cluster
         self._owner = owner
         self._timeout = timeout
         self._blocks: set[LockBlock] = set()
@@ -178,7 +196,7 @@ class LockKeeper:
     async def _acquire(self, block: LockBlock) -> Lease:
         sent = read_clock()
         try:
-            answer = await self._cluster.call_within(
+            answer = await self.cluster.call_within(
                 self._timeout,
                 ClusterState.acquire,
                 block.name,
@@ -203,28 +221,28 @@ class LockKeeper:
                 return False
             with suppress(TimeoutError):
                 async with asyncio.timeout(seconds):
-                    await self._cluster.wait_until(lambda _: self.leases.look_up(lease))
+                    await self.cluster.wait_until(lambda _: self.leases.look_up(lease))
         return True
 
     async def _renew(self, fences: list[int], sent: float, timeout: float) -> None:
         with suppress(RaftError):  # the next renewal is sent soon
-            kept = await self._cluster.call_within(timeout, ClusterState.renew, fences)
+            kept = await self.cluster.call_within(timeout, ClusterState.renew, fences)
             self.leases.confirm(fences, kept, sent)
 
     async def _remove(self, abandoned: Abandoned, timeout: float) -> None:
         with suppress(RaftError):  # the next look finds it again
-            await self._cluster.call_within(timeout, ClusterState.expire, *abandoned)
+            await self.cluster.call_within(timeout, ClusterState.expire, *abandoned)
         self._removing.discard(abandoned)
 
     async def _release(self, block: LockBlock) -> None:
         with suppress(RaftError):  # others remove the claim after its ttl
-            await self._cluster.call_within(
+            await self.cluster.call_within(
                 block.ttl, ClusterState.release, block.name, block.request
             )
 
     def _why_waiting(self, block: LockBlock) -> str:
-        queue = self._cluster.state.queues.get(block.name, ())
-        claims = [self._cluster.state.claims[fence] for fence in queue]
+        queue = self.cluster.state.queues.get(block.name, ())
+        claims = [self.cluster.state.claims[fence] for fence in queue]
         owners = [claim.owner for claim in claims if claim.request != block.request]
         text = f"the lock {block.name} is not free"
         if block.timeout:
@@ -251,8 +269,7 @@ class LockBlock(AbstractAsyncContextManager[Lock]):
 
     def __init__(self, keeper: LockKeeper, name: str, ttl: float, timeout: float | None) -> None:
         check_ttl(ttl)
-        if timeout is not None and not timeout >= 0:
-            raise ConfigError(f"timeout is {timeout}; it must be at least 0")
+        check_timeout(timeout)
         self.name, self.ttl, self.timeout = name, ttl, timeout
         self.request = os.urandom(8).hex()
         self._keeper = keeper
@@ -303,7 +320,4 @@ class LockBlock(AbstractAsyncContextManager[Lock]):
     def _why_lost(self) -> str:
         if self._keeper.is_closed:
             return f"the lock {self.name} was given back, because its node stopped"
-        return (
-            f"the lock {self.name} was lost: it was not renewed for {RELIED_ON * self.ttl:g} s, and"
-            " another process may hold it now"
-        )
+        return why_lost(self.name, self.ttl)

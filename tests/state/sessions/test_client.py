@@ -6,8 +6,9 @@ from typing import Any
 
 import pytest
 
-from rafthttp import ForwardError, Outcome, SessionExpiredError, TimedOutError
+from rafthttp import Outcome, SessionExpiredError, TimedOutError
 from rafthttp.node.retries import retry
+from rafthttp.raft import ForwardError
 from rafthttp.raft.errors import UnknownLeaderError
 from rafthttp.state.sessions.client import ClientSession, OnceClient
 from rafthttp.state.sessions.envelope import HEAD, Kind

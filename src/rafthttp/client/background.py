@@ -1,0 +1,108 @@
+"""`Background`: the thread on which a client sends its requests and renews its locks."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import selectors
+import sys
+import threading
+from collections.abc import Awaitable, Callable
+from concurrent.futures import Future
+from contextlib import suppress
+from typing import TypeVar
+
+from rafthttp.client.sender import Sender
+from rafthttp.client.settings import Settings
+from rafthttp.raft.errors import Outcome, ShutdownError
+
+_T = TypeVar("_T")
+
+
+class Background:
+    """One process's thread for one client. It begins with the first `submit`.
+
+    Raises:
+        ConfigError: a setting is missing or malformed.
+    """
+
+    def __init__(self, settings: Settings) -> None:
+        self._sender = Sender(settings)
+        self._pid = os.getpid()
+        self._mutex = threading.Lock()
+        self._running: tuple[asyncio.AbstractEventLoop, threading.Thread] | None = None
+        self._is_closed = False
+        self._stop = asyncio.Event()
+
+    @property
+    def is_open(self) -> bool:
+        """Whether it can be used: it was neither closed nor inherited through a fork."""
+        return not self._is_closed and self._pid == os.getpid()
+
+    def submit(self, work: Callable[[Sender], Awaitable[_T]]) -> Future[_T]:
+        """Run a coroutine on the thread. Cancelling the future cancels the coroutine.
+
+        Raises:
+            ShutdownError: definite; the client was closed.
+        """
+        if self._pid != os.getpid():  # another thread of the parent may have held the mutex
+            raise ShutdownError("this belongs to the process from which this one was forked")
+        with self._mutex:
+            if self._is_closed:
+                raise ShutdownError("the client was closed")
+            if self._running is None:
+                loop = _new_loop()
+                thread = threading.Thread(
+                    target=self._run, args=(loop,), name="rafthttp-client", daemon=True
+                )
+                thread.start()
+                self._running = loop, thread
+            return asyncio.run_coroutine_threadsafe(self._do(work), self._running[0])
+
+    def stop(self) -> None:
+        """Let the thread end, without waiting. The garbage collector may call this anywhere."""
+        if self.is_open:
+            self._is_closed = True
+            if self._running is not None:
+                with suppress(RuntimeError):  # another thread has stopped it just now
+                    self._running[0].call_soon_threadsafe(self._stop.set)
+
+    def close(self) -> None:
+        """End all calls and connections, and wait for the thread."""
+        with self._mutex:
+            self.stop()
+        if self._running is not None:
+            self._running[1].join()
+
+    async def _do(self, work: Callable[[Sender], Awaitable[_T]]) -> _T:
+        try:
+            return await work(self._sender)
+        except asyncio.CancelledError:
+            if not self._stop.is_set():
+                raise
+            text = "the client was closed during the call, which may still be applied"
+            raise ShutdownError(text, outcome=Outcome.UNKNOWN) from None
+
+    def _run(self, loop: asyncio.AbstractEventLoop) -> None:
+        with asyncio.Runner(loop_factory=lambda: loop) as runner:
+            runner.run(self._serve())
+
+    async def _serve(self) -> None:
+        sending = asyncio.create_task(self._sender.run())
+        await asyncio.sleep(0)  # tasks that have not begun would not clean up
+        await self._stop.wait()
+        tasks = {sending, *asyncio.all_tasks()}
+        others = [task for task in tasks if task is not asyncio.current_task()]
+        for task in others:
+            task.cancel()
+        await asyncio.gather(*others, return_exceptions=True)
+
+
+def _new_loop() -> asyncio.AbstractEventLoop:
+    # A forked child shares an epoll object with its parent. When the child drops its copies of the
+    # connections, the parent would get no more events for them. `poll` has no shared state.
+    if sys.platform == "linux":
+        selector: selectors.BaseSelector = selectors.PollSelector()
+    else:
+        selector = selectors.DefaultSelector()
+    return asyncio.SelectorEventLoop(selector)

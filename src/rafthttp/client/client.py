@@ -1,0 +1,272 @@
+"""`Client` and `AsyncClient`: the same calls, for threads and for coroutines.
+
+Both pass their work to a thread (`Background`). So a client belongs to no thread and no event loop
+of the application, and renews its locks while the application's code blocks.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import os
+import weakref
+from collections.abc import AsyncGenerator, Callable, Generator, Mapping, Sequence
+from concurrent.futures import Future
+from contextlib import asynccontextmanager, contextmanager, suppress
+from functools import lru_cache
+from pathlib import Path
+from typing import Any, Concatenate, Final, ParamSpec, Self, TypeVar
+
+import msgspec
+
+from rafthttp.client.background import Background
+from rafthttp.client.claim import Claim
+from rafthttp.client.settings import Settings
+from rafthttp.http.access import HeadersFactory
+from rafthttp.http.tls_files import TLSFiles
+from rafthttp.http.validation import parse_path
+from rafthttp.node.client_messages import Call
+from rafthttp.raft.errors import ConfigError, ShutdownError
+from rafthttp.state.definition import KIND, QUERY
+from rafthttp.state.lock_keeper import Lock
+from rafthttp.state.methods import Method
+from rafthttp.state.results import decode_result
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+_decode_given: Final = msgspec.msgpack.Decoder(tuple[str, list[tuple[str, msgspec.Raw]]]).decode
+
+
+class _BaseClient:
+    def __init__(
+        self,
+        members: Sequence[str] | None = None,
+        *,
+        key_file: str | Path | None = None,
+        tls: TLSFiles | None = None,
+        path: str = "/raft",
+        headers: HeadersFactory | None = None,
+        timeout: float = 10.0,
+    ) -> None:
+        if not timeout > 0:
+            raise ConfigError(f"timeout is {timeout}; it must be above 0")
+        self._settings = Settings(members, key_file, tls, parse_path(path), headers, timeout)
+        self._backgrounds: dict[int, Background] = {}
+        """By process id. A forked child must use neither the session nor the connections of its
+        parent: its commands would be taken for repetitions of the parent's."""
+        weakref.finalize(self, _stop, self._backgrounds).atexit = False
+
+    def _background(self) -> Background:
+        pid = os.getpid()
+        found = self._backgrounds.get(pid)
+        return found or self._backgrounds.setdefault(pid, Background(self._settings))
+
+    def _send(
+        self, method: Method, args: Sequence[Any], kwargs: Mapping[str, Any], key: str | None
+    ) -> Future[bytes]:
+        if key == "":
+            raise ConfigError("the key of call_once is empty")
+        method.encode(args, kwargs)  # checks the arguments
+        name, given = _decode_given(method.encode_given(args, kwargs))
+        call = Call(name, dict(given), None if method.is_query else key)
+        if method.is_query or key is not None:
+            return self._background().submit(lambda sender: sender.send(call, sender.timeout))
+        return self._background().submit(lambda sender: sender.send_in_session(call))
+
+    def _close(self) -> None:
+        if background := self._backgrounds.pop(os.getpid(), None):
+            background.close()
+
+
+class Client(_BaseClient):
+    """Commands, queries and locks for a program that is no member: Celery, Flask, Django, a script.
+
+        client = Client(["10.0.0.1:8000", "10.0.0.2:8000", "10.0.0.3:8000"])
+        client.call(Seats.book, "A1", user="ann")
+
+    A client has no copy of the state and no port. It tries one member after the other, and each
+    command is still applied once. Create one at the top of a module: it reads its settings and
+    connects at its first use, and threads and forked processes may share it.
+
+    Args:
+        members: `HOST:PORT` or the URL of each member; by default from RAFTHTTP_MEMBERS.
+        key_file: file with the key from `rafthttp secret --client`; by default from
+            RAFTHTTP_CLIENT_KEY_FILE. It is read again when it changes. On the host of a member, a
+            client without it derives the key from the secret file that a `Node` would use.
+        tls: files for TLS; by default from RAFTHTTP_TLS_CA, _TLS_CERT and _TLS_KEY. Without them,
+            an `https://` URL turns TLS on, with the authorities of the system.
+        path: the endpoint's path, as for `Node`.
+        headers: makes further headers, for members with `authorize`.
+        timeout: seconds for one call, with all its attempts.
+
+    Raises:
+        ConfigError: `timeout` or `path` is not valid. The first use checks the other settings.
+    """
+
+    def call(
+        self, function: Callable[Concatenate[Any, P], R], /, *args: P.args, **kwargs: P.kwargs
+    ) -> R:
+        """Call a command, which is applied once, or a query, which is never stale.
+
+        Args:
+            function: a method with `@command` or `@query`, taken from its class.
+            args: its positional arguments.
+            kwargs: its keyword arguments.
+
+        Raises:
+            Exception: whatever the method raised.
+            RaftError: its `outcome` says whether the command may still be applied.
+            TypeError: the arguments do not fit, and nothing was sent.
+        """
+        method = _method(function)
+        result: R = decode_result(method, _result(self._send(method, args, kwargs, None)))
+        return result
+
+    def call_once(
+        self,
+        key: str,
+        function: Callable[Concatenate[Any, P], R],
+        /,
+        *args: P.args,
+        **kwargs: P.kwargs,
+    ) -> R:
+        """Call a command once for a key, such as the id of a task; see `Node.call_once`."""
+        method = _method(function)
+        result: R = decode_result(method, _result(self._send(method, args, kwargs, key)))
+        return result
+
+    @contextmanager
+    def lock(
+        self, name: str, *, ttl: float = 10.0, timeout: float | None = None
+    ) -> Generator[Lock]:
+        """Run a block of code while no other client or member holds the same lock.
+
+            with client.lock("invoice/7") as lock:
+                write_invoice(7, fence=lock.fence)
+
+        The arguments are those of `Node.lock`. Nothing can cancel a thread, so a long block should
+        check `lock.lost`.
+
+        Raises:
+            TimedOutError: the lock was not free in time, or the cluster did not answer.
+            LockLostError: at the end of the block, if the lock was lost while it ran.
+        """
+        claim, background = Claim(name, ttl, timeout), self._background()
+        try:
+            yield _result(background.submit(claim.take))
+            claim.check()
+        finally:
+            with suppress(ShutdownError):
+                background.submit(claim.release).result()
+
+    def close(self) -> None:
+        """Close the connections. Calls under way fail, and locks that are held are lost.
+
+        A program that ends need not call this. A later call connects again.
+        """
+        self._close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+class AsyncClient(_BaseClient):
+    """`Client` for `await`, with the same arguments. Several event loops may share one."""
+
+    async def call(
+        self, function: Callable[Concatenate[Any, P], R], /, *args: P.args, **kwargs: P.kwargs
+    ) -> R:
+        """Call a command or a query; see `Client.call`."""
+        method = _method(function)
+        answer = await asyncio.wrap_future(self._send(method, args, kwargs, None))
+        result: R = decode_result(method, answer)
+        return result
+
+    async def call_once(
+        self,
+        key: str,
+        function: Callable[Concatenate[Any, P], R],
+        /,
+        *args: P.args,
+        **kwargs: P.kwargs,
+    ) -> R:
+        """Call a command once for a key; see `Node.call_once`."""
+        method = _method(function)
+        answer = await asyncio.wrap_future(self._send(method, args, kwargs, key))
+        result: R = decode_result(method, answer)
+        return result
+
+    @asynccontextmanager
+    async def lock(
+        self, name: str, *, ttl: float = 10.0, timeout: float | None = None
+    ) -> AsyncGenerator[Lock]:
+        """Run a block of code under a lock, and cancel it if the lock is lost; see `Node.lock`."""
+        loop = asyncio.get_running_loop()
+        block = asyncio.timeout(None)
+        is_running = False
+
+        def cancel_block() -> None:
+            if is_running:
+                block.reschedule(loop.time())
+
+        def on_lost() -> None:
+            with suppress(RuntimeError):  # the application's event loop has ended
+                loop.call_soon_threadsafe(cancel_block)
+
+        claim, background = Claim(name, ttl, timeout, on_lost), self._background()
+        try:
+            lock = await asyncio.wrap_future(background.submit(claim.take))
+            claim.check()
+            is_running = True
+            try:
+                async with block:
+                    yield lock
+            except TimeoutError:
+                if not block.expired():
+                    raise
+            claim.check()
+        finally:
+            is_running = False
+            with suppress(ShutdownError):
+                await asyncio.shield(asyncio.wrap_future(background.submit(claim.release)))
+
+    async def close(self) -> None:
+        """Close the connections; see `Client.close`."""
+        await asyncio.to_thread(self._close)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+
+@lru_cache(maxsize=1024)  # more methods than an application has
+def _method(function: Callable[..., Any]) -> Method:
+    """Return the command or query that a function stands for.
+
+    Raises:
+        TypeError: it is neither.
+    """
+    name: str = getattr(function, "__qualname__", repr(function))
+    kind = getattr(function, KIND, None)
+    if kind is None or inspect.ismethod(function):
+        raise TypeError(f"{name} must have @command or @query, and be taken from its class")
+    return Method(name.rpartition(".")[0], "", inspect.unwrap(function), is_query=kind == QUERY)
+
+
+def _result(future: Future[R]) -> R:
+    """Wait for a result. If Ctrl-C or a task's time limit ends the wait, end the work, too."""
+    try:
+        return future.result()
+    finally:
+        future.cancel()
+
+
+def _stop(backgrounds: Mapping[int, Background]) -> None:
+    for background in backgrounds.values():
+        background.stop()

@@ -1,0 +1,77 @@
+"""Where a client finds the members and its key: in its arguments, or else in the environment."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from rafthttp.http.access import HeadersFactory
+from rafthttp.http.identity import Role, role_key
+from rafthttp.http.secret_files import shared_secret_file
+from rafthttp.http.tls_files import TLSFiles
+from rafthttp.http.validation import parse_address
+from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.types import ServerAddress
+
+
+@dataclass(frozen=True, slots=True)
+class KeyFile:
+    """A file with keys of clients, or with the members' secrets from which they are derived."""
+
+    path: Path
+    has_secrets: bool
+
+    def keys(self, lines: Sequence[str]) -> Sequence[str]:
+        """Return the keys of clients for the lines of the file."""
+        return [role_key(line, Role.CLIENT) for line in lines] if self.has_secrets else lines
+
+
+@dataclass(frozen=True, slots=True)
+class Settings:
+    """The arguments of `Client`; see there."""
+
+    members: Sequence[str] | None
+    key_file: str | Path | None
+    tls: TLSFiles | None
+    path: str
+    headers: HeadersFactory | None
+    timeout: float
+
+    def find_members(self) -> tuple[list[ServerAddress], TLSFiles | None]:
+        """Return the addresses of the members, and the files for TLS if they use it.
+
+        Raises:
+            ConfigError: there is no member, or an address is malformed.
+        """
+        members = self.members
+        if members is None:
+            members = os.environ.get("RAFTHTTP_MEMBERS", "").replace(",", " ").split()
+        if not members or isinstance(members, str):
+            raise ConfigError(
+                "a client needs a list of members: set RAFTHTTP_MEMBERS, or write"
+                ' Client(["127.0.0.1:8000"])'
+            )
+        tls = self.tls or TLSFiles.from_environment(os.environ)
+        addresses: list[ServerAddress] = []
+        for member in members:
+            if member.startswith("https://"):
+                tls = tls or TLSFiles()
+            address = member.removeprefix("https://").removeprefix("http://").removesuffix("/")
+            try:
+                addresses.append(parse_address(address))
+            except ValueError as error:
+                raise ConfigError(f"members: {error}") from None
+        return addresses, tls
+
+    def find_key_file(self) -> KeyFile:
+        """Return the file that the client's key comes from.
+
+        Raises:
+            ConfigError: no file is named, and that of this machine cannot be created.
+        """
+        if path := self.key_file or os.environ.get("RAFTHTTP_CLIENT_KEY_FILE"):
+            return KeyFile(Path(path), has_secrets=False)
+        path = os.environ.get("RAFTHTTP_SECRET_FILE") or shared_secret_file()
+        return KeyFile(Path(path), has_secrets=True)

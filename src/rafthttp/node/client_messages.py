@@ -1,0 +1,78 @@
+"""The requests that a `Client` sends to a member, as the body of `PUT ?op=call`.
+
+A body is msgpack `[seconds, [kind, field, ...]]`: how long the member may take, and one of the
+requests below. A later release may add fields at the end. The response is that of one forwarded
+command (`forward_messages`). Every request may be sent again, to any member.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Final, TypeAlias
+
+from msgspec import Meta, Raw, Struct, msgpack
+
+from rafthttp.state.lock_keeper import TTL_SECONDS_MIN
+from rafthttp.state.sessions.envelope import SessionRequest
+
+CALL: Final = "call"
+
+SECONDS_MAX: Final = 3600.0
+"""The longest time for which a member works on one request."""
+
+WAIT_SECONDS_MAX: Final = 2.0
+"""How long one request waits for a lock. A web server that stops waits for such requests."""
+
+
+class _Request(Struct, array_like=True, tag=str.lower, frozen=True):
+    pass
+
+
+class Open(_Request, frozen=True):
+    """Open a session. The answer is its key."""
+
+
+class Call(_Request, frozen=True):
+    """Call a command or a query of the application. The answer is encoded (`state.results`).
+
+    Attributes:
+        name: of the method.
+        arguments: those that the caller gave. The member adds its own defaults, so the client may
+            be of another release.
+        request_id: lets a command be applied once; None for a query.
+    """
+
+    name: str
+    arguments: dict[str, Raw]
+    request_id: str | SessionRequest | None
+
+
+class Acquire(_Request, frozen=True):
+    """Call `Locks.acquire`, and wait at most `wait` seconds until the lock is held.
+
+    The answer is the fence, and the owner of the lock if that is still another process.
+    """
+
+    name: str
+    request: str
+    ttl: Annotated[float, Meta(ge=TTL_SECONDS_MIN)]
+    wait: Annotated[float, Meta(ge=0, le=WAIT_SECONDS_MAX)]
+
+
+class Renew(_Request, frozen=True):
+    """Renew a claim. The answer is whether it still exists."""
+
+    fence: int
+
+
+class Release(_Request, frozen=True):
+    """Call `Locks.release`."""
+
+    name: str
+    request: str
+
+
+ClientRequest: TypeAlias = Open | Call | Acquire | Renew | Release
+
+decode_request: Final = msgpack.Decoder(
+    tuple[Annotated[float, Meta(gt=0, le=SECONDS_MAX)], ClientRequest]
+).decode

@@ -1,0 +1,270 @@
+"""`Client` and `AsyncClient` with real members, which run in the event loop of the test."""
+
+import asyncio
+import gc
+import os
+import threading
+from collections.abc import AsyncGenerator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+from fastapi import FastAPI
+
+from harness.relays.losing import losing_relay
+from harness.servers.in_process import address_of, loopback_listener, served
+from harness.servers.typed_nodes import TypedNodes
+from harness.waiting import until
+from rafthttp import (
+    AsyncClient,
+    Client,
+    ConfigError,
+    LockLostError,
+    Node,
+    Outcome,
+    RequestReusedError,
+    ShutdownError,
+    StateMachine,
+    TimedOutError,
+    VersionError,
+    command,
+    query,
+)
+from rafthttp.http import Role, dial_tcp, new_secret, read_secrets, role_key, write_secret
+from rafthttp.http.client import MemberClient
+from rafthttp.http.identity import Identity
+from rafthttp.node.forward_messages import decode_answers
+from rafthttp.state.cluster import ClusterState
+
+
+@dataclass
+class Total:
+    value: int
+
+
+class Counter(StateMachine):
+    value: int
+
+    @command
+    def add(self, amount: int = 1) -> int:
+        if amount < 0:
+            raise ValueError("only upwards")
+        self.value += amount
+        return self.value
+
+    @query
+    def total(self) -> Total:
+        return Total(self.value)
+
+
+class NextCounter(Counter):
+    @command
+    def add(self, amount: int = 1, note: str = "") -> int:
+        return super().add(amount)
+
+    @command
+    def reset(self) -> None:
+        self.value = 0
+
+
+@asynccontextmanager
+async def lone_node() -> AsyncGenerator[Node[Counter]]:
+    listener = loopback_listener()
+    node = Node(Counter, address=address_of(listener))
+    async with served(node.mount(FastAPI()), listener):
+        yield node
+
+
+def locks_of(node: Node[Counter]) -> ClusterState:
+    assert node._typed is not None
+    return node._typed.cluster
+
+
+async def test_results_and_exceptions_arrive_with_their_types() -> None:
+    async with lone_node() as node, AsyncClient([f"http://{node.address}"]) as client:
+        assert await client.call(Counter.add, 2) == 2
+        with pytest.raises(ValueError, match="only upwards"):
+            await client.call(Counter.add, amount=-1)
+        assert await node.call_once("key", Counter.add, 3) == 5
+        assert await client.call_once("key", Counter.add, amount=3) == 5
+        with pytest.raises(RequestReusedError):
+            await client.call_once("key", Counter.add, 4)
+        assert await client.call(Counter.total) == Total(5)
+
+
+async def test_a_newer_client_can_call_what_the_members_know() -> None:
+    async with lone_node() as node, AsyncClient([node.address]) as client:
+        assert await client.call(NextCounter.add) == 1
+        with pytest.raises(VersionError, match="note"):
+            await client.call(NextCounter.add, note="new")
+        with pytest.raises(VersionError, match="Counter has no command 'reset'"):
+            await client.call(NextCounter.reset)
+
+
+def test_wrong_use_is_refused_before_anything_is_sent() -> None:
+    client: Any = Client()
+    with pytest.raises(TypeError, match=r"Counter.add\(\): Expected `int`"):
+        client.call(Counter.add, "one")
+    with pytest.raises(TypeError, match="be taken from its class"):
+        client.call(Counter().add)
+    with pytest.raises(ConfigError, match="set RAFTHTTP_MEMBERS"):
+        client.call(Counter.add)
+    with pytest.raises(ConfigError, match="ttl is 0"), client.lock("a", ttl=0):
+        pass
+
+
+async def test_a_wrong_key_is_named_with_the_remedy(tmp_path: Path) -> None:
+    write_secret(key := tmp_path / "key", new_secret())
+    async with lone_node() as node, AsyncClient([node.address], key_file=key, timeout=1) as client:
+        with pytest.raises(TimedOutError, match="rafthttp secret --client") as raised:
+            await client.call(Counter.add)
+    assert raised.value.outcome is Outcome.DEFINITE
+
+
+async def test_a_command_whose_answer_is_lost_is_applied_once_through_another_member(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("RAFTHTTP_SECRET_FILE", str(tmp_path / "secret"))
+    listener = loopback_listener()
+    async with (
+        TypedNodes(tmp_path, Counter) as nodes,
+        losing_relay(listener, nodes.running[0].address) as relay,
+        AsyncClient([address_of(listener), nodes.running[1].address]) as client,
+    ):
+        await nodes.running[0].call(Counter.add, 0)
+        assert await client.call(Counter.add) == 1
+        relay.lose(1)
+        assert await client.call(Counter.add) == 2
+        assert relay.lost == 1
+        assert await client.call(Counter.total) == Total(2)
+
+
+async def test_the_outcome_is_unknown_if_only_the_answers_are_lost() -> None:
+    listener = loopback_listener()
+    async with (
+        lone_node() as node,
+        losing_relay(listener, node.address) as relay,
+        AsyncClient([address_of(listener), "127.0.0.1:1"], timeout=1.5) as client,
+    ):
+        await client.call(Counter.add)
+        relay.lose(1000)
+        with pytest.raises(TimedOutError, match="may still be applied") as raised:
+            await client.call(Counter.add)
+        assert (raised.value.outcome, node.state.value) == (Outcome.UNKNOWN, 2)
+        relay.lose(0)
+        relay.holds = True
+        calling = asyncio.create_task(client.call(Counter.add))
+        await until(lambda: relay.held)
+        await client.close()
+        with pytest.raises(ShutdownError, match="may still be applied"):
+            await calling
+
+
+async def test_a_session_that_the_cluster_has_forgotten_is_replaced() -> None:
+    async with lone_node() as node, AsyncClient([node.address]) as client:
+        await client.call(Counter.add, 5)
+        await node.stop()
+        await node.start()
+        assert await client.call(Counter.add) == 1
+
+
+async def test_threads_share_a_client_whose_own_thread_ends_with_it() -> None:
+    async with lone_node() as node:
+        client = Client([node.address])
+        calls = [asyncio.to_thread(client.call, Counter.add) for _ in range(30)]
+        assert sorted(await asyncio.gather(*calls)) == list(range(1, 31))
+        (thread,) = (one for one in threading.enumerate() if one.name == "rafthttp-client")
+        del client, calls
+        gc.collect()
+        await until(lambda: not thread.is_alive())
+
+
+async def test_clients_and_members_wait_for_a_lock_in_one_queue() -> None:
+    fences: list[int] = []
+
+    async def work(who: AsyncClient | Node[Counter]) -> None:
+        async with who.lock("a") as lock:
+            fences.append(lock.fence)
+            await who.call(Counter.add)
+            assert fences[-1] == lock.fence
+
+    async with lone_node() as node, AsyncClient([node.address]) as client:
+        async with asyncio.TaskGroup() as group, client.lock("a") as first:
+            with pytest.raises(TimedOutError, match=f"client-{os.getpid()}@.* holds it"):
+                await client.lock("a", timeout=0).__aenter__()
+            # More than the client has connections.
+            waiters = [group.create_task(work(client if n % 10 else node)) for n in range(80)]
+            await until(lambda: len(locks_of(node).claims) == 81)
+            waiters[1].cancel()
+            assert not fences
+        assert first.lost
+        assert len(fences) == 79
+        assert fences == sorted(fences)
+        await until(lambda: not locks_of(node).claims, timeout=5)
+
+
+@pytest.mark.slow
+async def test_a_client_that_is_cut_off_loses_its_lock_before_another_gets_it() -> None:
+    listener = loopback_listener()
+
+    def hold_in_thread() -> None:
+        with Client(members) as blocking, blocking.lock("b", ttl=2) as lock:
+            is_taken_over.wait(60)
+            assert lock.lost
+
+    async def hold() -> None:
+        async with AsyncClient(members) as client, client.lock("a", ttl=2):
+            try:
+                await asyncio.Future()
+            finally:
+                assert "a" in locks_of(node).queues
+
+    members, is_taken_over = [address_of(listener)], threading.Event()
+    async with lone_node() as node:
+        async with losing_relay(listener, node.address):
+            holders = asyncio.gather(
+                hold(), asyncio.to_thread(hold_in_thread), return_exceptions=True
+            )
+            claims = locks_of(node).claims
+            await until(lambda: sum(one.renewed > n + 8 for n, one in claims.items()) == 2)
+        await until(lambda: not claims, "the leader removes claims that no member waits for")
+        async with node.lock("a", timeout=0), node.lock("b", timeout=0):
+            is_taken_over.set()
+            assert [type(error) for error in await holders] == [LockLostError] * 2
+
+
+async def test_a_client_cannot_write_garbage_or_commands_of_the_library_to_the_log() -> None:
+    requests: list[Any] = [
+        ["call", "raft.expire", {"fence": 1, "renewed": 1}, "key"],
+        ["call", "raft.activate", {"schemas": {}}, "key"],
+        ["call", "__init__", {}, None],
+        ["call", "add", {}, None],
+        ["call", "add", {"amount": [b"\xff"]}, "key"],
+        ["call", "add", {"self": 1}, "key"],
+        ["call", "add", {}, ""],
+        ["call", "add", {}, [b"short", 1, 1]],
+        ["call", "add", {}, [bytes(16), -1, 5]],
+        ["call", "add", {"amount": msgspec.Raw(b"\x91" * 100_000 + b"\x01")}, "key"],
+        ["call", msgspec.Raw(b"\xa1\xff"), {}, "key"],
+        ["acquire", "a", "r", float("nan"), 0],
+        ["acquire", "a", "r", 10, 1e9],
+        ["expire", 1, 1],
+        None,
+    ]
+    identity = Identity("hostile", [role_key(read_secrets(None)[0], Role.CLIENT)])
+    http = MemberClient("/raft", dial_tcp(), identity=identity)
+    async with lone_node() as node:
+        await node.call(Counter.add)
+        last_index = node.raft.last_index
+        for request in requests:
+            body = msgspec.msgpack.encode([5, request])
+            response = await http.call(
+                node.address, "PUT", "op=call", body, 30, response_size_bytes_max=1000
+            )
+            if response.status != 400:
+                assert isinstance(decode_answers(response.body, 1)[0], VersionError)
+        await http.close()
+        assert node.raft.last_index == last_index

@@ -5,6 +5,7 @@ import signal
 from pathlib import Path
 
 from harness.pages import Terminal, block
+from harness.waiting import wait_until
 
 QUESTIONS = "docs/how-to/ten-questions.md"
 SERVERS = "docs/how-to/change-servers.md"
@@ -32,6 +33,7 @@ def test_an_operator_follows_the_pages(tmp_path: Path) -> None:
             terminal.run("$ rafthttp transfer --to n1")
         terminal.run("$ rafthttp transfer --to n3")
         terminal.healthy(3, "secret")
+        wait_until(lambda: re.search(r" n3 .*Z  its leader", watch.output()), "n1 knows why")
         third.stop(signal.SIGKILL)
         watch.wait_for("n3 is not healthy")
         watch.stop(signal.SIGINT)

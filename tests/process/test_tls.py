@@ -116,7 +116,7 @@ def test_a_cluster_with_mutual_tls_reloads_its_certificates(
     assert "certificate" in stranger.stderr
     distrustful = run_cli("status", "--url", url, "--timeout", "1", *files.options[:4])
     assert distrustful.returncode == 1
-    assert "its TLS certificate is not accepted: " in distrustful.stderr
+    assert "its certificate is not trusted (" in distrustful.stderr
 
     before = cluster.status(leader)
     assert before is not None

@@ -23,7 +23,7 @@ _BOUNDS: Final[dict[str, tuple[float, float]]] = {
     "trailing_logs": (0, 1 << 40),
     "snapshot_interval": (0.005, 7 * 86400),
     "snapshot_threshold": (1, 1 << 40),
-    "snapshot_threshold_bytes": (1 << 20, 1 << 60),
+    "snapshot_threshold_bytes": (1 << 20, 1 << 40),
     "entry_size_bytes_max": (1, 128 << 20),
     "append_size_bytes_max": (1, 128 << 20),
     "append_entries_max": (1, 1 << 20),

@@ -22,6 +22,7 @@ from rafthttp.raft.errors import (
 )
 from rafthttp.raft.refusals import refusable
 from rafthttp.raft.runtime.reads import FollowerReads
+from rafthttp.raft.runtime.timeouts import Timeouts
 from rafthttp.raft.status import RaftStatus
 from rafthttp.raft.transport.protocols import Transport
 from rafthttp.raft.types import Index, Leader, LogPosition, State
@@ -35,6 +36,7 @@ class RaftReads(RaftStatus):
     def __init__(self, config: Config, transport: Transport) -> None:
         super().__init__(config, transport)
         self._forwarded: FollowerReads | None = None
+        self._timeouts = Timeouts()
 
     @refusable
     async def verify_leader(self, *, timeout: float | None = None) -> None:
@@ -140,9 +142,17 @@ class RaftReads(RaftStatus):
     async def _confirm_by_round(self, deadline: float | None) -> Index:
         """Have a quorum confirm that this server leads; return the commit index of that time."""
         future = self._driver.confirm_read()
-        return await self._before(
-            future, deadline, "no quorum confirmed the leadership within the timeout"
-        )
+        if deadline is None:
+            return await future
+        self._timeouts.add(future, deadline, self._unconfirmed)
+        try:
+            return await future
+        finally:
+            self._timeouts.remove(future)
+
+    def _unconfirmed(self, future: asyncio.Future[Index]) -> None:
+        text = "no quorum confirmed the leadership within the timeout"
+        self._time_out(future, text, Outcome.DEFINITE)
 
     def _other_leader(self) -> Leader:
         if self._stop is not None:
@@ -153,7 +163,7 @@ class RaftReads(RaftStatus):
         return leader
 
     def _now(self) -> float:
-        return asyncio.get_running_loop().time()
+        return self._loop.time()
 
     def _check_loop(self) -> None:
         """Refuse a call from outside the event loop that the server runs on.
@@ -211,26 +221,21 @@ class RaftReads(RaftStatus):
         """Wait for a proposal. A timeout is unknown once the command is in the log."""
         if deadline is None:
             return await future
-        # A timer costs a third of `asyncio.timeout`, which takes a tenth of the time of a `PUT`.
-        timer = asyncio.get_running_loop().call_at(deadline, self._overdue, future)
+        self._timeouts.add(future, deadline, self._overdue)
         try:
             return await future
         finally:
-            timer.cancel()
+            self._timeouts.remove(future)
 
     def _overdue(self, future: asyncio.Future[tuple[Index, Any]]) -> None:
-        """End a proposal whose timeout has passed, unless it ended in this event-loop iteration."""
-        if future.done():
-            return
-        queued = self._driver.pending.is_queued(future)
-        future.set_exception(
-            TimedOutError(
-                "the command was not applied within the timeout",
-                outcome=Outcome.DEFINITE if queued else Outcome.UNKNOWN,
-                leader=self.leader_with_id(),
-            )
-        )
-        future.exception()  # the waiting call may be cancelled in this event-loop iteration
+        outcome = Outcome.DEFINITE if self._driver.pending.is_queued(future) else Outcome.UNKNOWN
+        self._time_out(future, "the command was not applied within the timeout", outcome)
+
+    def _time_out(self, future: asyncio.Future[Any], text: str, outcome: Outcome) -> None:
+        """End a call whose timeout has passed, unless it ended in this event-loop iteration."""
+        if not future.done():
+            future.set_exception(TimedOutError(text, outcome=outcome, leader=self.leader_with_id()))
+            future.exception()  # the waiting call may be cancelled in this event-loop iteration
 
 
 def _is_changed(core: Consensus, commit_index: Index, read_index: Index) -> bool:

@@ -1,11 +1,11 @@
-"""A peer that commits do not wait for gets its entries in batches."""
+"""A peer that commits do not wait for gets its entries in batches, and fewer reads."""
 
 from __future__ import annotations
 
 import random
 
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.ready import CoreConfig, HardState, InitialState, Send
+from rafthttp.raft.core.ready import CoreConfig, HardState, Heartbeat, InitialState, Send
 from rafthttp.raft.types import Configuration, Server, ServerAddress, ServerID
 
 A, B, C = map(ServerID, "abc")
@@ -23,6 +23,8 @@ class Leader:
         config = CoreConfig(A, batch_interval_ns=INTERVAL_NS)
         self.core = Consensus(config, state, random.Random(1), 0)
         self.sent: dict[ServerID, Send] = {}
+        self.beats: dict[ServerID, Heartbeat] = {}
+        self.confirmed: list[int] = []
         self.now = 0
         self.wait()
         self.answer(B)
@@ -33,6 +35,8 @@ class Leader:
         sends: list[Send] = []
         while ready := self.core.ready():
             sends += ready.sends
+            self.beats |= {beat.peer: beat for beat in ready.heartbeats}
+            self.confirmed += [each.read for each in ready.reads]
             if ready.persist is not None:
                 self.core.on_persisted(ready.persist.seq, self.now)
             for vote in ready.votes:
@@ -48,6 +52,17 @@ class Leader:
     def propose(self) -> dict[ServerID, list[int]]:
         self.core.clients.propose([10], self.now)
         return self.turn()
+
+    def read(self, read: int) -> set[ServerID]:
+        """Begin a read, and return the peers that are asked to confirm it."""
+        self.beats.clear()
+        self.core.clients.on_read(read, self.now)
+        self.turn()
+        return set(self.beats)
+
+    def confirm(self, peer: ServerID) -> None:
+        self.core.responses.on_heartbeat(self.beats[peer], 2, success=True, now_ns=self.now)
+        self.turn()
 
     def answer(self, peer: ServerID) -> None:
         self.core.responses.on_append_entries(
@@ -96,3 +111,29 @@ def test_a_transfer_does_not_wait_for_the_batch() -> None:
     leader.propose()
     leader.core.clients.transfer_leadership(C, leader.now)
     assert leader.turn() == {C: [3]}
+
+
+def test_frequent_reads_ask_the_faster_follower_and_all_if_it_stalls() -> None:
+    leader = Leader()
+    begin = leader.now
+    assert leader.read(1) == {B, C}
+    leader.confirm(B)
+    assert leader.read(2) == {B}
+    leader.wait()
+    assert (leader.now, leader.confirmed) == (begin + INTERVAL_NS, [1])
+    leader.confirm(C)
+    assert leader.confirmed == [1, 2]
+    assert leader.read(3) == {B, C}
+    leader.confirm(C)
+    assert leader.read(4) == {C}
+
+
+def test_frequent_reads_do_not_keep_heartbeats_from_the_slower_follower() -> None:
+    leader = Leader()
+    asked = 0
+    for read in range(1000):  # for one heartbeat timeout
+        leader.now += INTERVAL_NS // 2
+        leader.core.tick(leader.now)
+        asked += C in leader.read(read)
+        leader.confirm(B)
+    assert 5 <= asked <= 11

@@ -6,6 +6,7 @@ import asyncio
 import errno
 import threading
 import time
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import BinaryIO
 
@@ -18,7 +19,8 @@ from rafthttp.raft.fsm import FSMSnapshot
 from rafthttp.raft.runtime.applier import Applier
 from rafthttp.raft.runtime.cache import LogCache
 from rafthttp.raft.runtime.proposals import Pending
-from rafthttp.raft.types import Index, Log, ServerID, State
+from rafthttp.raft.storage.memory import MemoryStore
+from rafthttp.raft.types import Index, Log, LogWrite, ServerID, State
 from rafthttp.raft.wire.entries import decode_records, encode_logs
 from rafthttp.testing.cluster import fast_config
 
@@ -293,3 +295,25 @@ async def test_after_an_earlier_state_was_restored_all_later_entries_are_applied
     applier.release_at(1)
     await applier.wait(30)
     assert [log.index for log in fsm.logs] == list(range(1, 31))
+
+
+async def test_a_follower_lets_the_event_loop_send_its_reply_before_it_applies() -> None:
+    loop = asyncio.get_running_loop()
+    applied: list[Index] = []
+
+    class Store(MemoryStore):
+        def write(self, writes: Sequence[LogWrite]) -> None:
+            super().write(writes)
+            if self is watched:
+                loop.call_soon(lambda: applied.append(follower.applied_index))
+
+    watched = None
+    config = replace(PATIENT, commit_timeout=60)  # only new entries bring the commit index
+    async with MemoryCluster(2, make_store=lambda _: Store(), config=config) as cluster:
+        leader = await cluster.leader()
+        (follower,) = (raft for raft in cluster.rafts.values() if raft is not leader)
+        index = await leader.barrier()
+        watched = cluster.stores[follower.id]
+        await leader.barrier()
+        await until(lambda: follower.applied_index == index)
+        assert applied[0] < index

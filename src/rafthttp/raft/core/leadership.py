@@ -37,6 +37,7 @@ class Leadership:
     __slots__ = (
         "_epoch",
         "_server",
+        "asked_few",
         "beat_due",
         "beat_ns",
         "commit_due",
@@ -49,6 +50,7 @@ class Leadership:
         "read_lease",
         "reads",
         "restoring",
+        "round_late_ns",
         "timeout_now_sent",
         "transfer_ns",
         "transfer_target",
@@ -60,6 +62,10 @@ class Leadership:
         self.first_index: Index | None = None
         self.peers: dict[ServerID, Progress] = {}
         self.reads = ReadRounds()
+        self.asked_few = False
+        """Whether the latest heartbeats went only to the fastest peers (`_heartbeat`)."""
+        self.round_late_ns = server.now_ns
+        """One batch interval after the latest round for reads began."""
         self.read_lease = ReadLease(
             lease_length_ns(server.config.heartbeat_timeout_ns, server.config.election_timeout_ns)
         )
@@ -283,18 +289,33 @@ class Leadership:
         )
 
     def _heartbeat(self, out: Ready) -> None:
-        server = self._server
-        self.beat_due = False
-        self.beat_ns = server.now_ns + server.random_timeout_ns(
-            server.config.heartbeat_timeout_ns // 10
-        )
-        reads = self.reads
+        """Send a round of heartbeats, because it is due or because reads wait.
+
+        While rounds for reads follow each other closely, they go only to the peers that confirmed
+        the last one. If these are late, `tick` makes a round to all peers due.
+        """
+        server, reads = self._server, self.reads
+        self.asked_few = not self.beat_due and server.now_ns < self.round_late_ns
+        if self.asked_few:
+            peers = [peer for peer in reads.fastest() if peer in self.peers]
+        else:
+            peers = list(self.peers)
+            self.beat_due = False
+            self.beat_ns = server.now_ns + server.random_timeout_ns(
+                server.config.heartbeat_timeout_ns // 10
+            )
         reads.number += 1
         if reads.wants_round() and self.has_committed:
             reads.begin(server.commit_index)
-        out.heartbeats.extend(
-            Heartbeat(peer, server.term, reads.number, server.now_ns) for peer in self.peers
-        )
+            self.round_late_ns = server.now_ns + server.config.batch_interval_ns
+        for peer in peers:
+            out.heartbeats.append(Heartbeat(peer, server.term, reads.number, server.now_ns))
+
+    def _next_beat_ns(self) -> int:
+        """Return when all peers get the next heartbeat."""
+        if self.asked_few and self.reads.confirming:
+            return min(self.beat_ns, self.round_late_ns)
+        return self.beat_ns
 
     def holds_lease(self, now_ns: int) -> bool:
         """Return whether a read needs no heartbeat round now (see `lease`)."""
@@ -418,7 +439,7 @@ class Leadership:
     def tick(self) -> None:
         """Do what is due by now."""
         now = self._server.now_ns
-        if now >= self.beat_ns:
+        if now >= self._next_beat_ns():
             self.beat_due = True
         if self.notify_ns is not None and now >= self.notify_ns:
             self.notify_ns = None
@@ -429,7 +450,7 @@ class Leadership:
     def deadline_ns(self) -> int:
         """Return when `tick` is needed next."""
         server = self._server
-        deadline = self.beat_ns
+        deadline = self._next_beat_ns()
         if self.lease_ns is not None and self.lease_ns < deadline:
             deadline = self.lease_ns
         if self.notify_ns is not None and self.notify_ns < deadline:

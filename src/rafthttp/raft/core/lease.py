@@ -50,6 +50,10 @@ class ReadRounds:
         """Return whether reads are waiting and no round for earlier reads is in flight."""
         return bool(self.waiting) and not self.confirming
 
+    def fastest(self) -> list[ServerID]:
+        """Return the peers that had responded when the last round was confirmed."""
+        return sorted(self._acks)
+
     def begin(self, read_index: Index) -> None:
         """Let the next round, `number`, confirm the waiting reads at `read_index`."""
         assert not self.confirming, "one round in flight"

@@ -35,7 +35,7 @@ class CoreConfig:
         disk_timeout_ns: a leader steps down if a write takes longer than this (S74). Until then, it
             commits with the other servers' copies.
         batch_interval_ns: a peer that commits do not wait for gets new entries at most this often
-            (`Progress.is_batched`).
+            (`Progress.is_batched`), and is asked to confirm frequent reads only after this time.
         unsized_entries_max: the most entries in one request if the core no longer knows their
             sizes, so that it cannot limit their bytes (Go's MaxAppendEntries).
     """

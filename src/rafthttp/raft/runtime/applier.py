@@ -58,6 +58,7 @@ class Applier:
     ) -> None:
         self.applied: Index = applied
         self._target: Index = applied
+        self._loop = asyncio.get_running_loop()
         self._fsm = fsm
         self._configurations = configuration_store(fsm)
         self._cache = cache
@@ -84,6 +85,12 @@ class Applier:
             self._target = to
             if self._slice is None and self._task is None:
                 self._run()
+
+    def advance_soon(self, to: Index) -> None:
+        """Like `advance`, but begin in the next event-loop iteration."""
+        if self._slice is None and not self.waits:
+            self._slice = self._loop.call_soon(self._run)
+        self.advance(to)
 
     @property
     def waits(self) -> bool:
@@ -129,7 +136,7 @@ class Applier:
         """Wait until `index` is applied."""
         if self.applied >= index:
             return
-        future = asyncio.get_running_loop().create_future()
+        future = self._loop.create_future()
         heapq.heappush(self._waiters, (index, next(self._count), future))
         await future
 
@@ -153,13 +160,13 @@ class Applier:
         try:
             while self.applied < self._target and not self._holder.locked() and not self.ended:
                 if not self._ready and not self._take():
-                    self._task = asyncio.get_running_loop().create_task(self._read_disk())
+                    self._task = self._loop.create_task(self._read_disk())
                     return
                 self._apply(ends)
                 began, now = now, time.perf_counter()
                 self.batch_time.observe(now - began)
                 if now > ends and self.applied < self._target:
-                    self._slice = asyncio.get_running_loop().call_soon(self._run)
+                    self._slice = self._loop.call_soon(self._run)
                     return
         except BaseException as error:  # noqa: BLE001 - reported: a server must not skip an entry
             error.add_note(

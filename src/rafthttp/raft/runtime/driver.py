@@ -366,7 +366,10 @@ class Driver:
             self._abort(ready.aborted_from)
         if ready.configuration_changed:
             self.notifier.configuration(self.core.configuration)
-        if ready.apply is not None:
+        if ready.apply is not None and ready.persist is not None and ready.replies:
+            # The leader waits for the write and the reply, so they go before the state machine.
+            self.applier.advance_soon(ready.apply[1])
+        elif ready.apply is not None:
             self.applier.advance(ready.apply[1])
         for read in ready.reads:
             self._reads.confirmed(read.read, read.read_index)

@@ -23,6 +23,7 @@ class LeaderReads:
     """
 
     def __init__(self, ask: Callable[[ReadId], None]) -> None:
+        self._loop = asyncio.get_running_loop()
         self._ask = ask
         self._ids = itertools.count(1)
         self._readers: dict[ReadId, list[asyncio.Future[Index]]] = {}
@@ -30,7 +31,7 @@ class LeaderReads:
 
     def add(self) -> asyncio.Future[Index]:
         """Return a future for the confirmed index."""
-        future: asyncio.Future[Index] = asyncio.get_running_loop().create_future()
+        future: asyncio.Future[Index] = self._loop.create_future()
         if self._this_turn is None:
             read = next(self._ids)
             self._this_turn = self._readers[read] = []

@@ -1,0 +1,146 @@
+# Alert rules for Prometheus (docs/how-to/monitor.md). Scrape each cluster as a job of its own.
+groups:
+  - name: raft-http
+    rules:
+      - alert: RaftNoLeader
+        expr: sum by (job) (raft_is_leader) == 0 or absent(raft_is_leader)
+        for: 15s
+        labels: {severity: page}
+        annotations:
+          summary: "No server of the cluster {{ $labels.job }} is known to lead"
+          description: Nothing can be written. Start more than half of the voters, and let them reach each other.
+
+      - alert: RaftNoFailureTolerance
+        expr: max by (job) (raft_autopilot_failure_tolerance) == 0
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "One more failure stops {{ $labels.job }}"
+          description: Repair the server that the dashboard names. Restart no other one.
+
+      - alert: RaftDiskFillsUp
+        expr: predict_linear(raft_disk_free_bytes[1h], 4 * 3600) <= 0
+        for: 15m
+        labels: {severity: page}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} will be full within 4 hours"
+          description: Free space, and check that snapshots succeed.
+
+      - alert: RaftLeaderChangesOften
+        expr: sum by (job) (increase(raft_state_total{state="leader",reason!="told_to_campaign"}[15m])) >= 3
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} lost three leaders in 15 minutes"
+          description: The dashboard has the reason for each change.
+
+      - alert: RaftSlowCommits
+        expr: histogram_quantile(0.99, rate(raft_commit_time_seconds_bucket[5m])) > 0.25
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Commits on {{ $labels.instance }} are slow"
+          description: Check the disks of all voters, and the network between them.
+
+      - alert: RaftSlowDisk
+        expr: histogram_quantile(0.99, rate(raft_store_logs_seconds_bucket[5m])) > 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is slow"
+          description: Find what else uses the disk, or move the data to a faster one.
+
+      - alert: RaftSlowStateMachine
+        expr: histogram_quantile(0.99, rate(raft_fsm_apply_batch_seconds_bucket[5m])) > 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Commands take long to apply on {{ $labels.instance }}"
+          description: Move slow work out of the commands.
+
+      - alert: RaftEventLoopBlocked
+        expr: raft_event_loop_delay_seconds > 0.2
+        labels: {severity: warning}
+        annotations:
+          summary: "The event loop of {{ $labels.instance }} was blocked"
+          description: Run blocking calls in a thread, or give the process more processor time.
+
+      - alert: RaftPeerSilent
+        expr: max by (job, peer) (raft_leader_last_contact_seconds) > 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.peer }} does not reply to the leader of {{ $labels.job }}"
+          description: The log of the leader has the error.
+
+      - alert: RaftPeerBehind
+        expr: max by (job, peer) (raft_peer_lag_entries) > 10000
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.peer }} does not catch up with {{ $labels.job }}"
+          description: Check its disk and its network.
+
+      - alert: RaftApplyBehind
+        expr: raft_commit_index - raft_applied_index > 1000
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The state on {{ $labels.instance }} is behind its log"
+          description: Look for slow commands, or a snapshot that hangs.
+
+      - alert: RaftLogGrows
+        expr: |
+          raft_last_index - raft_snapshot_index > 10 * raft_snapshot_threshold_entries
+          and changes(raft_snapshot_index[15m]) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "No snapshot shortens the log of {{ $labels.instance }}"
+          description: Look for failed snapshots in its log lines.
+
+      - alert: RaftSnapshotFailed
+        expr: increase(raft_snapshot_failures_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A snapshot of {{ $labels.instance }} failed"
+          description: The dashboard has the error.
+
+      - alert: RaftSnapshotsSentOften
+        expr: increase(raft_install_snapshot_total[1h]) >= 3
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} needed three snapshots from the leader in an hour"
+          description: Keep more of the log, with trailing_logs.
+
+      - alert: RaftCommandsStopped
+        expr: |
+          sum by (job) (rate(raft_apply_total[10m])) == 0
+          and sum by (job) (rate(raft_apply_total[30m] offset 10m)) > 1
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} was busy, and has had no command for 10 minutes"
+          description: Check its clients. Delete this rule if such pauses are normal.
+
+      - alert: RaftCommandsFail
+        expr: sum by (job) (rate(raft_apply_errors_total[5m])) / sum by (job) (rate(raft_apply_total[5m])) > 0.01
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "More than 1 % of the commands of {{ $labels.job }} fail"
+          description: Look for leader changes and slow disks.
+
+      - alert: RaftMembersDiffer
+        expr: max by (job) (raft_peers) != count by (job) (up)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The members of {{ $labels.job }} are not as many as the servers that are scraped"
+          description: Remove a member that is gone for good, or correct the targets.
+
+      - alert: RaftVersionsDiffer
+        expr: count by (job) (count by (job, version) (raft_build_info)) > 1
+        for: 1d
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has run two releases for a day"
+          description: Finish the upgrade.

@@ -1,0 +1,214 @@
+# For `promtool test rules`. Each alert fires for the job "bad", and not for the similar job "good".
+rule_files: [../../deploy/alerts.yml]
+evaluation_interval: 1m
+tests:
+  - name: no server answers
+    interval: 1m
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 1m
+        exp_samples: [{labels: '{alertname="RaftNoLeader"}', value: 1}]
+
+  - name: RaftNoLeader
+    interval: 1m
+    input_series:
+      - {series: 'raft_is_leader{job="bad"}', values: '0x90'}
+      - {series: 'raft_is_leader{job="good"}', values: '1x59 0 1x30'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftNoLeader",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
+  - name: RaftNoFailureTolerance
+    interval: 1m
+    input_series:
+      - {series: 'raft_autopilot_failure_tolerance{job="bad"}', values: '0x90'}
+      - {series: 'raft_autopilot_failure_tolerance{job="good"}', values: '1x57 0x3'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftNoFailureTolerance",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
+  - name: RaftDiskFillsUp
+    interval: 1m
+    input_series:
+      - {series: 'raft_disk_free_bytes{job="bad"}', values: '2000-10x90'}
+      - {series: 'raft_disk_free_bytes{job="good"}', values: '4000-10x90'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftDiskFillsUp",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
+  - name: RaftLeaderChangesOften
+    interval: 1m
+    input_series:
+      - {series: 'raft_state_total{job="bad",state="leader",reason="no_leader"}', values: '0x50 1 2 3x20'}
+      - {series: 'raft_state_total{job="good",state="leader",reason="told_to_campaign"}', values: '0x50 1 2 3x20'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftLeaderChangesOften",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
+  - name: RaftSlowCommits
+    interval: 1m
+    input_series:
+      - {series: 'raft_commit_time_seconds_bucket{job="bad",le="0.01"}', values: '0+900x90'}
+      - {series: 'raft_commit_time_seconds_bucket{job="bad",le="0.5"}', values: '0+1000x90'}
+      - {series: 'raft_commit_time_seconds_bucket{job="bad",le="+Inf"}', values: '0+1000x90'}
+      - {series: 'raft_commit_time_seconds_bucket{job="good",le="0.01"}', values: '0+995x90'}
+      - {series: 'raft_commit_time_seconds_bucket{job="good",le="0.5"}', values: '0+1000x90'}
+      - {series: 'raft_commit_time_seconds_bucket{job="good",le="+Inf"}', values: '0+1000x90'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftSlowCommits",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
+  - name: RaftSlowDisk
+    interval: 1m
+    input_series:
+      - {series: 'raft_store_logs_seconds_bucket{job="bad",le="0.01"}', values: '0+900x90'}
+      - {series: 'raft_store_logs_seconds_bucket{job="bad",le="0.5"}', values: '0+1000x90'}
+      - {series: 'raft_store_logs_seconds_bucket{job="bad",le="+Inf"}', values: '0+1000x90'}
+      - {series: 'raft_store_logs_seconds_bucket{job="good",le="0.01"}', values: '0+995x90'}
+      - {series: 'raft_store_logs_seconds_bucket{job="good",le="0.5"}', values: '0+1000x90'}
+      - {series: 'raft_store_logs_seconds_bucket{job="good",le="+Inf"}', values: '0+1000x90'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftSlowDisk",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
+  - name: RaftSlowStateMachine
+    interval: 1m
+    input_series:
+      - {series: 'raft_fsm_apply_batch_seconds_bucket{job="bad",le="0.01"}', values: '0+900x90'}
+      - {series: 'raft_fsm_apply_batch_seconds_bucket{job="bad",le="0.5"}', values: '0+1000x90'}
+      - {series: 'raft_fsm_apply_batch_seconds_bucket{job="bad",le="+Inf"}', values: '0+1000x90'}
+      - {series: 'raft_fsm_apply_batch_seconds_bucket{job="good",le="0.01"}', values: '0+995x90'}
+      - {series: 'raft_fsm_apply_batch_seconds_bucket{job="good",le="0.5"}', values: '0+1000x90'}
+      - {series: 'raft_fsm_apply_batch_seconds_bucket{job="good",le="+Inf"}', values: '0+1000x90'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftSlowStateMachine",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
+  - name: RaftEventLoopBlocked
+    interval: 1m
+    input_series:
+      - {series: 'raft_event_loop_delay_seconds{job="bad"}', values: '0.3x90'}
+      - {series: 'raft_event_loop_delay_seconds{job="good"}', values: '0.1x90'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftEventLoopBlocked",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
+  - name: RaftPeerSilent
+    interval: 1m
+    input_series:
+      - {series: 'raft_leader_last_contact_seconds{job="bad",peer="n3"}', values: '0+60x90'}
+      - {series: 'raft_leader_last_contact_seconds{job="good",peer="n3"}', values: '0.1x59 20'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftPeerSilent",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
+  - name: RaftPeerBehind
+    interval: 1m
+    input_series:
+      - {series: 'raft_peer_lag_entries{job="bad",peer="n3"}', values: '20000x90'}
+      - {series: 'raft_peer_lag_entries{job="good",peer="n3"}', values: '0x55 20000x8'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftPeerBehind",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
+  - name: RaftApplyBehind
+    interval: 1m
+    input_series:
+      - {series: 'raft_commit_index{job="bad"}', values: '0+100x90'}
+      - {series: 'raft_applied_index{job="bad"}', values: '0x90'}
+      - {series: 'raft_commit_index{job="good"}', values: '50+100x90'}
+      - {series: 'raft_applied_index{job="good"}', values: '0+100x90'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftApplyBehind",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
+  - name: RaftLogGrows
+    interval: 1m
+    input_series:
+      - {series: 'raft_last_index{job="bad"}', values: '2000+100x90'}
+      - {series: 'raft_snapshot_index{job="bad"}', values: '0x90'}
+      - {series: 'raft_snapshot_threshold_entries{job="bad"}', values: '100x90'}
+      - {series: 'raft_last_index{job="good"}', values: '2000+100x90'}
+      - {series: 'raft_snapshot_index{job="good"}', values: '0+100x90'}
+      - {series: 'raft_snapshot_threshold_entries{job="good"}', values: '100x90'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftLogGrows",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
+  - name: RaftSnapshotFailed
+    interval: 1m
+    input_series:
+      - {series: 'raft_snapshot_failures_total{job="bad"}', values: '0x55 1x9'}
+      - {series: 'raft_snapshot_failures_total{job="good"}', values: '0x5 1x90'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftSnapshotFailed",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
+  - name: RaftSnapshotsSentOften
+    interval: 1m
+    input_series:
+      - {series: 'raft_install_snapshot_total{job="bad"}', values: '0x30 1 2 3x40'}
+      - {series: 'raft_install_snapshot_total{job="good"}', values: '0x30 1x40'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftSnapshotsSentOften",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
+  - name: RaftCommandsStopped
+    interval: 1m
+    input_series:
+      - {series: 'raft_apply_total{job="bad"}', values: '0+600x44 27000x30'}
+      - {series: 'raft_apply_total{job="good"}', values: '5x90'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftCommandsStopped",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
+  - name: RaftCommandsFail
+    interval: 1m
+    input_series:
+      - {series: 'raft_apply_total{job="bad"}', values: '0+1000x90'}
+      - {series: 'raft_apply_errors_total{job="bad",outcome="unknown"}', values: '0+20x90'}
+      - {series: 'raft_apply_total{job="good"}', values: '0+1000x90'}
+      - {series: 'raft_apply_errors_total{job="good",outcome="unknown"}', values: '0+5x90'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftCommandsFail",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
+  - name: RaftMembersDiffer
+    interval: 1m
+    input_series:
+      - {series: 'raft_peers{job="bad"}', values: '2x90'}
+      - {series: 'up{job="bad"}', values: '1x90'}
+      - {series: 'raft_peers{job="good"}', values: '1x90'}
+      - {series: 'up{job="good"}', values: '1x90'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftMembersDiffer",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
+  - name: RaftVersionsDiffer
+    interval: 1m
+    input_series:
+      - {series: 'raft_build_info{job="bad",version="1"}', values: '1x1500'}
+      - {series: 'raft_build_info{job="bad",version="2"}', values: '1x1500'}
+      - {series: 'raft_build_info{job="good",version="1"}', values: '1x1400'}
+      - {series: 'raft_build_info{job="good",version="2"}', values: '1x1500'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftVersionsDiffer",alertstate="firing"})
+        eval_time: 25h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]

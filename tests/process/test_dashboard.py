@@ -1,0 +1,187 @@
+"""The dashboard in a real Chromium, against real servers.
+
+The pictures go to the test's directory. `make pictures` puts them into docs/images instead.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import signal
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Locator, Page, expect, sync_playwright
+
+from harness.chaos.faulty_server import ServerFaults, command_with_faults, write_faults
+from harness.pages import Terminal, block
+from harness.servers.load import writing
+from harness.servers.ports import free_ports
+from harness.servers.processes import ServeCluster, ServeProcess
+from harness.waiting import TIMEOUT_SECONDS
+
+TOKEN = "a-token-for-the-dashboard"
+PICTURES = os.environ.get("RAFTHTTP_PICTURES")
+HEALTHY = "All servers are healthy"
+
+
+@pytest.fixture
+def page() -> Iterator[Page]:
+    """A page that knows the password. It must have no errors, and ask only one server."""
+    chromium = shutil.which("chromium") or shutil.which("google-chrome")
+    if chromium is None:
+        pytest.skip("chromium is not installed")
+    expect.set_options(timeout=TIMEOUT_SECONDS * 1000)
+    with sync_playwright() as playwright:
+        browser = playwright.chromium.launch(
+            executable_path=chromium,
+            args=["--disable-gpu", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"],
+        )
+        page = browser.new_page(
+            viewport={"width": 1200, "height": 600},
+            device_scale_factor=2 if PICTURES else 1,
+            http_credentials={"username": "anybody", "password": TOKEN},
+        )
+        errors: list[str] = []
+        hosts: set[str] = set()
+        page.on("pageerror", lambda error: errors.append(str(error)))
+        page.on("console", lambda message: errors.append(message.text))
+        page.on("request", lambda request: hosts.add(request.url.split("/")[2]))
+        yield page
+        browser.close()
+    assert [error for error in errors if "net::ERR_" not in error] == []
+    assert len(hosts) == 1
+
+
+class ClocksApart(ServeCluster):
+    """Servers whose clocks are an hour apart."""
+
+    def serve_command(self, node: ServeProcess) -> list[str]:
+        file = self.directory / f"{node.id}.faults"
+        write_faults(file, ServerFaults(clock_offset_seconds=-3600 * self.nodes.index(node)))
+        return command_with_faults(file, "serve")
+
+
+@pytest.fixture
+def servers(tmp_path: Path) -> Iterator[ServeCluster]:
+    (tmp_path / "token").write_text(TOKEN)
+    options = [
+        f"--token-file={tmp_path}/token",
+        "--snapshot-threshold=100",
+        "--snapshot-interval=2",
+    ]
+    cluster = ClocksApart(tmp_path, 3, options, {"Authorization": f"Bearer {TOKEN}"})
+    try:
+        cluster.start_all()
+        yield cluster
+    finally:
+        cluster.close()
+        print(cluster.logs())
+
+
+def row(page: Page, node: ServeProcess) -> Locator:
+    return page.locator(f'#members tr[data-id="{node.id}"]')
+
+
+def take_pictures(page: Page, directory: Path) -> None:
+    background = "getComputedStyle(document.body).backgroundColor"
+    page.emulate_media(color_scheme="dark")
+    page.screenshot(path=directory / "dashboard-dark.png", full_page=True)
+    dark = page.evaluate(background)
+    page.emulate_media(color_scheme="light")
+    page.screenshot(path=directory / "dashboard-light.png", full_page=True)
+    assert page.evaluate(background) != dark
+    for width in (320, 390, 700, 1000, 1200):
+        page.set_viewport_size({"width": width, "height": 600})
+        assert page.evaluate("document.documentElement.scrollWidth") == width
+        if width == 390:
+            page.screenshot(path=directory / "dashboard-phone.png", full_page=True)
+
+
+def test_the_page_follows_a_cluster_through_failures(
+    servers: ServeCluster, page: Page, tmp_path: Path
+) -> None:
+    first = servers.leader()
+    asked, other = (node for node in servers.nodes if node is not first)
+    headline, detail, changes = page.locator("h1"), page.locator("#detail"), page.locator("li")
+    page.goto(asked.url)
+    expect(headline).to_have_text(HEALTHY)
+    expect(detail).to_contain_text("3 of 3 voters healthy; 1 may fail")
+    expect(row(page, first).locator(".role")).to_have_text("leader")
+    expect(row(page, other)).to_contain_text("safe to restart")
+
+    with writing(servers, 0.001 if PICTURES else 0.05):
+        expect(page.locator("#rate b")).to_have_text(re.compile("^[1-9]"))
+        expect(page.locator("#commit")).to_contain_text("99 % within")
+        expect(page.locator("#flush b")).to_contain_text("ms")
+        page.wait_for_timeout(20_000 if PICTURES else 0)  # fills the charts
+
+        first.kill()
+        expect(headline).to_have_text(f"{first.id} is not healthy")
+        expect(row(page, first)).to_contain_text("cannot reach it: connection refused")
+        expect(changes.first).to_contain_text(f"Elected because its leader {first.id} ")
+        expect(changes.last).to_contain_text("Elected because no leader was known")
+        expect(detail).to_contain_text("2 of 3 voters healthy; no more may fail")
+        expect(row(page, other)).to_contain_text("needed for the quorum")
+        page.screenshot(path=tmp_path / "leader-lost.png", full_page=True)
+
+        servers.start(first)
+        expect(headline).to_have_text(HEALTHY)
+        page.wait_for_timeout(20_000 if PICTURES else 0)
+        take_pictures(page, Path(PICTURES or tmp_path))
+    expect(row(page, first).locator('[data-label="Behind"]')).to_have_text("0")
+
+    overview = servers.http.get(f"{asked.url}/servers").json()
+    assert all(0 < overview["time"] - one["since"] < 600 for one in overview["leaders"])
+
+    first.send(signal.SIGSTOP)
+    other.kill()
+    expect(headline).to_have_text("No quorum: nothing can be written")
+    expect(detail).to_contain_text(f"{asked.id} reaches 1 of 3 voters, and 2 are needed")
+    expect(row(page, first)).to_contain_text(re.compile(r"timed out.* s ago"))
+    expect(page.locator(".role.leader")).to_have_count(0)
+    page.screenshot(path=tmp_path / "quorum-lost.png", full_page=True)
+
+    assert asked.terminate() < 2, "an open page does not hold up a stop"
+    expect(headline).to_have_text(f"No report from {asked.id}")
+    expect(detail.get_by_role("link", name=first.id)).to_have_attribute(
+        "href", f"//{first.address}/"
+    )
+    page.screenshot(path=tmp_path / "offline.png", full_page=True)
+
+    first.send(signal.SIGCONT)
+    servers.start(asked)
+    expect(headline).to_have_text(f"{other.id} is not healthy")
+    # Both servers were restarted since the first election.
+    expect(changes.last).to_contain_text("Elected because no leader was known")
+
+
+APPLICATION = """
+from fastapi import FastAPI
+from harness.servers.typed_nodes import EmptyFSM
+from rafthttp import Config, Node
+
+class Broken(EmptyFSM):
+    def snapshot(self):
+        raise ValueError("<img src=x onerror=alert(1)>")
+
+node = Node(Broken(), data_dir="data", config=Config(snapshot_threshold=1, snapshot_interval=0.5))
+app = node.mount(FastAPI())
+"""
+
+
+def test_the_page_works_below_a_prefix_and_shows_markup_as_text(page: Page, tmp_path: Path) -> None:
+    (tmp_path / "app.py").write_text(APPLICATION + block("docs/how-to/monitor.md", "admin_app("))
+    (port,) = free_ports(1)
+    with Terminal(tmp_path) as terminal:
+        terminal.run(
+            f"$ DASHBOARD_TOKEN={TOKEN} uvicorn app:app --port {port}\nUvicorn running on …\n"
+        )
+        page.goto(f"http://127.0.0.1:{port}/cluster")
+        expect(page.locator("#members")).to_contain_text("ValueError: <img src=x onerror=alert(1)>")
+        expect(page.locator("img")).to_have_count(0)
+        page.screenshot(path=tmp_path / "alone.png", full_page=True)
+        page.get_by_role("link", name="Metrics").click()
+        expect(page.locator("body")).to_contain_text("raft_is_leader 1.0")

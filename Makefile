@@ -98,6 +98,9 @@ test-site: site $(CHECKERS)  ## check the built documentation in Chromium
 docs: site  ## build the documentation, and serve it on this machine (DOCS_PORT=8080)
 	@$(BIN)/python -m http.server --bind 127.0.0.1 --directory build/site $(or $(DOCS_PORT),8080)
 
+pictures: $(STAMP)  ## take the pictures of the dashboard in docs/images again (needs chromium)
+	RAFTHTTP_PICTURES=docs/images RAFTHTTP_SKIP_NOTHING=1 $(BIN)/python -m pytest tests/process/test_dashboard.py
+
 interop:  ## build the member in Go (hashicorp/raft), for tests of mixed clusters
 	@command -v $(GO) >/dev/null || { echo "make interop: Go 1.20 or newer is needed" >&2; exit 1; }
 	@# If the build fails, remove the old program, so that the tests do not use it.

@@ -76,11 +76,13 @@ nav:
           - how-to/tls.md
           - how-to/proxies.md
       - Run:
+          - how-to/monitor.md
           - how-to/restart-one-by-one.md
           - how-to/back-up.md
           - how-to/change-servers.md
           - how-to/autopilot.md
       - Repair:
+          - how-to/troubleshoot.md
           - how-to/lost-leadership.md
           - how-to/full-disk.md
           - how-to/lost-data.md
@@ -95,6 +97,7 @@ nav:
           - api/rafthttp.testing.md
       - Command line: reference/command-line.md
       - HTTP API: reference/key-value-api.md
+      - reference/metrics-and-logs.md
       - reference/servers.md
       - Session format: reference/sessions.md
       - reference/glossary.md

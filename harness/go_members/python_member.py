@@ -23,6 +23,7 @@ from starlette.applications import Starlette
 from harness.go_members.admin import Admin, InteropStores
 from harness.go_members.ledger import Ledger
 from rafthttp import Config, Configuration, Node, Server, ServerAddress, ServerID
+from rafthttp.admin import admin_app
 from rafthttp.http import raft_protocol
 from rafthttp.raft import bootstrap_cluster, has_existing_state
 
@@ -85,7 +86,7 @@ async def _serve(options: argparse.Namespace) -> None:
         timeout=options.timeout,
     )
     app = Starlette(routes=Admin(node, stores, ledger).routes())
-    node.mount(app)
+    node.mount(app).mount("/cluster", admin_app(node))
     host, _, port = (options.listen or options.address).rpartition(":")
     serving = uvicorn.Config(
         app,

@@ -60,3 +60,19 @@ def test_repeated_transfers_under_load_lose_no_write(make_cluster: ClusterFactor
     for member in cluster.members:
         writer.assert_kept(member)
         sessions.assert_kept(member)
+
+
+def test_the_dashboard_says_what_it_knows_of_members_in_go(make_cluster: ClusterFactory) -> None:
+    cluster = make_cluster("gpg")
+    cluster.start_all()
+    go, python, _ = cluster.members
+
+    def shows(leader: Member, health: list[bool | None]) -> bool:
+        if (old := cluster.wait_leader()) is not leader:
+            hand_over(cluster, old, leader)
+        overview = httpx.get(f"http://{python.listening}/cluster/servers", trust_env=False).json()
+        shown = {server["id"]: server["healthy"] for server in overview["servers"]}
+        return overview["leader"] == leader.id and [shown[m.id] for m in cluster.members] == health
+
+    wait_until(lambda: shows(go, [True, True, None]), "nothing is known of the follower in Go")
+    wait_until(lambda: shows(python, [True, True, True]), "the leader knows the health of all")

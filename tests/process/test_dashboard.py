@@ -131,7 +131,16 @@ def test_the_page_follows_a_cluster_through_failures(
         expect(headline).to_have_text(HEALTHY)
         page.wait_for_timeout(20_000 if PICTURES else 0)
         take_pictures(page, Path(PICTURES or tmp_path))
-    expect(row(page, first).locator('[data-label="Behind"]')).to_have_text("0")
+    behind, faults = (
+        row(page, first).locator('[data-label="Behind"]'),
+        tmp_path / f"{first.id}.faults",
+    )
+    expect(behind).to_have_text("0")
+    write_faults(faults, ServerFaults(disk_hangs=True))
+    servers.http.put(f"{asked.url}/kv/a", content=b"1").raise_for_status()
+    expect(behind).to_have_text(re.compile("^[1-9]"))
+    write_faults(faults, ServerFaults(clock_offset_seconds=3600))
+    expect(behind).to_have_text("0")
 
     overview = servers.http.get(f"{asked.url}/servers").json()
     assert all(0 < overview["time"] - one["since"] < 600 for one in overview["leaders"])
@@ -174,11 +183,10 @@ app = node.mount(FastAPI())
 
 def test_the_page_works_below_a_prefix_and_shows_markup_as_text(page: Page, tmp_path: Path) -> None:
     (tmp_path / "app.py").write_text(APPLICATION + block("docs/how-to/monitor.md", "admin_app("))
-    (port,) = free_ports(1)
     with Terminal(tmp_path) as terminal:
-        terminal.run(
-            f"$ DASHBOARD_TOKEN={TOKEN} uvicorn app:app --port {port}\nUvicorn running on …\n"
-        )
+        (port,) = free_ports(1)
+        server = terminal.start(f"DASHBOARD_TOKEN={TOKEN} uvicorn app:app --port {port}")
+        server.wait_for("Uvicorn running")
         page.goto(f"http://127.0.0.1:{port}/cluster")
         expect(page.locator("#members")).to_contain_text("ValueError: <img src=x onerror=alert(1)>")
         expect(page.locator("img")).to_have_count(0)

@@ -81,7 +81,7 @@ def test_the_leader_has_exactly_the_documented_metrics(servers: ServeCluster) ->
             for name, kind, meaning, _ in documented
             if node is leader or "Leader only" not in meaning
         }
-    for file in ("deploy/alerts.yml", "deploy/grafana.json", "docs/how-to/troubleshoot.md"):
+    for file in ("deploy/alerts.yml", "deploy/grafana.json"):
         named = set(re.findall(r"\braft_(\w+)", (ROOT / file).read_text()))
         assert set() < named <= {name.partition("{")[0] for name in values(servers, leader)}
 

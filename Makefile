@@ -25,7 +25,7 @@ INTEROP := build/interop/rafthttp-interop
 COMPILED := build/compiled
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-all test-compiled compiled dist site test-site docs interop soak mutants fuzz bench verify fix clean
+.PHONY: help run test test-all test-compiled compiled dist site test-site docs pictures interop soak mutants fuzz bench verify fix clean
 
 help:  ## list the commands
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16

@@ -12,9 +12,11 @@ import asyncio
 import sys
 import tempfile
 import time
+from contextlib import suppress
 from pathlib import Path
 
 from harness.servers.processes import ServeCluster, ServeProcess, serve_cluster
+from rafthttp import MembershipError
 from rafthttp.http import Administrator, dial_tcp, read_secrets
 from rafthttp.raft.runtime.leader_history import TERMS_MAX
 
@@ -47,8 +49,10 @@ def measure(cluster: ServeCluster, name: str) -> float:
 
 async def change_leaders(cluster: ServeCluster) -> None:
     async with Administrator(read_secrets(cluster.secret_file), dial_tcp()) as administrator:
-        for _ in range(TERMS_MAX):
-            await administrator.transfer(cluster.wait_until_whole().address)
+        url = f"{cluster.nodes[0].url}/servers"
+        while len(cluster.http.get(url).json()["leaders"]) < TERMS_MAX:
+            with suppress(MembershipError):  # on a busy machine, a transfer may take too long
+                await administrator.transfer(cluster.wait_until_whole().address, None, 10)
 
 
 def main() -> None:

@@ -11,6 +11,7 @@ from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+import httpx
 import pytest
 
 from harness.servers.ports import free_ports
@@ -82,6 +83,8 @@ def test_the_printed_commands_work_and_a_signal_stops_all_nodes(
         assert re.search(r"^n[123] leads a cluster of 3\.$", text, re.MULTILINE)
         for offset in range(3):
             assert f"n{offset + 1}  http://127.0.0.1:{running.port + offset}" in text
+        dashboard = httpx.get(text.partition("Dashboard: ")[2].split()[0], trust_env=False)
+        assert "<title>raft-http</title>" in dashboard.text
         lines = [line.strip() for line in text.splitlines() if line.strip().startswith("curl")]
         assert len(lines) == 4
         answers = [

@@ -96,6 +96,7 @@ def take_pictures(page: Page, directory: Path) -> None:
     for width in (320, 390, 700, 1000, 1200):
         page.set_viewport_size({"width": width, "height": 600})
         assert page.evaluate("document.documentElement.scrollWidth") == width
+        assert page.locator(".card").first.evaluate("card => card.scrollWidth <= card.clientWidth")
         if width == 390:
             page.screenshot(path=directory / "dashboard-phone.png", full_page=True)
 
@@ -139,8 +140,12 @@ def test_the_page_follows_a_cluster_through_failures(
     write_faults(faults, ServerFaults(disk_hangs=True))
     servers.http.put(f"{asked.url}/kv/a", content=b"1").raise_for_status()
     expect(behind).to_have_text(re.compile("^[1-9]"))
+    expect(row(page, first)).to_contain_text("it is catching up, or its disk is slow")
+    expect(row(page, other)).to_contain_text("needed for the quorum")
+    page.screenshot(path=tmp_path / "behind.png", full_page=True)
     write_faults(faults, ServerFaults(clock_offset_seconds=3600))
     expect(behind).to_have_text("0")
+    expect(headline).to_have_text(HEALTHY)
 
     overview = servers.http.get(f"{asked.url}/servers").json()
     assert all(0 < overview["time"] - one["since"] < 600 for one in overview["leaders"])
@@ -191,5 +196,5 @@ def test_the_page_works_below_a_prefix_and_shows_markup_as_text(page: Page, tmp_
         expect(page.locator("#members")).to_contain_text("ValueError: <img src=x onerror=alert(1)>")
         expect(page.locator("img")).to_have_count(0)
         page.screenshot(path=tmp_path / "alone.png", full_page=True)
-        page.get_by_role("link", name="Metrics").click()
-        expect(page.locator("body")).to_contain_text("raft_is_leader 1.0")
+        metrics = page.get_by_role("link", name="Metrics").evaluate("link => link.href")
+        assert "raft_is_leader 1.0" in page.evaluate("u => fetch(u).then(r => r.text())", metrics)

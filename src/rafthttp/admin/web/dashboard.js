@@ -3,7 +3,6 @@
 
 const REFRESH_MS = 1000;
 const TIMEOUT_MS = 4000;
-const POINTS_MIN = 10;
 const POINTS_MAX = 120;
 const TIMELINE_SECONDS_MAX = 3600;
 const NONE = "–";
@@ -81,13 +80,13 @@ const loads = []; // the leader's last reports, with nothing for a second withou
 
 function showFigure(selector, value, remark, values, peaks = []) {
   const top = Math.max(...values, ...peaks) || 1;
-  const x = (at) => 100 - (100 * (values.length - 1 - at)) / (Math.max(values.length, POINTS_MIN) - 1);
-  const points = (series) => series.map((one, at) => `${x(at)},${38 - (34 * one) / top}`).join(" ");
+  const x = (at) => (100 * at) / (values.length - 1);
+  const points = (series) => series.map((one, at) => `${x(at)},${34 - (30 * one) / top}`).join(" ");
   show(`${selector} b`, value);
   show(`${selector} span`, remark);
   show(
     `${selector} svg`,
-    svg("polygon", { points: `${x(0)},40 ${points(values)} 100,40` }),
+    svg("polygon", { points: `0,40 ${points(values)} 100,40` }),
     svg("polyline", { points: points(values) }),
     svg("polyline", { class: "p99", points: points(peaks) }),
   );
@@ -95,6 +94,7 @@ function showFigure(selector, value, remark, values, peaks = []) {
 
 function showLoad({ servers, leader }) {
   const report = servers.find(({ id, answers }) => id === leader && answers)?.report;
+  if (!loads.length) loads.push(report); // a line needs two points
   if (loads.push(report) > POINTS_MAX) loads.shift();
   const rates = loads.map((load) => load?.commits_per_second ?? 0);
   showFigure("#rate", report ? rounded(rates.at(-1)) : NONE, "per second", rates);

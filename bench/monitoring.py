@@ -60,7 +60,8 @@ def main() -> None:
         cluster.start_all()
         new = measure(cluster, "a new cluster")
         asyncio.run(change_leaders(cluster))
-        sys.exit(max(new, measure(cluster, f"after {TERMS_MAX} leaders")) >= 0.02)
+        old = measure(cluster, f"after {TERMS_MAX} leaders")
+    sys.exit(max(new, old) >= 0.02)
 
 
 if __name__ == "__main__":

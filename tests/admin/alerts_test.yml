@@ -1,12 +1,12 @@
 # For `promtool test rules`. Each alert fires for the job "bad", and not for the similar job "good".
 rule_files: [../../deploy/alerts.yml]
-evaluation_interval: 1m
+evaluation_interval: 5m
 tests:
   - name: no server answers
     interval: 1m
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
-        eval_time: 1m
+        eval_time: 5m
         exp_samples: [{labels: '{alertname="RaftNoLeader"}', value: 1}]
 
   - name: RaftNoLeader

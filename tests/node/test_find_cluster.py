@@ -148,6 +148,8 @@ async def test_a_node_that_lost_its_disk_and_its_list_reports_a_conflict(
             async with httpx.AsyncClient(transport=httpx.ASGITransport(admin_app(alone))) as http:
                 status = (await http.get("http://127.0.0.1/status")).json()
             assert status["conflict"].startswith(f"n1 of cluster {n1.cluster_id} takes")
+            (shown,) = (await alone.overview()).servers
+            assert (shown.healthy, shown.reason) == (False, status["conflict"])
 
 
 async def test_a_node_waits_for_a_name_that_does_not_resolve_yet(

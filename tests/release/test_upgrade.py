@@ -106,6 +106,8 @@ async def test_a_cluster_of_the_previous_release_is_upgraded_node_by_node(tmp_pa
                 await hosts.start(new, first)
                 await hosts.lead(third)  # an old leader of a new follower
                 await hosts.lead(first)  # a new leader of old followers
+                while (await hosts.post(first, "/healthy")).text != "true":
+                    await hosts.lead(first)
                 await hosts.start(new, second)
                 await hosts.lead(third)
                 await hosts.start(new, third)  # the last old member stops while it leads

@@ -577,7 +577,10 @@ class Node(NodeStatus, Generic[M]):
                 timeout=self._call_timeout,
             ),
             monitor=Monitor(
-                raft, layer, transport.address_of, Reporter(raft, self.health, settings.data_dir)
+                raft,
+                layer,
+                transport.address_of,
+                Reporter(raft, self.health, handler.conflict, settings.data_dir),
             ),
             end_streams=self._end_changes,
             locks=None

@@ -214,6 +214,8 @@ def _verdict(
 def _own_problem(report: Report, leader: str | None) -> str | None:
     if report.failure is not None:
         return f"has stopped: {report.failure}"
+    if report.conflict is not None:
+        return report.conflict
     if report.leader is None or leader is None:
         return "knows no leader"
     if report.leader != leader:

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from msgspec import Struct, convert
 
+from rafthttp.http.conflict import Conflict
 from rafthttp.node.health import ClusterHealth
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime.metrics import BOUNDS
@@ -38,6 +39,7 @@ class Report(Struct, frozen=True):
         version: its release of raft-http.
         leader: the id of the leader that it knows.
         failure: why it has stopped serving.
+        conflict: what to do, if another cluster takes it for a member.
         snapshot_error: why its last snapshot failed.
         snapshot_receiving_size: the size of a snapshot that it is receiving now.
         disk_free_bytes: None without a data directory.
@@ -57,6 +59,7 @@ class Report(Struct, frozen=True):
     applied_index: int = 0
     snapshot_index: int = 0
     failure: str | None = None
+    conflict: str | None = None
     snapshot_error: str | None = None
     snapshot_receiving_bytes: int | None = None
     snapshot_receiving_size: int | None = None
@@ -84,11 +87,16 @@ class Reporter:
     """
 
     def __init__(
-        self, raft: Raft, health: Callable[[], ClusterHealth | None], data_dir: Path | None
+        self,
+        raft: Raft,
+        health: Callable[[], ClusterHealth | None],
+        conflict: Conflict,
+        data_dir: Path | None,
     ) -> None:
         self.health = health
         self.version = installed_version()
         self._raft = raft
+        self._conflict = conflict
         self._data_dir = data_dir
         self._samples = deque([self._counts()], _SAMPLES)
 
@@ -110,6 +118,7 @@ class Reporter:
             "id": raft.id,
             "version": self.version,
             "leader": None if leader is None else leader.id,
+            "conflict": self._conflict.text,
             "last_index": raft.last_index,
             "snapshot_index": stats["last_snapshot_index"],
             "disk_free_bytes": self.disk_free_bytes(),

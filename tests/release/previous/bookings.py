@@ -51,6 +51,12 @@ async def lead(member: str) -> bool:
     return leader == member
 
 
+@app.post("/healthy")
+async def healthy() -> bool:
+    """Only the new release is asked."""
+    return all(server.healthy for server in (await node.overview()).servers)
+
+
 @app.post("/package")
 async def package() -> str:
     return rafthttp.__file__

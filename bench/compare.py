@@ -29,6 +29,7 @@ FIGURES = (
     "flush",
     "carriers",
     "dial",
+    "typed_calls",
     "snapshot",
     "failover",
     "stalls",

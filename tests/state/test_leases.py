@@ -137,7 +137,7 @@ class World:
 def apply(copy: Locks, index: int, name: str, arguments: tuple[Any, ...]) -> Any:
     log = Log(index, 1, LogType.COMMAND, b"")
     function = copy._definition.methods[name].function
-    return copy._run(log, function, copy, *arguments)
+    return copy._run(log, function, (copy, *arguments))
 
 
 def ignore(answer: Any, sent: float) -> None:

@@ -13,7 +13,7 @@ def test_a_run_begins_once_although_leaders_with_different_dates_take_turns() ->
 
     def begin(due: int) -> object:
         log = Log(1, 1, LogType.COMMAND, b"", appended_at_ns=due * 1_000_000)
-        return locks._run(log, lambda: locks.begin("report", fence, due, again=False))
+        return locks._run(log, lambda: locks.begin("report", fence, due, again=False), ())
 
     begin(1)
     right, wrong = 50 * YEAR_MS, 51 * YEAR_MS

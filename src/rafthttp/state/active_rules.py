@@ -9,6 +9,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Sequence
 from contextlib import suppress
+from types import MethodType
 from typing import Any, Final
 
 from rafthttp.raft.errors import VersionError
@@ -38,6 +39,7 @@ class ActiveRules:
     Attributes:
         active: the active schemas.
         methods: commands that are active, and all queries, by their names in the log.
+        by_head: commands that may be applied now, with their bound functions, by `Method.head`.
         refusal: why this program must not apply entries now, or None.
         differ: whether the program knows more than what is active.
     """
@@ -53,6 +55,11 @@ class ActiveRules:
             for name, method in machine._definition.methods.items():
                 if name == ACTIVATE or method.is_query or (schema and name in schema.commands):
                     self.methods[name] = (machine, method)
+        self.by_head = {
+            method.head: (machine, method, MethodType(method.with_values, machine))
+            for machine, method in self.methods.values()
+            if not method.is_query and self.refusal is None
+        }
 
     def _why_unfit(self, machines: Sequence[StateMachine]) -> str | None:
         for machine in machines:

@@ -7,11 +7,9 @@ items of each field, as many commands return nothing.
 
 from __future__ import annotations
 
-import itertools
 import struct
 import zlib
 from bisect import bisect_left
-from collections import deque
 from typing import BinaryIO, Final, NamedTuple
 
 from rafthttp.state.sessions.snapshot import read_up_to
@@ -55,7 +53,13 @@ class History:
         self.checksum = checksum
         self.next_sample_ns = next_sample_ns
         self._size_bytes = 0
-        self._commands: deque[Applied] = deque()
+        # The fields of `Applied`, without an object for each command.
+        self._indexes: list[int] = []
+        self._checksums: list[int] = []
+        self._datas: list[bytes] = []
+        # Old commands are dropped many at a time, when there is a sixteenth too much.
+        self._commands_max = COMMANDS_MAX * 17 // 16
+        self._size_bytes_max = SIZE_BYTES_MAX * 17 // 16
 
     @classmethod
     def read(cls, source: BinaryIO) -> History:
@@ -83,12 +87,21 @@ class History:
         """
         self.index = index
         self.checksum = checksum = zlib.crc32(answer, self.checksum)
-        self._commands.append(Applied(index, checksum, data))
+        self._indexes.append(index)
+        self._checksums.append(checksum)
+        self._datas.append(data)
         self._size_bytes += len(data)
-        while len(self._commands) > COMMANDS_MAX or self._size_bytes > SIZE_BYTES_MAX:
-            oldest = self._commands.popleft()
-            self.floor = oldest.log_index
-            self._size_bytes -= len(oldest.data)
+        if len(self._datas) > self._commands_max or self._size_bytes > self._size_bytes_max:
+            self._drop_oldest()
+
+    def _drop_oldest(self) -> None:
+        count = max(len(self._datas) - COMMANDS_MAX, 0)
+        self._size_bytes -= sum(map(len, self._datas[:count]))
+        while self._size_bytes > SIZE_BYTES_MAX:
+            self._size_bytes -= len(self._datas[count])
+            count += 1
+        self.floor = self._indexes[count - 1]
+        del self._indexes[:count], self._checksums[:count], self._datas[:count]
 
     def add_sample(self, sample: bytes, time_ns: int) -> None:
         """Let the checksum of the next command cover a sample of the state.
@@ -110,12 +123,14 @@ class History:
 
     def after(self, index: int) -> list[Applied]:
         """Return all commands behind an index, which must not be lower than `floor`."""
-        first = bisect_left(self._commands, index + 1, key=lambda applied: applied.log_index)
-        return list(itertools.islice(self._commands, first, None))
+        first = bisect_left(self._indexes, index + 1)
+        return list(
+            map(Applied, self._indexes[first:], self._checksums[first:], self._datas[first:])
+        )
 
     def checksum_at(self, index: int) -> int | None:
         """Return the checksum of a command, or None if it is not known."""
-        found = bisect_left(self._commands, index, key=lambda applied: applied.log_index)
-        if found == len(self._commands) or self._commands[found].log_index != index:
+        found = bisect_left(self._indexes, index)
+        if found == len(self._indexes) or self._indexes[found] != index:
             return None
-        return self._commands[found].checksum
+        return self._checksums[found]

@@ -40,7 +40,7 @@ def command(function: _F) -> _F:
                 f" node.call({function.__qualname__}, ...)"
             )
         log = Log(next(_indexes), 0, LogType.COMMAND, b"", appended_at_ns=time.time_ns())
-        return self._run(log, function, self, *args, **kwargs)
+        return self._run(log, functools.partial(function, self, **kwargs), args)
 
     vars(call)[KIND] = COMMAND
     return call  # type: ignore[return-value]  # it has the signature of `function`
@@ -149,14 +149,14 @@ class StateMachine:
             self._entry = Entry(log.index, log.appended_at_ns or 0, self._active_version)
         return self._entry
 
-    def _run(self, log: Log, function: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+    def _run(self, log: Log, function: Callable[..., Any], args: tuple[Any, ...]) -> Any:
         """Run a command as the entry `log`, with everything that it may use."""
         self._log = log
         try:
-            return function(*args, **kwargs)
+            return function(*args)
         finally:
             self._log = self._entry = None
-            if len(vars(self)) != len(self._definition.fields):
+            if len(self.__dict__) != len(self._definition.fields):
                 self._refuse_attributes()
 
     def _refuse_attributes(self) -> None:

@@ -21,7 +21,11 @@ MAGIC: Final = b"\xf7RHCAL\x01"
 """Begins each command of a `StateMachine` in the log; its last byte is the format's version."""
 
 decode_call: Final = msgspec.msgpack.Decoder(tuple[str, msgspec.Raw]).decode
-"""Decodes a command without its `MAGIC`: its name, and the arguments for `Method.call`."""
+"""Decodes a command without its `MAGIC`: its name, and the arguments for `Method.decode`."""
+
+HEAD_SIZES: Final = {bytes([0xA0 + size]): len(MAGIC) + 2 + size for size in range(32)}
+"""The size of `Method.head`, by the byte at `NAME_BYTE` with which msgpack begins a short name."""
+NAME_BYTE: Final = slice(len(MAGIC) + 1, len(MAGIC) + 2)
 
 _ARRAY_OF_TWO: Final = b"\x92"
 _IMMUTABLE: Final = (type(None), bool, int, float, str, bytes)
@@ -39,6 +43,8 @@ class Method:
     Attributes:
         name: its name in the log.
         head: what each of its calls begins with in the log.
+        decode: checks encoded arguments, and returns them as a struct.
+        with_values: the function, with all arguments by position.
         result: decodes what the function returned.
         returns_float: whether the result is or has a float.
         shape: the types of the arguments, as an object that also has the result as `return`.
@@ -75,8 +81,12 @@ class Method:
                 fields.append((name, kind, _default(parameter.default)))
         self._keywords = tuple(keywords)
         self._positional = tuple(self._names[: len(self._names) - len(keywords)])
-        struct = msgspec.defstruct("Arguments", fields, kw_only=True, forbid_unknown_fields=True)
-        self._arguments = make_decoder(struct)
+        first = len(self._positional)
+        base = msgspec.defstruct("Positional", fields[:first], forbid_unknown_fields=True)
+        self._bind = msgspec.defstruct("Arguments", fields[first:], bases=(base,), kw_only=True)
+        """Takes the same arguments as the function, and adds the defaults."""
+        self.decode = make_decoder(self._bind).decode
+        self.with_values: Callable[..., Any] = self._with_keywords if keywords else function
         returned = hints.get("return", Any)
         check_type(returned, f"the result of {label}")
         self.result = make_decoder(returned)
@@ -94,15 +104,9 @@ class Method:
         Raises:
             TypeError: the arguments do not fit the function.
         """
-        arguments = dict(zip(self._positional, args, strict=False))
-        arguments.update(kwargs)
-        if len(arguments) < len(args) + len(kwargs):
-            self._raise_for(args, kwargs)
-        if len(arguments) < len(self._names):
-            arguments = self._defaults | arguments
         try:
-            encoded = ENCODER.encode(arguments)
-            self._arguments.decode(encoded)
+            encoded = ENCODER.encode(self._bind(*args, **kwargs))
+            self.decode(encoded)
         except (TypeError, ValueError, OverflowError, RecursionError) as error:
             self._raise_for(args, kwargs, error)
         return self.head + encoded
@@ -115,23 +119,13 @@ class Method:
         arguments = {**dict(zip(self._positional, args, strict=False)), **kwargs}
         return ENCODER.encode((self.name, sorted(arguments.items())))
 
-    def call(self, machine: object, arguments: bytes | memoryview | msgspec.Raw) -> Any:
-        """Call the function with encoded arguments.
-
-        Raises:
-            msgspec.MsgspecError: the arguments do not fit the function, which was not called.
-        """
-        values = msgspec.structs.astuple(self._arguments.decode(arguments))
-        keywords = self._keywords
-        if not keywords:
-            return self.function(machine, *values)
-        first = len(values) - len(keywords)
-        return self.function(
-            machine, *values[:first], **dict(zip(keywords, values[first:], strict=True))
-        )
+    def _with_keywords(self, machine: object, *values: object) -> Any:
+        first = len(self._positional)
+        keywords = dict(zip(self._keywords, values[first:], strict=True))
+        return self.function(machine, *values[:first], **keywords)
 
     def _raise_for(
-        self, args: Sequence[Any], kwargs: Mapping[str, Any], error: Exception | None = None
+        self, args: Sequence[Any], kwargs: Mapping[str, Any], error: Exception
     ) -> NoReturn:
         """Raise the same error as Python for a wrong call, or say which value does not fit."""
         try:

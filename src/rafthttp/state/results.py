@@ -20,7 +20,9 @@ from rafthttp.state.values import ENCODER
 RESULT: Final = b"\x92\x00"
 """Begins an answer that is no exception."""
 
-_NONE: Final = RESULT + b"\xc0"
+NONE: Final = RESULT + b"\xc0"
+"""The answer of a command that returns nothing."""
+
 _RAISED: Final = msgspec.msgpack.Decoder(tuple[int, str, tuple[Any, ...], dict[str, Any]])
 
 _NEVER_RAISED: Final = (RaftError, StopIteration, StopAsyncIteration)
@@ -38,7 +40,7 @@ _ERROR_DICT: Final[GetSetDescriptorType] = vars(BaseException)["__dict__"]
 def encode_result(method: Method, result: object) -> bytes:
     """Encode what a command returned. If that cannot be sent, the caller gets a `CommandError`."""
     if result is None:
-        return _NONE
+        return NONE
     try:
         encoded = ENCODER.encode(result)
         if method.returns_float:  # 5 and 5.0 are the same to type checkers, but not as bytes
@@ -78,7 +80,7 @@ def decode_result(method: Method, encoded: bytes) -> Any:
     """
     if encoded.startswith(RESULT):
         try:
-            return method.result.decode(memoryview(encoded)[len(RESULT) :])
+            return method.result.decode(encoded[len(RESULT) :])
         except msgspec.MsgspecError as error:
             raise CommandError(
                 f"{method.name}() was applied, but did not return what its annotation says: {error}"

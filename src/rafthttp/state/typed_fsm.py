@@ -5,9 +5,11 @@ from __future__ import annotations
 import itertools
 import struct
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from types import MethodType
 from typing import Any, BinaryIO, Final, Generic, TypeVar
 
 import msgspec
+from msgspec.structs import astuple
 
 from rafthttp.raft.errors import ReplicaFailedError
 from rafthttp.raft.fsm import FSM, FSMSnapshot
@@ -18,7 +20,7 @@ from rafthttp.state.active_rules import ACTIVATE, ActiveRules
 from rafthttp.state.cluster import ClusterState
 from rafthttp.state.history import History
 from rafthttp.state.machine import StateMachine
-from rafthttp.state.methods import MAGIC, Method, decode_call
+from rafthttp.state.methods import HEAD_SIZES, MAGIC, NAME_BYTE, Method, decode_call
 from rafthttp.state.schema import Schemas, digest
 from rafthttp.state.sessions.snapshot import read_up_to
 from rafthttp.state.values import ENCODER
@@ -117,14 +119,22 @@ class TypedFSM(FSM, Generic[_S]):
 
     def apply(self, log: Log) -> bytes:
         """Run one command (`FSM.apply`). One that cannot be read is answered with an error."""
-        called = self._called(log.data, is_query=False)
-        if isinstance(called, bytes):
-            return called
-        machine, method, arguments = called
         data = log.data
+        size = HEAD_SIZES.get(data[NAME_BYTE], 0)
+        arguments: bytes | msgspec.Raw = data[size:]
+        if found := self.rules.by_head.get(data[:size]):
+            machine, method, function = found
+        else:  # a long name, or no active command
+            called = self._called(data, is_query=False)
+            if isinstance(called, bytes):
+                return called
+            machine, method, arguments = called
+            function = MethodType(method.with_values, machine)
         try:
-            result = machine._run(log, method.call, machine, arguments)
-            answer = seen = results.encode_result(method, result)
+            result = machine._run(log, function, astuple(method.decode(arguments)))
+            answer = seen = (
+                results.NONE if result is None else results.encode_result(method, result)
+            )
         except BaseException as error:  # noqa: BLE001 - a result, or raised again
             raised = answer_of(error)
             answer, seen = results.encode_error(raised), type(raised).__name__.encode()
@@ -156,7 +166,7 @@ class TypedFSM(FSM, Generic[_S]):
             return called
         machine, method, arguments = called
         try:
-            result = method.call(machine, arguments)
+            result = method.with_values(machine, *astuple(method.decode(arguments)))
         except Exception as error:  # noqa: BLE001 - the caller's
             return results.encode_error(error)
         return results.encode_result(method, result)

@@ -207,6 +207,17 @@ def test_all_request_bodies_together_are_bounded(run: Run, services: Any, http: 
     run(scenario)
 
 
+async def test_slow_bodies_are_refused_and_free_their_memory(
+    services: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("rafthttp.kv.bodies._SECONDS_MAX", 0.1)
+    half = b"PUT /kv/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 400\r\n\r\n" + bytes(399)
+    async with asyncio.timeout(30), services(config={"pending_bytes_max": 1000}) as (member,):
+        for _ in range(2):
+            for status, body in await asyncio.gather(raw(member.url, half), raw(member.url, half)):
+                assert (status, b"took more than" in body) == (400, True)
+
+
 def test_lists_come_in_pages(run: Run, services: Any, http: Any) -> None:
     async def scenario() -> None:
         async with services() as (member,), http(member) as client:

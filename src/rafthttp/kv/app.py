@@ -12,9 +12,11 @@ from typing import Final
 
 from starlette.applications import Starlette
 from starlette.middleware import Middleware
+from starlette.middleware.errors import ServerErrorMiddleware
 from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 from starlette.routing import Route
+from starlette.types import ASGIApp
 
 from rafthttp import Node
 from rafthttp.admin.access import Guard, JSONLine, Network
@@ -30,6 +32,14 @@ from rafthttp.kv.watch import events
 LIST_LIMIT_DEFAULT: Final = 1000
 # A page of ten thousand keys blocks the event loop for about 10 ms.
 LIST_LIMIT_MAX: Final = 10_000
+
+
+class _Application(Starlette):
+    """Leaves unexpected errors to the web server, which answers 500 too, at no cost to the rest."""
+
+    def build_middleware_stack(self) -> ASGIApp:
+        stack = super().build_middleware_stack()
+        return stack.app if isinstance(stack, ServerErrorMiddleware) else stack
 
 
 def create_app(
@@ -71,7 +81,7 @@ def create_app(
     async def refuse(_: Request, error: Exception) -> Response:
         return refusal(error, node.leader)
 
-    app = Starlette(
+    app = _Application(
         routes=routes,
         middleware=[guard, Middleware(Keys, node=node)],
         exception_handlers=dict.fromkeys(REFUSED, refuse),

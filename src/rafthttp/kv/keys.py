@@ -6,7 +6,6 @@ time of such a request (docs/performance.md).
 
 from __future__ import annotations
 
-import asyncio
 import re
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeAlias
@@ -14,8 +13,9 @@ from urllib.parse import unquote_to_bytes
 
 from starlette.datastructures import QueryParams
 
-from rafthttp import EntryTooLargeError, Node, OverloadedError
+from rafthttp import Node
 from rafthttp.admin.access import CLIENT, App, Receive, Scope, Send, error_response, route_path
+from rafthttp.kv.bodies import Bodies
 from rafthttp.kv.idempotency import HEADER, parse
 from rafthttp.kv.model import (
     BadRequestError,
@@ -26,9 +26,6 @@ from rafthttp.kv.model import (
 )
 from rafthttp.kv.refusals import REFUSED, NoSuchKeyError, refusal
 from rafthttp.kv.state import KeyValues
-
-# Long enough to receive the largest entry at 2.5 Mbit/s.
-_BODY_SECONDS: Final = 60
 
 _PREFIX: Final = "/kv/"
 _RAW_PREFIX: Final = _PREFIX.encode("ascii")
@@ -48,9 +45,7 @@ class Keys:
     def __init__(self, app: App, node: Node[KeyValues]) -> None:
         self._app = app
         self._node = node
-        self._value_size_bytes_max = node.command_size_bytes_max
-        self._bodies_size_bytes = 0
-        """Of all request bodies in memory."""
+        self._bodies = Bodies(node.command_size_bytes_max, node.config.pending_bytes_max)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve one ASGI connection."""
@@ -65,7 +60,12 @@ class Keys:
         try:
             key = check_key(_key_of(scope))
             if method == "PUT":
-                status, headers, body = await self._put(scope, receive, key)
+                value = await self._bodies.read(scope, receive)
+                try:
+                    await self._write(scope, KeyValues.put, key, value)
+                finally:
+                    self._bodies.release(value)
+                status, headers, body = 204, [(b"etag", etag(value).encode())], b""
             elif method == "DELETE":
                 await self._write(scope, KeyValues.delete, key)
                 status, headers, body = 204, [], b""
@@ -78,43 +78,6 @@ class Keys:
         await send({"type": "http.response.start", "status": status, "headers": headers})
         await send({"type": "http.response.body", "body": body})
 
-    async def _put(self, scope: Scope, receive: Receive, key: str) -> _Answer:
-        """Store the body, which must be within its own limit and that of all bodies together."""
-        for name, length in scope["headers"]:
-            if name == b"content-length" and length.isdigit():
-                self._check_size(0, int(length))
-        chunks: list[bytes] = []
-        size, has_more = 0, True
-        try:
-            try:
-                async with asyncio.timeout(_BODY_SECONDS):
-                    while has_more:
-                        message = await receive()
-                        if message["type"] == "http.disconnect":
-                            raise BadRequestError("the body ended early")
-                        chunk, has_more = message.get("body", b""), message.get("more_body", False)
-                        self._check_size(size, len(chunk))
-                        size += len(chunk)
-                        self._bodies_size_bytes += len(chunk)
-                        chunks.append(chunk)
-            except TimeoutError as error:
-                raise BadRequestError(f"the body took more than {_BODY_SECONDS} s") from error
-            value = b"".join(chunks)
-            chunks.clear()
-            await self._write(scope, KeyValues.put, key, value)
-        finally:
-            self._bodies_size_bytes -= size
-        return 204, [(b"etag", etag(value).encode())], b""
-
-    def _check_size(self, received: int, more: int) -> None:
-        if received + more > self._value_size_bytes_max:
-            raise EntryTooLargeError(
-                f"the value is over {self._value_size_bytes_max} bytes, the entry limit"
-            )
-        total = self._bodies_size_bytes
-        if total > received and total + more > self._node.config.pending_bytes_max:
-            raise OverloadedError("the service is receiving too much data; try again later")
-
     def _write(self, scope: Scope, command: Callable[..., None], *args: object) -> Awaitable[None]:
         """Call a command with the condition and the `Idempotency-Key` of a request.
 
@@ -122,7 +85,8 @@ class Keys:
         or block the answers to another. The id of a session is random, and only the client that
         opened the session knows it.
         """
-        options = _options(scope)
+        if not (options := _options(scope)):
+            return self._node.call(command, *args)
         condition, request_id = _condition(options), parse(options.get(_IDEMPOTENCY_KEY, ()))
         if request_id is None:
             return self._node.call(command, *args, condition)
@@ -186,7 +150,7 @@ def _key_of(scope: Scope) -> str:
     if raw is None:
         return route_path(scope).removeprefix(_PREFIX)
     encoded = _raw_key(raw.partition(b"?")[0], str(scope.get("root_path", "")))
-    if b"%" in encoded:
+    if encoded.find(b"%") >= 0:
         if _BAD_ESCAPE.search(encoded):
             raise BadRequestError("the key has a % that is not followed by two hexadecimal digits")
         encoded = unquote_to_bytes(encoded)

@@ -7,7 +7,7 @@ not lead, the member that asked tries the next leader itself.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any, Protocol
 
 from rafthttp.http.handler import ForwardRequest, ForwardResponse
@@ -55,11 +55,20 @@ async def _answer(raft: ForwardRaft, op: str, body: bytes) -> bytes:
     if op == messages.APPLY:
         commands = messages.decode_commands(body)
         calls = [raft.apply(data, timeout=timeout) for data, timeout in commands]
+        if len(calls) == 1:  # `gather` would add a task and three event-loop iterations
+            return messages.encode_answers([await _result_or_error(calls[0])])
         return messages.encode_answers(await asyncio.gather(*calls, return_exceptions=True))
     if op == messages.READ_INDEX:
         index = await _read_index(raft, messages.decode_read_index(body))
         return messages.encode_answers([index])
     raise messages.ForwardFormatError(f"the operation {op[:40]!r} is unknown")
+
+
+async def _result_or_error(call: Awaitable[Any]) -> Any:
+    try:
+        return await call
+    except Exception as error:  # noqa: BLE001 - it is the answer
+        return error
 
 
 async def _read_index(raft: ForwardRaft, timeout: float) -> Index | RaftError:

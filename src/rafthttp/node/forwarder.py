@@ -161,16 +161,11 @@ class Forwarder:
         if not self._is_scheduled:
             self._is_scheduled = True
             loop.call_soon(self._send_waiting)
+        timer = loop.call_later(timeout, self._time_out, queue, command)
         try:
-            async with asyncio.timeout(timeout):
-                return await command.answer
-        except TimeoutError:
-            raise TimedOutError(
-                f"no answer from the leader {leader.id} within {timeout:.3g} s",
-                outcome=Outcome.DEFINITE if command.request is None else Outcome.UNKNOWN,
-                leader=leader,
-            ) from None
+            return await command.answer
         finally:
+            timer.cancel()
             command.answer.cancel()
             self._pending_bytes -= len(data)
             self._drop(queue, command)
@@ -212,6 +207,12 @@ class Forwarder:
         request.callers -= 1
         if not request.callers and request.task is not None:
             request.task.cancel()  # no effect if it has ended
+
+    def _time_out(self, queue: _Queue, command: _Command) -> None:
+        queue.waiting.pop(command, None)  # now, or it could be sent before its caller runs again
+        text = f"no answer from the leader {queue.leader.id} within {command.timeout:.3g} s"
+        outcome = Outcome.DEFINITE if command.request is None else Outcome.UNKNOWN
+        _fail(command, TimedOutError(text, outcome=outcome, leader=queue.leader))
 
     def _send_waiting(self) -> None:
         self._is_scheduled = False
@@ -276,7 +277,8 @@ class Forwarder:
         if request.timer is not None:
             request.timer.cancel()
         for command in request.commands:  # some callers still wait if `close` cancelled the task
-            _fail(command, ShutdownError("the node was stopped", outcome=Outcome.UNKNOWN))
+            if not command.answer.done():
+                _fail(command, ShutdownError("the node was stopped", outcome=Outcome.UNKNOWN))
         queue.requests.discard(request)
         self._send_batches(queue)
 

@@ -100,9 +100,9 @@ class Requests:
             raise ConfigError("a session needs a SessionFSM: Node(SessionFSM(fsm))")
         return await self._session_client.open(self._seconds(timeout))
 
-    async def read_index(self, timeout: float | None) -> Index:
+    def read_index(self, timeout: float | None) -> Awaitable[Index]:
         """Wait until a local read is linearizable; see `Node.read_index`."""
-        return await self._retry(
+        return self._retry(
             lambda remaining: self._raft.read_index(timeout=remaining), timeout, repeatable=True
         )
 
@@ -147,8 +147,9 @@ class Requests:
             raise ConfigError(f"timeout is {timeout}; it must be above 0")
         return timeout
 
-    async def _attempt(self, envelope: bytes, timeout: float) -> Any:
+    def _attempt(self, envelope: bytes, timeout: float) -> Awaitable[Any]:
         """Send a command once, and leave time for another attempt in case the answer is lost."""
-        if self._raft.state is not State.LEADER:
-            timeout = max(timeout / 2, min(timeout, _ATTEMPT_SECONDS_MIN))
-        return await self._leader_client.apply(self._raft, envelope, timeout)
+        if self._raft.state is State.LEADER:
+            return self._raft.apply(envelope, timeout=timeout)
+        timeout = max(timeout / 2, min(timeout, _ATTEMPT_SECONDS_MIN))
+        return self._leader_client.apply(self._raft, envelope, timeout)

@@ -68,9 +68,10 @@ async def retry(
     deadline = loop.time() + timeout
     pause, pause_max = _PAUSES
     is_unknown = False
+    remaining = max(timeout, _ATTEMPT_SECONDS_MIN)
     while True:
         try:
-            return await attempt(max(deadline - loop.time(), _ATTEMPT_SECONDS_MIN))
+            return await attempt(remaining)
         except RaftError as error:
             if error.outcome is Outcome.UNKNOWN:
                 if not (repeatable or applies_once):

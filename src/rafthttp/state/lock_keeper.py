@@ -116,7 +116,9 @@ class LockKeeper:
         self._releases: set[asyncio.Task[None]] = set()
         self._removing: set[Abandoned] = set()
         self._has_changed = asyncio.Event()
-        """Wakes up `run` and `close` when a block begins or ends."""
+        """Wakes up `run` for a new claim, and `close` when a block ends."""
+        self._next_look = math.inf
+        """When `run` wakes up by itself."""
         self.is_closed = False
 
     async def take(self, block: LockBlock) -> Lease:
@@ -149,7 +151,8 @@ class LockKeeper:
         if lease is not None:
             self.leases.drop(lease)
         self._blocks.discard(block)
-        self._has_changed.set()
+        if self.is_closed:
+            self._has_changed.set()
         release = asyncio.create_task(self._release(block))
         self._releases.add(release)
         release.add_done_callback(self._releases.discard)
@@ -170,6 +173,7 @@ class LockKeeper:
                 pause = interval / _LOOKS
                 for block in self._blocks:
                     pause = min(pause, block.check(now))
+                self._next_look = now + pause
                 with suppress(TimeoutError):
                     async with asyncio.timeout(None if pause == math.inf else pause):
                         await self._has_changed.wait()
@@ -210,7 +214,8 @@ class LockKeeper:
                 outcome=Outcome.DEFINITE,
                 leader=error.leader,
             ) from error
-        self._has_changed.set()  # there is a claim to renew, also while it waits
+        if not read_clock() < self._next_look <= sent + block.ttl / RENEWALS / _LOOKS:
+            self._has_changed.set()  # there is a claim to renew, also while it waits
         return self.leases.add(block.name, block.ttl, sent, answer)
 
     async def _wait_held(self, lease: Lease, deadline: float) -> bool:

@@ -89,8 +89,8 @@ async def test_a_timeout_before_the_command_is_sent_is_definite() -> None:
         return answer
 
     client = OnceClient(attempt, repeated, 5.0)
-    long = asyncio.create_task(client.apply(b"", 5.0, None, None))
-    short = asyncio.create_task(client.apply(b"", 0.05, None, None))
+    long = asyncio.ensure_future(client.apply(b"", 5.0, None, None))
+    short = asyncio.ensure_future(client.apply(b"", 0.05, None, None))
     with pytest.raises(TimedOutError) as caught:
         await short
     assert caught.value.outcome is Outcome.DEFINITE

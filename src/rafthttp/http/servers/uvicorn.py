@@ -23,6 +23,7 @@ from rafthttp.http.handshake import RAFT_PROTOCOL
 from rafthttp.http.messages import PeerCertificate, SocketAddress
 from rafthttp.http.servers.accepting import Acceptor, Client
 from rafthttp.http.servers.asgi import EXTENSION
+from rafthttp.http.servers.joined_writes import JoinedWrites
 from rafthttp.http.websocket import WEBSOCKET
 from rafthttp.raft.transport.socket_stream import (
     TransportStream,
@@ -41,6 +42,9 @@ HELD_SIZE_BYTES_MAX: Final = 64 << 10
 HEAD_SIZE_BYTES_MAX: Final = 64 << 10
 """Largest request head, and largest trailer with chunk heads; uvicorn's limit for h11. With
 httptools it has none: 140 MB of header fields took 2.9 GB of memory and blocked a follower."""
+
+_ORDINARY_SIZE_BYTES_MAX: Final = 2048
+"""To search more bytes for an upgrade would cost more than to parse head and body one by one."""
 
 BODY_SECONDS_AT_STOP: Final = 0.5
 """How long the server waits for the rest of a body when it stops. Then the application sees that
@@ -75,9 +79,11 @@ class HandOver(_Base):
         self._shutting_down = False
         self._on_stop: Callable[[], object] | None = None
 
-    async def _run_application(self, scope: Any, receive: Any, send: Any) -> None:
+    def _run_application(self, scope: Any, receive: Any, send: Any) -> Any:
         scope.setdefault("extensions", {})[EXTENSION] = _Connection(self)
-        await self._application(scope, receive, send)
+        cycle: Any = self.cycle
+        cycle.transport = self._writes
+        return self._application(scope, receive, send)
 
     # -- the connection
 
@@ -85,6 +91,7 @@ class HandOver(_Base):
         """Count the connection."""
         super().connection_made(transport)
         send_at_once(transport)
+        self._writes = JoinedWrites(transport, self.loop)
         self._client = Client(transport.abort)
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -108,6 +115,11 @@ class HandOver(_Base):
             self._held += data
             if len(self._held) > HELD_SIZE_BYTES_MAX:
                 self.flow.pause_reading()
+            return
+        if self._is_ordinary(data):
+            self._tail = data[-3:]
+            super().data_received(data)
+            self._note_progress()
             return
         while data:
             cut = self._head_end(data)
@@ -136,6 +148,7 @@ class HandOver(_Base):
 
     def on_response_complete(self) -> None:
         """Continue with the bytes kept, if the application refused an upgrade."""
+        self._writes.flush()
         super().on_response_complete()
         self._note_progress()
         if self._held is not None:
@@ -203,6 +216,17 @@ class HandOver(_Base):
             super()._unsupported_upgrade_warning()
 
     # -- heads
+
+    def _is_ordinary(self, data: bytes) -> bool:
+        """Return whether `data` begins a request, is small, and cannot ask for an upgrade."""
+        cycle: Any = self.cycle
+        return (
+            len(data) <= _ORDINARY_SIZE_BYTES_MAX
+            and (cycle is None or (cycle.response_complete and not cycle.more_body))
+            and data.lower().find(b"upgrade") < 0
+            and not self._head_is_incomplete()
+            and not self._is_too_much(len(data))
+        )
 
     def _head_end(self, data: bytes) -> int:
         """Return how many bytes to parse at once: up to the end of a head, or all of a body."""

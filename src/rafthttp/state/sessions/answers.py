@@ -20,6 +20,7 @@ RAISED: Final = 1
 NOT_KEPT: Final = 2
 
 _NONE: Final = b"\x00\xc0"
+_SIZED: Final = (bytes, str)
 FORGOTTEN: Final = b"\x02"
 _NOT_KEPT_TEXT: Final = (
     "the command was applied once, but its answer is no longer known: it was too large to keep,"
@@ -42,7 +43,7 @@ class Encoder:
         """
         if answer is None:
             return _NONE
-        if isinstance(answer, bytes | str) and len(answer) > ANSWER_SIZE_BYTES_MAX:
+        if isinstance(answer, _SIZED) and len(answer) > ANSWER_SIZE_BYTES_MAX:
             return FORGOTTEN
         try:
             packed: bytes = self._packer.pack(answer)

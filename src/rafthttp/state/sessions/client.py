@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, Final, Protocol, TypeAlias, TypeVar
 
 from rafthttp.raft.errors import Outcome, SessionExpiredError, TimedOutError
@@ -79,7 +80,10 @@ class ClientSession:
 
     def end(self, request: SessionRequest) -> None:
         """Mark a request as answered or given up. It must not be sent again."""
-        self._ended.add(request.sequence)
+        if request.sequence == self.lowest:
+            self.lowest += 1
+        else:
+            self._ended.add(request.sequence)
         while self.lowest in self._ended:
             self._ended.remove(self.lowest)
             self.lowest += 1
@@ -95,19 +99,20 @@ class OnceClient:
     """
 
     def __init__(self, attempt: Attempt, retry: Retry, timeout: float) -> None:
+        self._loop = asyncio.get_running_loop()
         self._attempt = attempt
         self._retry = retry
         self._timeout = timeout
         self._session: ClientSession | None = None
         self._opening: asyncio.Task[ClientSession] | None = None
 
-    async def apply(
+    def apply(
         self,
         command: bytes,
         timeout: float,
         request_id: str | bytes | SessionRequest | None,
         payload: bytes | None,
-    ) -> Any:
+    ) -> Awaitable[Any]:
         """Send a command until it is answered, and return the state machine's answer.
 
         Args:
@@ -123,10 +128,10 @@ class OnceClient:
                 answered.
         """
         if request_id is None:
-            return await self._apply_numbered(command, timeout)
+            return self._apply_numbered(command, timeout)
         if isinstance(request_id, SessionRequest):
-            return await self._send(numbered(request_id, payload, command), timeout)
-        return await self._send(once(request_id, payload, command), timeout)
+            return self._send(numbered(request_id, payload, command), timeout)
+        return self._send(once(request_id, payload, command), timeout)
 
     async def open(self, timeout: float) -> ClientSession:
         """Open a session.
@@ -149,7 +154,7 @@ class OnceClient:
             await asyncio.wait({self._opening})
 
     async def _apply_numbered(self, command: bytes, timeout: float) -> Any:
-        loop = asyncio.get_running_loop()
+        loop = self._loop
         deadline = loop.time() + timeout
         while True:
             session = self._session
@@ -170,10 +175,8 @@ class OnceClient:
             finally:
                 session.end(request)
 
-    async def _send(self, envelope: bytes, timeout: float) -> Any:
-        return await self._retry(
-            lambda remaining: self._attempt(envelope, remaining), timeout, applies_once=True
-        )
+    def _send(self, envelope: bytes, timeout: float) -> Awaitable[Any]:
+        return self._retry(partial(self._attempt, envelope), timeout, applies_once=True)
 
     async def _opened(self, deadline: float) -> ClientSession:
         """Wait for a new session, which all waiting calls share."""

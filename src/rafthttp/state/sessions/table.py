@@ -48,6 +48,9 @@ KEYS_SIZE_BYTES_MAX: Final = 64 << 20
 """Size of all keys, beyond which old ones are forgotten, then large answers."""
 
 _NEVER: Final = 1 << 80
+# Python 3.11 is slow to look up the member of an enum.
+_REQUEST: Final = Kind.REQUEST.value
+_ONCE: Final = Kind.ONCE.value
 
 
 class Place:
@@ -142,16 +145,16 @@ class SessionTable:
         if len(data) < ENVELOPE_SIZE_BYTES:
             return SessionFormatError(f"an envelope of {len(data)} bytes is too short")
         _, version, kind, key, a, b = HEAD.unpack_from(data)
-        if version != VERSION or kind > Kind.ONCE:
+        if version != VERSION or kind > _ONCE:
             return SessionFormatError(
                 f"an envelope has version {version} and kind {kind}, which this release does not"
                 " know"
             )
         if appended_at_ns != self.last_ns:
             self._advance_clock(appended_at_ns)
-        if kind == Kind.REQUEST:
+        if kind == _REQUEST:
             return self._request(key, a, a - (b >> 32), b & 0xFFFFFFFF)
-        if kind == Kind.ONCE:
+        if kind == _ONCE:
             return self._once(key, b)
         if kind == Kind.OPEN:
             self._open(key)

@@ -115,10 +115,11 @@ class AiohttpEndpoint:
             return _web_response(text_response(503, "the server is not running", NOTHING_DONE))
         connection = _Connection(request, self._streams)
         connection.hold()
-        answer = Answer(handler.handle, connection.request())
+        received = connection.request()
+        answer = Answer(received)
         self._answers.add(answer)
         try:
-            response = await answer.wait()
+            response = await answer.wait(handler.handle(received))
             if connection.stream is not None:
                 await connection.lost
         finally:

@@ -1,4 +1,4 @@
-"""Answer a request in a task that ends when the web server stops.
+"""Answer a request, unless the web server stops.
 
 A web server that stops waits for open requests. An upgrade or a membership change may take seconds.
 """
@@ -21,24 +21,28 @@ STOP_SECONDS: Final = 1.0
 class Answer:
     """The response to one request, while `handle` works on it. Needs a running event loop."""
 
-    def __init__(self, handle: Handle, request: Request) -> None:
-        self._task = asyncio.ensure_future(_call(handle, request))
+    def __init__(self, request: Request) -> None:
         self._stop_seconds = STOP_SECONDS if request.method == "PUT" else 0.0
+        self._deadline: float | None = None
+        self._timeout: asyncio.Timeout | None = None
 
-    async def wait(self) -> Response | None:
+    async def wait(self, handling: Awaitable[Response | None]) -> Response | None:
         """Return the response: None if the request became a stream, a 503 after `stop`."""
+        # A task of its own would cost each forwarded call three event-loop iterations.
+        self._timeout = timeout = asyncio.timeout_at(self._deadline)
         try:
-            await asyncio.wait({self._task})
-        finally:
-            self._task.cancel()
-        if self._task.cancelled():
+            async with timeout:
+                return await handling
+        except TimeoutError:
+            if not timeout.expired():
+                raise
             return text_response(503, "the server is shutting down", close=True)
-        return self._task.result()
+        finally:
+            self._timeout = None
 
     def stop(self) -> None:
         """End the request: a forwarded call in `STOP_SECONDS`, any other one now."""
-        asyncio.get_running_loop().call_later(self._stop_seconds, self._task.cancel)
-
-
-async def _call(handle: Handle, request: Request) -> Response | None:
-    return await handle(request)
+        if self._deadline is None:
+            self._deadline = asyncio.get_running_loop().time() + self._stop_seconds
+            if self._timeout is not None:
+                self._timeout.reschedule(self._deadline)

@@ -74,9 +74,9 @@ async def serve(handle: Handle, scope: Scope, receive: Receive, send: Send) -> N
     if connection is None:
         response = await handle(request)
     else:
-        answer = Answer(handle, request)
+        answer = Answer(request)
         connection.on_stop(answer.stop)
-        response = await answer.wait()
+        response = await answer.wait(handle(request))
     if response is None:
         # The server has detached the connection and ignores this response; middleware expects one.
         status, body = 101, b""

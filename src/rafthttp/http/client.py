@@ -1,7 +1,7 @@
 """Send requests to other members: upgrades, joins, leaves and forwarded calls.
 
 Every request that this server makes to another member's endpoint passes `MemberClient`:
-`_request_headers` adds what all of them carry, and `_check_response` checks what comes back. The
+`_request_headers` adds what all of them carry, and `_check` checks what comes back. The
 other side of each request is `Handler.handle`.
 """
 

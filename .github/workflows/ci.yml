@@ -27,6 +27,17 @@ jobs:
           python-version: ${{ matrix.python }}
       - run: make test
 
+  windows:
+    runs-on: windows-2025
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: '3.11'
+      - run: python -m pip install . starlette uvicorn
+      - run: python tools/try_windows.py
+
   all:
     runs-on: ubuntu-24.04
     container:

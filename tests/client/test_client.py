@@ -3,6 +3,7 @@
 import asyncio
 import gc
 import os
+import ssl
 import threading
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
@@ -12,9 +13,10 @@ from typing import Any
 
 import msgspec
 import pytest
+import trustme
 from fastapi import FastAPI
 
-from harness.relays.losing import losing_relay
+from harness.relays.losing import LosingRelay, losing_relay
 from harness.servers.in_process import address_of, loopback_listener, served
 from harness.servers.typed_nodes import TypedNodes
 from harness.waiting import until
@@ -122,6 +124,25 @@ async def test_a_wrong_key_is_named_with_the_remedy(tmp_path: Path) -> None:
         with pytest.raises(TimedOutError, match="rafthttp secret --client") as raised:
             await client.call(Counter.add)
     assert raised.value.outcome is Outcome.DEFINITE
+
+
+async def test_an_https_url_needs_a_certificate_that_the_client_trusts(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    authority, context = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    authority.issue_cert("127.0.0.1").configure_cert(context)  # pyright: ignore[reportUnknownMemberType]
+    authority.cert_pem.write_to_path(tmp_path / "ca.pem")
+    listener = loopback_listener()
+    members = [f"https://{address_of(listener)}"]
+    async with lone_node() as node:
+        serve = LosingRelay(node.address).serve
+        async with await asyncio.start_server(serve, sock=listener, ssl=context):
+            async with AsyncClient(members, timeout=1) as client:
+                with pytest.raises(TimedOutError, match="its certificate is not trusted"):
+                    await client.call(Counter.add)
+            monkeypatch.setenv("RAFTHTTP_TLS_CA", str(tmp_path / "ca.pem"))
+            async with AsyncClient(members) as client:
+                assert await client.call(Counter.add) == 1
 
 
 async def test_a_command_whose_answer_is_lost_is_applied_once_through_another_member(

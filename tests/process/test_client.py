@@ -23,6 +23,7 @@ pytestmark = pytest.mark.process
 
 EXAMPLES = Path(__file__).parents[2] / "examples" / "invoices"
 PAGE = "docs/how-to/use-a-client.md"
+GUNICORN = "gunicorn --no-control-socket"  # which would be in the home directory
 
 FORKS = """
 import os, sys
@@ -59,11 +60,8 @@ async def service(directory: Path, patch: pytest.MonkeyPatch) -> AsyncGenerator[
     patch.setattr(sys, "path", [str(EXAMPLES), *sys.path])
     patch.setenv("PYTHONPATH", str(EXAMPLES))
     async with TestCluster("service:app") as cluster:
-        with Terminal(directory) as terminal:
-            terminal.environment.update(cluster.members["n1"].environment)
-            await asyncio.to_thread(terminal.run, block(PAGE, "rafthttp secret --client"))
-        patch.setenv("RAFTHTTP_CLIENT_KEY_FILE", "client.key")
-        patch.setenv("RAFTHTTP_MEMBERS", ",".join(map(cluster.url, cluster.members)))
+        for name, value in cluster.client_environment.items():
+            patch.setenv(name, value)
         yield cluster
 
 
@@ -88,8 +86,8 @@ async def test_celery_flask_django_and_fastapi_share_a_lock_and_a_counter(
         page = await asyncio.to_thread(asyncio.run, run_python(code))
         page.client.close()
         with Terminal(tmp_path) as terminal:
-            flask = terminal.start("gunicorn --preload -w 2 -b 127.0.0.1:8001 flask_app:app")
-            django = terminal.start("gunicorn --threads 2 -b 127.0.0.1:8002 django_app:app")
+            flask = terminal.start(f"{GUNICORN} --preload -w 2 -b 127.0.0.1:8001 flask_app:app")
+            django = terminal.start(f"{GUNICORN} --threads 2 -b 127.0.0.1:8002 django_app:app")
             send = "from celery_app import *; [invoice.delay('celery') for _ in range(10)]"
             await asyncio.to_thread(terminal.run, f'$ python -c "{send}"')
             for server in (flask, django):
@@ -169,6 +167,10 @@ async def test_commands_and_locks_go_on_through_a_new_secret_a_pause_and_a_kill(
         service(tmp_path, monkeypatch) as cluster,
         AsyncClient(timeout=TIMEOUT_SECONDS) as client,
     ):
+        with Terminal(tmp_path) as terminal:
+            terminal.environment.update(cluster.members["n1"].environment)
+            await asyncio.to_thread(terminal.run, block(PAGE, "rafthttp secret --client"))
+        monkeypatch.setenv("RAFTHTTP_CLIENT_KEY_FILE", "client.key")
         invoices = import_module("invoices").Invoices
         async with asyncio.TaskGroup() as group, client.lock("a"):
             for _ in range(3):

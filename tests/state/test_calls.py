@@ -220,3 +220,8 @@ async def test_a_first_call_without_a_leader_does_not_blame_the_release(tmp_path
         with pytest.raises(RaftError, match="leader") as raised:
             await node.call(Seats.count)
     assert raised.value.outcome is Outcome.DEFINITE
+
+
+async def test_a_state_machine_refuses_members_in_go() -> None:
+    with pytest.raises(ConfigError, match=r"members in Go.*write an FSM"):
+        await Node(Seats, trust=["127.0.0.0/8"]).start()

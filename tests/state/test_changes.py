@@ -65,6 +65,38 @@ async def test_an_index_that_is_too_old_or_foreign_begins_again(
                 assert (await following(changes, 1))[0].command is None
 
 
+class NextSeats(Seats):
+    version = 2
+    prices: dict[str, int]
+
+
+@pytest.mark.slow
+async def test_the_snapshot_of_a_newer_leader_reaches_an_old_follower_and_its_iterator(
+    tmp_path: Path,
+) -> None:
+    async with TypedNodes(tmp_path, Seats) as nodes:
+        old = nodes.running[2]
+        await old.call(Seats.book, "A1")
+        for number in (0, 1):
+            await nodes.stop(number)
+            await (await nodes.start(number, NextSeats)).read()
+        if nodes.leader == 2:
+            await old.leadership_transfer()
+        async with aclosing(old.changes()) as changes:
+            await following(changes, 1)
+            raft = nodes.running[nodes.leader].raft
+            meta = await raft.snapshot()
+            await old.call(Seats.book, "A2")
+            await following(changes, 1)
+            state = tmp_path / raft.id / "snapshots" / meta.id / "state.bin"
+            # After a restore, the leader sends its snapshot to every follower.
+            await raft.restore(meta, io.BytesIO(state.read_bytes()))
+            assert (await following(changes, 1))[0].command is None
+            await old.call(Seats.book, "A3")
+            assert (await following(changes, 1))[0].arguments["seat"] == "A3"
+            assert vars(old.state) == {"taken": {"A1": "ann", "A3": "ann"}}
+
+
 async def test_a_restored_snapshot_begins_again() -> None:
     async with Node(Seats) as node, Node(Seats) as other:
         for seat in ("A1", "A2"):

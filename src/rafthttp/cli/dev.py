@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import os
+import shlex
 import signal
 import sys
 from collections.abc import Generator
@@ -81,6 +82,8 @@ async def _run(app: str, nodes: int, port: int) -> None:
         for member in cluster.members.values():
             out(f"  {member.id}  {member.url}")
         out()
+        variables = (f"{name}={value}" for name, value in cluster.client_environment.items())
+        out(f"For a Client: export {shlex.join(variables)}")
         with _keys(cluster, stop):
             await stopped
     finally:

@@ -155,7 +155,9 @@ class Sender:
                         raise
                     text = f"an earlier attempt may have been applied: {error}"
                     raise type(error)(text, outcome=outcome) from error
-                reasons[address] = str(error) if address in str(error) else f"{address}: {error}"
+                reason = str(error) if address in str(error) else f"{address}: {error}"
+                if address not in reasons or loop.time() < deadline:  # else it was cut short
+                    reasons[address] = reason
             else:
                 self._preferred = position
                 return answer

@@ -56,7 +56,7 @@ def _read(path: Path) -> tuple[tuple[str, ...], int]:
 
 
 def _warn_if_open(path: Path, mode: int) -> None:
-    if mode & 0o077:
+    if mode & 0o077 and os.name == "posix":  # on Windows, the mode says nothing
         _log.warning(
             "%s can be read by other users of this machine (mode %04o); `chmod 600 %s` ends that",
             path,
@@ -142,14 +142,15 @@ def write_secret(path: Path, secret: str) -> None:
         OSError: It cannot be written.
     """
     new = path.with_name(f"{path.name}.{secrets.token_hex(4)}")
-    with open(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
-        try:
+    descriptor = os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    try:
+        with open(descriptor, "w") as file:
             file.write(f"{secret}\n")
             file.flush()
             os.fsync(file.fileno())
-            os.link(new, path)
-        finally:
-            new.unlink()
+        os.link(new, path)
+    finally:
+        new.unlink()  # Windows cannot remove a file that is open
 
 
 def new_secret() -> str:

@@ -37,6 +37,7 @@ from rafthttp.node.lifetime import Lifetime, cancel
 from rafthttp.node.membership import Membership
 from rafthttp.node.monitor import Monitor
 from rafthttp.node.mount import mount
+from rafthttp.node.one_process import as_only_process
 from rafthttp.node.report import Reporter
 from rafthttp.node.requests import Requests
 from rafthttp.node.running import HAND_OVER_SECONDS, RunningNode
@@ -507,7 +508,9 @@ class Node(NodeStatus, Generic[M]):
         """Start the parts, each after those that it needs. `stack` stops them in reverse order."""
         connections = self._connections
         settings = self._given.with_environment()
-        settings.check_complete(keeps_data=self._own_stores is not None)
+        settings.check_complete(keeps_data=self._own_stores is not None, is_typed=bool(self._typed))
+        if settings.data_dir is None:
+            stack.enter_context(as_only_process())
         address = settings.address or NO_ADDRESS
         if settings.tls is not None:
             stack.push_async_callback(cancel, asyncio.create_task(settings.tls.follow()))

@@ -18,6 +18,7 @@ from rafthttp.http.tls_files import TLSFiles
 from rafthttp.http.validation import parse_address, parse_id, split_address
 from rafthttp.node.formation import parse_members
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.types import ServerAddress, ServerID
 
 NO_ADDRESS: Final = ServerAddress("localhost:1")
@@ -103,18 +104,31 @@ class Settings:
         )
         return replace(merged, members=parse_members(merged.members or (), merged.address))
 
-    def check_complete(self, *, keeps_data: bool) -> None:
+    def check_complete(self, *, keeps_data: bool, is_typed: bool) -> None:
         """Refuse a list of members without what each of them needs.
 
         Args:
             keeps_data: Whether the application has passed stores of its own.
+            is_typed: Whether its state is a `StateMachine`.
 
         Raises:
             ConfigError: There are members, but no address or no place for the data; or some are on
-                other machines, and there is no secret that all can have.
+                other machines, and there is no secret that all can have; or this is Windows; or a
+                `StateMachine` is to have members in Go.
         """
+        if is_typed and self.trust:
+            raise ConfigError(
+                "trust= and RAFTHTTP_TRUST admit members in Go, which cannot run the commands of a"
+                " StateMachine. Remove the setting, or write an FSM, whose commands are bytes"
+            )
         if not self.members:
             return
+        if IS_WINDOWS:
+            raise ConfigError(
+                "a member of a cluster cannot run on Windows, where its data may not survive a"
+                " power loss. Run the members on Linux or macOS, or in WSL. Without"
+                " RAFTHTTP_MEMBERS or members=, this node runs alone"
+            )
         if self.address is None:
             raise ConfigError(
                 "a node with a list of members needs its own address in it: set RAFTHTTP_ADDRESS"

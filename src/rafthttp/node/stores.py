@@ -11,7 +11,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from rafthttp.raft.errors import ConfigError
+from rafthttp.node.one_process import REMEDY
+from rafthttp.raft.errors import ConfigError, DirectoryInUseError
 from rafthttp.raft.storage.memory import MemorySnapshotStore, MemoryStore
 from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
 from rafthttp.raft.storage.snapshot_files import FileSnapshotStore
@@ -97,7 +98,12 @@ def _open_directory(
     data_dir: Path, server_id: ServerID | None, id_if_new: ServerID
 ) -> tuple[Stores, ServerID]:
     # This locks the directory, for the snapshots too.
-    store = SqliteStore.open(data_dir, server_id, id_if_new=id_if_new)
+    try:
+        store = SqliteStore.open(data_dir, server_id, id_if_new=id_if_new)
+    except DirectoryInUseError as error:
+        raise DirectoryInUseError(
+            f"{error}. {REMEDY}. Another node needs a directory of its own"
+        ) from None
     try:
         snapshots = FileSnapshotStore(data_dir / SNAPSHOTS)
     except BaseException:

@@ -32,6 +32,7 @@ RaftHttpError
 ├── SessionFormatError               stored session data cannot be read
 ├── StorageError                     the local disk or its content
 │   ├── DataDirectoryError           the directory is in use, not writable, or of another server
+│   │   └── DirectoryInUseError      another process has locked it
 │   ├── CorruptLogError              the log is damaged
 │   ├── CorruptSnapshotError         a snapshot is damaged
 │   └── StoragePoisonedError         an earlier write failed; restart the server
@@ -251,6 +252,10 @@ class StorageError(RaftHttpError):
 
 class DataDirectoryError(StorageError):
     """The data directory is in use, not writable, of another server, or of a newer version."""
+
+
+class DirectoryInUseError(DataDirectoryError):
+    """Another process has locked the data directory."""
 
 
 class CorruptLogError(StorageError):

@@ -34,16 +34,17 @@ async def remove_abandoned_claims(cluster: ClusterClient, is_leader: Callable[[]
     while True:
         await cluster.wait_until(lambda state: state.claims)
         claims = dict(cluster.state.claims) if is_leader() else {}
-        now = read_clock()
+        seen = [(fence, claim.renewed, claim.ttl) for fence, claim in claims.items()]
+        now = read_clock()  # later than every renewal that was seen
         # While this process stood still, no renewal could arrive. That time does not count.
         counted, looked_at = counted + min(now - looked_at, 2 * _LOOK_SECONDS), now
         before, silences = silences, {}
         async with asyncio.TaskGroup() as calls:
-            for fence, claim in claims.items():
+            for fence, renewed, ttl in seen:
                 silence = before.get(fence)
-                if silence is None or silence.renewed != claim.renewed:
-                    silence = Silence(claim.renewed, counted)
-                elif counted - silence.since >= claim.ttl:
+                if silence is None or silence.renewed != renewed:
+                    silence = Silence(renewed, counted)
+                elif counted - silence.since >= ttl:
                     calls.create_task(_expire(cluster, fence, silence.renewed))
                 silences[fence] = silence
         await asyncio.sleep(_LOOK_SECONDS)

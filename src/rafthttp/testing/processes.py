@@ -25,8 +25,8 @@ import msgspec
 
 from rafthttp.http.client import MemberClient
 from rafthttp.http.dial import dial_tcp
-from rafthttp.http.identity import Identity
-from rafthttp.http.secret_files import read_lines
+from rafthttp.http.identity import Identity, Role, role_key
+from rafthttp.http.secret_files import read_lines, write_secret
 from rafthttp.http.validation import parse_address
 from rafthttp.node.agreement import STATE, WHOLE
 from rafthttp.node.form_cluster import form_cluster
@@ -88,6 +88,7 @@ class TestCluster:
 
     Attributes:
         members: by id: `n1`, `n2` and so on.
+        client_environment: the variables with which a `Client()` uses this cluster.
     """
 
     __test__ = False  # it is no test, although pytest would take it for one
@@ -102,6 +103,7 @@ class TestCluster:
         on_output: Callable[[str, str], None] | None = None,
     ) -> None:
         self.members: dict[str, Member] = {}
+        self.client_environment: dict[str, str] = {}
         self._app, self._size = _target(app), size
         self._environment = dict(environment or {})
         self._ports = list(ports)
@@ -131,6 +133,12 @@ class TestCluster:
                 self.members[name] = Member(
                     name, f"http://127.0.0.1:{own}", self._app, {**self._environment, **environment}
                 )
+            secret = read_lines(Path(settings[0]["RAFTHTTP_SECRET_FILE"]))[0]
+            write_secret(directory / "client.key", role_key(secret, Role.CLIENT))
+            self.client_environment = {
+                "RAFTHTTP_MEMBERS": ",".join(map(self.url, self.members)),
+                "RAFTHTTP_CLIENT_KEY_FILE": str(directory / "client.key"),
+            }
             for name in self.members:
                 await self.start(name)
             await self.ready()

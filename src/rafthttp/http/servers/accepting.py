@@ -7,9 +7,9 @@ stranger could take all of them, and the node could neither serve clients nor op
 from __future__ import annotations
 
 import asyncio
-import resource
 import socket
 import ssl
+import sys
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
@@ -88,6 +88,10 @@ class Client:
 
 def descriptors_max() -> int:
     """Return how many files and sockets this process may have open."""
+    if sys.platform == "win32":
+        return 1 << 24  # its limit of handles
+    import resource
+
     return resource.getrlimit(resource.RLIMIT_NOFILE)[0]
 
 

@@ -7,6 +7,7 @@ first. This module finds that socket among the process's file descriptors, which
 
 from __future__ import annotations
 
+import gc
 import os
 import socket
 from collections.abc import Generator
@@ -15,7 +16,8 @@ from pathlib import Path
 from typing import Final
 
 # Linux; macOS and the BSDs.
-_DESCRIPTORS: Final = next((p for p in map(Path, ("/proc/self/fd", "/dev/fd")) if p.is_dir()), None)
+_DIRECTORIES: Final = ("/proc/self/fd", "/dev/fd") if os.name == "posix" else ()
+_DESCRIPTORS: Final = next((path for path in map(Path, _DIRECTORIES) if path.is_dir()), None)
 # Without this flag, Python makes the server's sockets non-blocking if it has a default timeout.
 _NONBLOCK: Final[int] = getattr(socket, "SOCK_NONBLOCK", 0)
 
@@ -48,15 +50,43 @@ class Listening:
         return self.descriptor >= 0
 
 
+def served_addresses() -> set[str]:
+    """Return the addresses of this process's sockets that listen, or are bound in order to."""
+    found: set[str] = set()
+    for descriptor in _descriptors():
+        with suppress(OSError, ValueError), borrowed(descriptor) as opened:
+            name = opened.getsockname()
+            if opened.getsockopt(socket.SOL_SOCKET, socket.SO_TYPE) != socket.SOCK_STREAM:
+                continue
+            with suppress(OSError):
+                opened.getpeername()
+                continue  # it is a connection
+            if has_port(opened, None) and name[1]:
+                found.add(f"{name[0]}:{name[1]}")
+            elif name and isinstance(name, str):
+                # Unrelated servers may have bound the same path, one after the other.
+                found.add(f"{name} (socket {os.fstat(descriptor).st_ino})")
+    return found
+
+
+def _descriptors() -> list[int]:
+    """Return the descriptors of this process that may be sockets."""
+    if not _NONBLOCK and socket.getdefaulttimeout() is not None:
+        return []
+    if _DESCRIPTORS is None:  # Windows has no list of them
+        return [
+            one.fileno() for one in gc.get_referrers(socket.socket) if type(one) is socket.socket
+        ]
+    return [int(name) for name in os.listdir(_DESCRIPTORS)]
+
+
 def _sockets(port: int | None) -> list[int]:
     """Return the descriptors of this process's TCP sockets with this local port, or with any."""
-    if _DESCRIPTORS is None or (not _NONBLOCK and socket.getdefaulttimeout() is not None):
-        return []
     found: list[int] = []
-    for name in os.listdir(_DESCRIPTORS):
-        with suppress(OSError, ValueError), borrowed(int(name)) as opened:
+    for descriptor in _descriptors():
+        with suppress(OSError, ValueError), borrowed(descriptor) as opened:
             if has_port(opened, port):
-                found.append(int(name))
+                found.append(descriptor)
     return found
 
 

@@ -19,6 +19,9 @@ from typing import Any, Final
 from rafthttp.raft.errors import CorruptLogError, DataDirectoryError, StorageError
 from rafthttp.raft.storage.private_files import open_file
 from rafthttp.raft.storage.reserve import is_out_of_space
+from rafthttp.raft.storage.system import (
+    after_fork,
+)
 from rafthttp.raft.storage.wal import WAL_KEPT_BYTES
 
 
@@ -34,7 +37,7 @@ def _never_close_in_child() -> None:
         ctypes.pythonapi.Py_IncRef(ctypes.py_object(connection))
 
 
-os.register_at_fork(after_in_child=_never_close_in_child)
+after_fork(_never_close_in_child)
 
 
 def connect(path: Path) -> sqlite3.Connection:

@@ -6,13 +6,18 @@ the process ends in any way, so a file that is left behind does no harm.
 
 from __future__ import annotations
 
-import fcntl
 import os
 from pathlib import Path
 from typing import Final
 
-from rafthttp.raft.errors import DataDirectoryError
+from rafthttp.raft.errors import DataDirectoryError, DirectoryInUseError
 from rafthttp.raft.storage.private_files import make_directory, open_file
+from rafthttp.raft.storage.system import (
+    after_fork,
+    lock_file,
+    read_start,
+    write_at,
+)
 
 LOCK_FILE: Final = "lock"
 
@@ -26,7 +31,7 @@ def _close_in_child() -> None:
         os.close(_held.pop())
 
 
-os.register_at_fork(after_in_child=_close_in_child)
+after_fork(_close_in_child)
 
 
 class DirectoryLock:
@@ -52,13 +57,13 @@ class DirectoryLock:
                 f"data directory {data_dir} is not writable: {error.strerror}"
             ) from error
         try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            lock_file(descriptor)
             # Overwrite before truncating: on a full disk, the file must keep its block.
-            os.ftruncate(descriptor, os.pwrite(descriptor, b"%d\n" % os.getpid(), 0))
+            os.ftruncate(descriptor, write_at(descriptor, b"%d\n" % os.getpid(), 0))
         except BlockingIOError:
             owner = _owner(descriptor)
             os.close(descriptor)
-            raise DataDirectoryError(f"data directory {data_dir} is in use by {owner}") from None
+            raise DirectoryInUseError(f"data directory {data_dir} is in use by {owner}") from None
         except OSError as error:
             os.close(descriptor)
             raise DataDirectoryError(
@@ -80,7 +85,7 @@ class DirectoryLock:
 
 def _owner(descriptor: int) -> str:
     """Name the process that has the lock, unless it has not written its id yet."""
-    text = os.pread(descriptor, 32, 0).strip()
+    text = read_start(descriptor, 32).strip()
     return f"process {int(text)}" if text.isdigit() else "another process"
 
 

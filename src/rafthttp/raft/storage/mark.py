@@ -24,6 +24,10 @@ from zlib import crc32
 
 from rafthttp.raft.errors import CorruptLogError
 from rafthttp.raft.storage.private_files import open_file
+from rafthttp.raft.storage.system import (
+    read_start,
+    write_at,
+)
 from rafthttp.raft.types import Index
 
 MARK_FILE: Final = "raft.mark"
@@ -53,7 +57,7 @@ class MarkFile:
 
     def read(self) -> Mark | None:
         """Return the mark, or None if it is missing or damaged."""
-        data = os.pread(self._descriptor, _SIZE_BYTES, 0)
+        data = read_start(self._descriptor, _SIZE_BYTES)
         mark = data[: _MARK.size]
         if data[_MARK.size :] != _CRC.pack(crc32(mark)):
             return None
@@ -66,7 +70,7 @@ class MarkFile:
             OSError: The write failed. The file has the old mark or a damaged one.
         """
         data = _MARK.pack(*mark)
-        os.pwrite(self._descriptor, data + _CRC.pack(crc32(data)), 0)
+        write_at(self._descriptor, data + _CRC.pack(crc32(data)), 0)
 
     def close(self) -> None:
         """Close the file. Call this only once."""

@@ -11,6 +11,8 @@ import os
 from pathlib import Path
 from typing import Final
 
+from rafthttp.raft.storage.system import IS_WINDOWS
+
 DIRECTORY_MODE: Final = 0o700
 FILE_MODE: Final = 0o600
 
@@ -35,11 +37,13 @@ def open_file(path: Path, flags: int) -> int:
     Raises:
         OSError: As `os.open`.
     """
-    return os.open(path, flags, FILE_MODE)
+    return os.open(path, flags | getattr(os, "O_BINARY", 0), FILE_MODE)
 
 
 def sync_directory(path: Path) -> None:
     """Flush a directory, so that files created and renamed in it survive a power loss."""
+    if IS_WINDOWS:  # it has no such operation
+        return
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(descriptor)

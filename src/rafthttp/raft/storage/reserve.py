@@ -8,10 +8,15 @@ from __future__ import annotations
 
 import errno
 import os
+import shutil
 from pathlib import Path
 from typing import Final
 
 from rafthttp.raft.storage.private_files import open_file
+from rafthttp.raft.storage.system import (
+    allocated_bytes,
+    write_at,
+)
 
 RESERVE_FILE: Final = "raft.reserve"
 
@@ -47,9 +52,8 @@ class Reserve:
             return
         descriptor = open_file(self._path, os.O_RDWR | os.O_CREAT)
         try:
-            if os.fstat(descriptor).st_blocks * 512 < RESERVE_SIZE_BYTES:
-                disk = os.fstatvfs(descriptor)
-                if disk.f_bavail * disk.f_frsize < 2 * RESERVE_SIZE_BYTES:
+            if allocated_bytes(descriptor) < RESERVE_SIZE_BYTES:
+                if shutil.disk_usage(self._path.parent).free < 2 * RESERVE_SIZE_BYTES:
                     raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
                 _allocate(descriptor)
         finally:
@@ -76,7 +80,7 @@ def is_out_of_space(data_dir: Path) -> bool:
     try:
         descriptor = open_file(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC)
         try:
-            os.pwrite(descriptor, bytes(_PROBE_SIZE_BYTES), 0)
+            write_at(descriptor, bytes(_PROBE_SIZE_BYTES), 0)
             os.fsync(descriptor)  # some network file systems report it only here
         finally:
             os.close(descriptor)
@@ -106,4 +110,4 @@ def _fill(descriptor: int) -> None:
     """Fill the file with zeros."""
     piece = bytes(1 << 20)
     for offset in range(0, RESERVE_SIZE_BYTES, len(piece)):
-        os.pwrite(descriptor, piece, offset)
+        write_at(descriptor, piece, offset)

@@ -71,7 +71,7 @@ class FileSnapshotSink:
         partial.mkdir(DIRECTORY_MODE)
         try:
             self._file = (partial / STATE_FILE).open("xb", buffering=0)
-            os.fchmod(self._file.fileno(), FILE_MODE)
+            (partial / STATE_FILE).chmod(FILE_MODE)
         except BaseException:
             remove_partial(partial)
             raise
@@ -172,8 +172,7 @@ class FileSnapshotSink:
         Raises:
             OSError: ENOSPC.
         """
-        disk = os.fstatvfs(self._file.fileno())
-        free = disk.f_bavail * disk.f_frsize
+        free = shutil.disk_usage(self._partial).free
         if free < _LEFT_FREE_BYTES and free < written:
             raise OSError(
                 errno.ENOSPC,
@@ -186,7 +185,7 @@ class FileSnapshotSink:
         if len(data) > META_SIZE_BYTES_MAX:
             raise StorageError("its configuration is too large")
         with (self._partial / META_FILE).open("xb") as file:
-            os.fchmod(file.fileno(), FILE_MODE)
+            (self._partial / META_FILE).chmod(FILE_MODE)
             file.write(data)
             file.flush()
             os.fsync(file.fileno())

@@ -15,7 +15,6 @@ sqlite commits atomically and flushes each commit. The rest is added here:
 from __future__ import annotations
 
 import logging
-import os
 import sqlite3
 import threading
 import weakref
@@ -44,6 +43,9 @@ from rafthttp.raft.storage.private_files import sync_directory
 from rafthttp.raft.storage.reserve import RESERVE_SIZE_BYTES, Reserve
 from rafthttp.raft.storage.shrink import MOVED_AT_OPEN_BYTES_MAX, MOVED_BYTES_MAX, shrink
 from rafthttp.raft.storage.state_row import FIRST_INDEX, GENERATION, NODE_ID, STABLE
+from rafthttp.raft.storage.system import (
+    after_fork,
+)
 from rafthttp.raft.storage.wal import Wal
 from rafthttp.raft.types import Index, LogWrite, ServerID, Term
 
@@ -493,7 +495,7 @@ def _leave_to_parent() -> None:
         store.leave_to_parent()
 
 
-os.register_at_fork(after_in_child=_leave_to_parent)
+after_fork(_leave_to_parent)
 
 
 def _no_store(path: Path) -> DataDirectoryError:

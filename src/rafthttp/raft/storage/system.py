@@ -1,0 +1,68 @@
+"""The system calls of the stores that differ between POSIX and Windows.
+
+Windows cannot flush a directory, and cannot rename one while a file in it is open. That is enough
+for a node that runs alone, but not for a member, whose votes must survive a power loss.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable
+from typing import Final
+
+IS_WINDOWS: Final[bool] = sys.platform == "win32"
+
+if sys.platform == "win32":
+    _LOCKED_BYTE: Final = 1 << 20
+    """Far behind the content of a lock file: others cannot read a byte that is locked."""
+
+    def read_start(descriptor: int, size_bytes: int) -> bytes:
+        """Read the first bytes of a file."""
+        os.lseek(descriptor, 0, os.SEEK_SET)
+        return os.read(descriptor, size_bytes)
+
+    def write_at(descriptor: int, data: bytes, offset: int) -> int:
+        """Write at a position of a file, and return how many bytes were written."""
+        os.lseek(descriptor, offset, os.SEEK_SET)
+        return os.write(descriptor, data)
+
+    def lock_file(descriptor: int) -> None:
+        """Lock a file until it is closed; raise `BlockingIOError` if it is locked already."""
+        import msvcrt
+
+        os.lseek(descriptor, _LOCKED_BYTE, os.SEEK_SET)
+        try:
+            msvcrt.locking(descriptor, msvcrt.LK_NBLCK, 1)
+        except OSError as error:  # EACCES; Wine sets no number
+            raise BlockingIOError from error
+
+    def allocated_bytes(descriptor: int) -> int:
+        """Return how much of the disk a file takes."""
+        return os.fstat(descriptor).st_size
+
+    def after_fork(function: Callable[[], None]) -> None:
+        """Do nothing: Windows has no fork."""
+
+else:
+    import fcntl
+
+    def read_start(descriptor: int, size_bytes: int) -> bytes:
+        """Read the first bytes of a file."""
+        return os.pread(descriptor, size_bytes, 0)
+
+    def write_at(descriptor: int, data: bytes, offset: int) -> int:
+        """Write at a position of a file, and return how many bytes were written."""
+        return os.pwrite(descriptor, data, offset)
+
+    def lock_file(descriptor: int) -> None:
+        """Lock a file until it is closed; raise `BlockingIOError` if it is locked already."""
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+    def allocated_bytes(descriptor: int) -> int:
+        """Return how much of the disk a file takes."""
+        return os.fstat(descriptor).st_blocks * 512
+
+    def after_fork(function: Callable[[], None]) -> None:
+        """Call a function in each child that this process forks."""
+        os.register_at_fork(after_in_child=function)

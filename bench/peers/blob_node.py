@@ -98,7 +98,7 @@ async def main(arguments: argparse.Namespace) -> None:
         address=arguments.address,
         log_store=store,
         snapshot_store=FileSnapshotStore(arguments.data / "snapshots"),
-        config=Config(arguments.id, trailing_logs=0),
+        config=Config(arguments.id, trailing_logs=0, snapshot_threshold_bytes=1 << 40),
     )
     await served(node, answer_lines)
 

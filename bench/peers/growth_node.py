@@ -29,7 +29,12 @@ async def grown_node(
     own: Server, servers: Sequence[Server], entries: int, data_dir: Path | None
 ) -> Node:
     """Return a node that finds a log of `entries` in its stores, in the form of `long_log`."""
-    config = Config(own.id, trailing_logs=KEEPS_ALL, snapshot_threshold=KEEPS_ALL)
+    config = Config(
+        own.id,
+        trailing_logs=KEEPS_ALL,
+        snapshot_threshold=KEEPS_ALL,
+        snapshot_threshold_bytes=1 << 40,
+    )
     if data_dir is None:
         store: MemoryStore | SqliteStore = MemoryStore()
         snapshots: MemorySnapshotStore | FileSnapshotStore = MemorySnapshotStore()

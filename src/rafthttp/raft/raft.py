@@ -23,7 +23,7 @@ from rafthttp.raft.refusals import refusable
 from rafthttp.raft.runtime import transfer
 from rafthttp.raft.runtime.driver import Driver
 from rafthttp.raft.runtime.lifecycle import bootstrap_live, readmit, watch_removal
-from rafthttp.raft.runtime.proposals import check_command
+from rafthttp.raft.runtime.proposals import COMMAND, check_command
 from rafthttp.raft.runtime.reads import FollowerReads
 from rafthttp.raft.runtime.startup import restore_and_load
 from rafthttp.raft.storage.protocols import LogStore, SnapshotMeta, SnapshotStore
@@ -190,7 +190,7 @@ class Raft(RaftMembers):
         self._check_loop()
         try:
             deadline = None if timeout is None else self._begin_call(timeout)
-            future = self._driver.propose(LogType.COMMAND, data, b"")
+            future = self._driver.propose(COMMAND, data, b"")
         except RaftError:
             await asyncio.sleep(0)  # what `refusable` does, without its coroutine a command
             raise
@@ -209,7 +209,7 @@ class Raft(RaftMembers):
         check_command(data)
         check_command(extensions)
         deadline = self._begin_call(timeout)
-        future = self._driver.propose(LogType.COMMAND, data, extensions)
+        future = self._driver.propose(COMMAND, data, extensions)
         index, response = await self._within(future, deadline)
         return Applied(index, response)
 

@@ -172,7 +172,8 @@ class Driver:
         Raises:
             RaftError: definite; nothing was queued.
         """
-        if self.closed or not self.core.accepts_proposals:
+        # The turn checks all queued commands again, so only the first needs a check here.
+        if not self.pending.queued and (self.closed or not self.core.accepts_proposals):
             self._refuse()
         future: asyncio.Future[tuple[Index, Any]] = self._loop.create_future()
         self.pending.add(Proposal(kind, data, extensions, future))

@@ -23,7 +23,7 @@ from rafthttp.raft.runtime.fsm_calls import Raised
 from rafthttp.raft.runtime.metrics import Histogram
 from rafthttp.raft.types import Index, Leader, Log, LogType, Term
 
-_COMMAND: Final = LogType.COMMAND  # Python 3.11 is slow to look up a member of an enum
+COMMAND: Final = LogType.COMMAND  # Python 3.11 is slow to look up a member of an enum
 
 
 def check_command(data: object) -> None:
@@ -70,7 +70,7 @@ class Proposal:
         self.extensions = extensions
         self.future = future
         self.size = len(data) + len(extensions)
-        self.is_plain = type is _COMMAND and not extensions
+        self.is_plain = type is COMMAND and not extensions
         self.term: Term = 0
 
 

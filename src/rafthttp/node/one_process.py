@@ -56,8 +56,13 @@ def as_only_process() -> Generator[None]:
     Raises:
         ConfigError: another process has a node at one of them.
     """
+    try:
+        addresses = sorted(served_addresses())
+    except OSError as error:
+        _log.warning("cannot check for other workers: %s. %s", error, REMEDY)
+        addresses = []
     with ExitStack() as stack:
-        for address in sorted(served_addresses()):
+        for address in addresses:
             with _mutex:
                 if address not in _unlock:
                     _unlock[address] = _lock(address)

@@ -60,3 +60,11 @@ def test_lists_and_tables_are_the_same_as_in_the_repository() -> None:
         expected = MarkdownIt().enable("table").render(path.read_text("utf-8"))
         for tag in ("<ol", "<li", "<table"):
             assert article.count(tag) == expected.count(tag), f"{tag}> in {path}"
+
+
+def test_the_home_page_shows_the_dashboard_in_light_and_dark(browser: Page) -> None:
+    for scheme in ("light", "dark"):
+        browser.emulate_media(color_scheme="dark" if scheme == "dark" else "light")
+        browser.goto("")
+        shown = browser.locator("picture img").evaluate("i => i.naturalWidth ? i.currentSrc : ''")
+        assert shown.endswith(f"dashboard-{scheme}.png")

@@ -11,9 +11,9 @@ import asyncio
 import os
 import socket
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -21,6 +21,7 @@ from harness.relays.server import LoopThread, RelayServer, connect, relay
 from harness.servers.ports import free_ports
 from rafthttp.testing.member_relay import CHUNK_BYTES
 
+_Link = tuple[int | None, int | None]
 _LISTEN: Final = "0A"  # the state of a listening socket in /proc/net/tcp
 
 
@@ -51,7 +52,7 @@ class CuttingRelays:
         ports = free_ports(2 * size)
         self._own, self._relays = ports[:size], ports[size:]
         self._opened_by: list[_Server] = []
-        self._cut: set[tuple[int | None, int | None]] = set()
+        self._cut: set[_Link] = set()
         self._loop = LoopThread()
         self._healed = asyncio.Event()
         self._servers = [RelayServer(partial(self._serve, number)) for number in range(size)]
@@ -107,30 +108,27 @@ class CuttingRelays:
     async def _serve(
         self, receiver: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        sender = self._opener_of(writer)
-        await self._passable(sender, receiver)
+        sender = cache(partial(self._opener_of, writer))
+        await self._passable(lambda: (sender(), receiver))
         target = await connect(self.listen(receiver))
         await relay(
             (reader, writer),
             target,
-            partial(self._copy, sender, receiver),
-            partial(self._copy, receiver, sender),
+            partial(self._copy, lambda: (sender(), receiver)),
+            partial(self._copy, lambda: (receiver, sender())),
         )
 
     async def _copy(
-        self,
-        sender: int | None,
-        receiver: int | None,
-        reader: asyncio.StreamReader,
-        writer: asyncio.StreamWriter,
+        self, link: Callable[[], _Link], reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
         while data := await reader.read(CHUNK_BYTES):
-            await self._passable(sender, receiver)
+            await self._passable(link)
             writer.write(data)
             await writer.drain()
 
-    async def _passable(self, sender: int | None, receiver: int | None) -> None:
-        while (sender, receiver) in self._cut:
+    async def _passable(self, link: Callable[[], _Link]) -> None:
+        # Finding the sender takes milliseconds, so it is done only while some link is cut.
+        while self._cut and link() in self._cut:
             await self._healed.wait()
 
     def _opener_of(self, writer: asyncio.StreamWriter) -> int | None:

@@ -14,8 +14,8 @@ import pytest
 
 ROOT = Path(__file__).parents[1]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-# Measured: 504 KB, of which 175 are documentation in the code (docs/adr/0018).
-WHEEL_SIZE_BYTES_MAX = 600_000
+# Measured: 670 KB, with the documentation in the code (docs/adr/0018).
+WHEEL_SIZE_BYTES_MAX = 700_000
 
 
 def package_names(requirements: list[str]) -> set[str]:

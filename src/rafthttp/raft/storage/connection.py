@@ -19,9 +19,7 @@ from typing import Any, Final
 from rafthttp.raft.errors import CorruptLogError, DataDirectoryError, StorageError
 from rafthttp.raft.storage.private_files import open_file
 from rafthttp.raft.storage.reserve import is_out_of_space
-from rafthttp.raft.storage.system import (
-    after_fork,
-)
+from rafthttp.raft.storage.system import after_fork
 from rafthttp.raft.storage.wal import WAL_KEPT_BYTES
 
 

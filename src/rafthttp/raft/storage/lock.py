@@ -12,12 +12,7 @@ from typing import Final
 
 from rafthttp.raft.errors import DataDirectoryError, DirectoryInUseError
 from rafthttp.raft.storage.private_files import make_directory, open_file
-from rafthttp.raft.storage.system import (
-    after_fork,
-    lock_file,
-    read_start,
-    write_at,
-)
+from rafthttp.raft.storage.system import after_fork, lock_file, read_start, write_at
 
 LOCK_FILE: Final = "lock"
 

@@ -24,10 +24,7 @@ from zlib import crc32
 
 from rafthttp.raft.errors import CorruptLogError
 from rafthttp.raft.storage.private_files import open_file
-from rafthttp.raft.storage.system import (
-    read_start,
-    write_at,
-)
+from rafthttp.raft.storage.system import read_start, write_at
 from rafthttp.raft.types import Index
 
 MARK_FILE: Final = "raft.mark"

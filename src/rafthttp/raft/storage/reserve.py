@@ -13,10 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from rafthttp.raft.storage.private_files import open_file
-from rafthttp.raft.storage.system import (
-    allocated_bytes,
-    write_at,
-)
+from rafthttp.raft.storage.system import allocated_bytes, write_at
 
 RESERVE_FILE: Final = "raft.reserve"
 

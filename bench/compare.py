@@ -143,7 +143,7 @@ def compare_all(arguments: argparse.Namespace, sections: report.Sections) -> Non
         loads = [(Load(clients, seconds, size), goal) for clients, goal in goals.items()]
         try:
             found = compare(title, ours.builds(maker), peer, loads, pairs, arguments.directory)
-        except (MissingPeerError, FailedSampleError) as error:
+        except (MissingPeerError, FailedSampleError, TimeoutError) as error:
             sections.add(report.missing(title, str(error)))
         else:
             sections.add(report.rates(title, found, 3.0 if title == FSYNC else None))

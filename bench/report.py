@@ -160,12 +160,29 @@ class Sections:
         data = {"environment": environment(), "sections": [asdict(each) for each in found]}
         self._directory.mkdir(parents=True, exist_ok=True)
         (self._directory / "results.json").write_text(json.dumps(data, indent=1) + "\n")
-        text = "\n".join(each.markdown for each in found)
+        text = "\n".join([_summary(found), *(each.markdown for each in found)])
         (self._directory / "results.md").write_text(f"{_environment_line()}\n\n{text}")
         try:
             plot(found, self._directory / "results.svg")
         except ImportError:
             print("no plot: matplotlib is not installed", file=sys.stderr)
+
+
+def _summary(sections: Sequence[Section]) -> str:
+    """Return all ratios in one table, as `docs/performance.md` has it."""
+    lines = ["| rate, as a multiple of the peer's | clients | interpreted | compiled | goal |"]
+    lines.append("|---|---|---|---|---|")
+    for section in sections:
+        if rows := section.data.get("rows"):
+            plain = [row for row in rows if row["ours"] == "interpreted"]
+            columns = (
+                [str(row["load"]["clients"]) for row in plain],
+                [f"{row['ratio']:.2f}" for row in plain],
+                [f"{row['ratio']:.2f}" for row in rows if row["ours"] == "compiled"],
+                [f"{row['goal']:g}" for row in plain if row["goal"] is not None],
+            )
+            lines.append(f"| {section.title} | {' | '.join(map(' / '.join, columns))} |")
+    return "\n".join(lines) + "\n"
 
 
 def _environment_line() -> str:

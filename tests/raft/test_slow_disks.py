@@ -20,6 +20,7 @@ from rafthttp.raft.errors import (
     StorageFailedError,
     TimedOutError,
 )
+from rafthttp.raft.runtime.notifier import Notifier
 from rafthttp.raft.storage.memory import MemoryStore
 from rafthttp.raft.storage.sqlite import SqliteStore
 from rafthttp.raft.types import (
@@ -107,6 +108,19 @@ def test_a_pause_of_every_server_costs_no_leadership(caplog: pytest.LogCaptureFi
             assert f"{leader.id} was blocked for 6" in caplog.text
 
     asyncio.run(run())
+
+
+def test_repeated_pauses_are_logged_only_if_they_can_change_the_leader(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    config = replace(fast_config("n1"), heartbeat_timeout=1.0, election_timeout=1.0)
+    notifier = Notifier(ServerID("n1"), [])
+    for milliseconds in (300, 400, 1500, 300):
+        notifier.paused(milliseconds * 1_000_000, config)
+    assert [line.partition(":")[0] for line in caplog.messages] == [
+        "n1 was blocked for 300 ms",
+        "n1 was blocked for 1.5 s",
+    ]
 
 
 async def test_a_leader_with_a_slow_disk_commits_and_uses_bounded_memory() -> None:

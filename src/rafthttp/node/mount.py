@@ -7,6 +7,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import TYPE_CHECKING, Any
 
 from rafthttp.http.probes import probe_paths
+from rafthttp.node.access_log import without_routine_requests
 from rafthttp.raft.errors import Outcome, RaftError
 
 if TYPE_CHECKING:  # an application that serves aiohttp or Django does not have it
@@ -19,6 +20,7 @@ if TYPE_CHECKING:  # an application that serves aiohttp or Django does not have 
 def mount(
     app: Starlette,
     path: str,
+    full_path: str,
     endpoint: ASGIApp,
     node: AbstractAsyncContextManager[Any],
     jobs: AbstractAsyncContextManager[Any],
@@ -34,6 +36,7 @@ def mount(
         app: The application. Its own lifespan begins after the start of the node, and ends before
             the node stops.
         path: Within the application.
+        full_path: The path that members request, with the prefix of the application.
         endpoint: Serves the requests of members and clients.
         node: Entered when the application starts.
         jobs: Entered last and left first, as jobs may need what the application's lifespan opens.
@@ -49,8 +52,9 @@ def mount(
 
     @asynccontextmanager
     async def lifespan(running: Any) -> AsyncGenerator[Any]:
-        async with node, inner(running) as state, jobs:
-            yield state
+        with without_routine_requests(full_path):
+            async with node, inner(running) as state, jobs:
+                yield state
 
     app.router.lifespan_context = lifespan
 

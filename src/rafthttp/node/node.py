@@ -263,7 +263,7 @@ class Node(NodeStatus, Generic[M]):
         path = self.path if path is None else path
         if not self.path.endswith(path) or not path.startswith("/"):
             raise ConfigError(f"cannot mount at {path!r}: the node's path is {self.path!r}")
-        mount(app, path, self.asgi, self, self.job)
+        mount(app, path, self.path, self.asgi, self, self.job)
         self._is_mounted = True
         return app
 

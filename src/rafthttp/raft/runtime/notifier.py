@@ -35,6 +35,8 @@ _REQUESTED: Final = frozenset(
 )
 # A pause of this length is logged before it costs the leadership: half the default lease.
 _BLOCKED_SECONDS: Final = 0.25
+# On a busy host such pauses come several times a second. One line in this time is enough.
+_BLOCKED_QUIET_SECONDS: Final = 10.0
 
 
 class Notifier:
@@ -62,6 +64,7 @@ class Notifier:
         self._observers: list[Observer] = []
         self._changed = asyncio.Event()
         self._ended = False
+        self._quiet_until = 0.0
 
     def register(self, observer: Observer) -> None:
         """Report observations to `observer` from now on."""
@@ -105,14 +108,18 @@ class Notifier:
 
     def paused(self, pause_ns: int, config: Config) -> None:
         """Log that the event loop stood still, if that puts the leadership at risk."""
-        if pause_ns / 1e9 > min(_BLOCKED_SECONDS, config.leader_lease_timeout):
+        seconds, now = pause_ns / 1e9, time.monotonic()
+        if seconds < config.heartbeat_timeout and now < self._quiet_until:
+            return
+        if seconds > min(_BLOCKED_SECONDS, config.leader_lease_timeout):
+            self._quiet_until = now + _BLOCKED_QUIET_SECONDS
             _log.warning(
                 "%s was blocked for %s: a handler held the event loop, or the process did not run."
                 " From %g s on the leader may change",
                 self.local_id,
                 duration(pause_ns),
                 config.heartbeat_timeout,
-                extra=event("blocked", seconds=round(pause_ns / 1e9, 3)),
+                extra=event("blocked", seconds=round(seconds, 3)),
             )
 
     def disk_failed(self, error: Exception) -> None:

@@ -15,20 +15,11 @@ pytestmark = pytest.mark.process
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "seats.py"
 
-LEADER = """
-from seats import app, node
-
-@app.get("/leader")
-async def leader() -> str:
-    return node.leader.id
-"""
-
 
 async def test_every_acknowledged_booking_is_there_once_after_the_leader_was_killed(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    (tmp_path / "with_leader.py").write_text(LEADER)
-    monkeypatch.setattr(sys, "path", [str(tmp_path), str(EXAMPLE.parent), *sys.path])
+    monkeypatch.setattr(sys, "path", [str(EXAMPLE.parent), *sys.path])
     acknowledged: dict[str, str] = {}
 
     async def book(user: str, url: str) -> None:
@@ -44,7 +35,7 @@ async def test_every_acknowledged_booking_is_there_once_after_the_leader_was_kil
 
     async with (
         httpx.AsyncClient(timeout=20) as client,
-        TestCluster("with_leader:app") as cluster,
+        TestCluster("seats:app") as cluster,
         asyncio.TaskGroup() as group,
     ):
         booking = [
@@ -53,7 +44,7 @@ async def test_every_acknowledged_booking_is_there_once_after_the_leader_was_kil
             for number in range(2)
         ]
         await until(lambda: len(acknowledged) > 100, "the first bookings")
-        leader = (await client.get(f"{cluster.url('n1')}/leader")).json()
+        leader = await cluster.leader()
         await cluster.kill(leader)
         before = len(acknowledged)
         await until(lambda: len(acknowledged) > before + 100, "bookings after the kill")

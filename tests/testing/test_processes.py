@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import sys
 import time
-from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -89,10 +88,12 @@ async def test_a_cluster_goes_on_through_a_kill_a_pause_and_a_partition() -> Non
             return (await client.post(url)).status_code
 
         first = await leader_of(client, cluster, "n1")
+        assert await cluster.leader() == first
         others = [name for name in cluster.members if name != first]
         assert await book("A1", first) == 200
 
         await cluster.kill(first)
+        assert await cluster.leader() in others
         await cluster.ready()
         assert await book("A2", others[0]) == 200
         await cluster.start(first, make_next_release)
@@ -107,6 +108,7 @@ async def test_a_cluster_goes_on_through_a_kill_a_pause_and_a_partition() -> Non
 
         third = await leader_of(client, cluster, first)
         cluster.partition(third)
+        assert await cluster.leader() != third
         assert await book("A4", next(name for name in cluster.members if name != third)) == 200
         assert await book("A5", third) in (503, 504)
         cluster.heal()
@@ -142,7 +144,7 @@ async def test_an_application_that_does_not_start_is_reported_with_its_last_line
 async def test_the_examples_of_the_page_run(monkeypatch: pytest.MonkeyPatch) -> None:
     alone, several = blocks("docs/how-to/test-your-application.md", "python")
     monkeypatch.setattr(sys, "path", [str(ROOT / "examples"), *sys.path])
-    names: dict[str, Any] = {"app": import_module("seats").app}
+    names: dict[str, Any] = {}
     exec(alone + several, names)  # a page is run as it stands
     await asyncio.to_thread(names["test_a_booking"])
     await names["test_no_booking_is_lost"]()

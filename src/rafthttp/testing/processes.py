@@ -23,6 +23,7 @@ from typing import Final, Self
 
 import msgspec
 
+from rafthttp.http.administrator import Administrator
 from rafthttp.http.client import MemberClient
 from rafthttp.http.dial import dial_tcp
 from rafthttp.http.identity import Identity, Role, role_key
@@ -30,6 +31,7 @@ from rafthttp.http.secret_files import read_lines, write_secret
 from rafthttp.http.validation import parse_address
 from rafthttp.node.agreement import STATE, WHOLE
 from rafthttp.node.form_cluster import form_cluster
+from rafthttp.raft.errors import RaftHttpError
 from rafthttp.state.whole_state import WholeState
 from rafthttp.testing.member_relay import MemberRelay
 
@@ -249,6 +251,25 @@ class TestCluster:
                 + "\n".join(map(self._last_lines, self.members))
             ) from None
 
+    async def leader(self, timeout: float = 60.0) -> str:
+        """Wait until a member leads that runs and reaches a majority, and return its id.
+
+        Raises:
+            TimeoutError: there is no such leader in time.
+        """
+        secrets = read_lines(Path(self.members["n1"].environment["RAFTHTTP_SECRET_FILE"]))
+        try:
+            async with asyncio.timeout(timeout), Administrator(secrets, dial_tcp()) as admin:
+                while True:
+                    for name in filter(self._can_lead, self.members):
+                        address = self.url(name).removeprefix("http://")
+                        with suppress(RaftHttpError):  # it is still starting
+                            if (await admin.overview(address, timeout))["leader"] == name:
+                                return name
+                    await asyncio.sleep(_POLL_SECONDS)
+        except TimeoutError:
+            raise TimeoutError(f"no member became the leader within {timeout:g} s") from None
+
     async def compare(self, timeout: float = 30.0) -> None:
         """Check that all members that run have the same state, also after a restart.
 
@@ -275,6 +296,14 @@ class TestCluster:
             raise TimeoutError(f"the members' logs were not equal within {timeout:g} s") from None
         finally:
             await client.close()
+
+    def _can_lead(self, member_id: str) -> bool:
+        reached = [
+            one.id
+            for one in self.members.values()
+            if one.runs and not one.paused and not self._is_cut(one.id, member_id)
+        ]
+        return member_id in reached and len(reached) > len(self.members) / 2
 
     def _is_cut(self, receiver: str, sender: str) -> bool:
         return (sender, receiver) in self._cut

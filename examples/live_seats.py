@@ -59,5 +59,5 @@ async def live(
     last_event_id: Annotated[int | None, Header()] = None,
 ) -> AsyncIterator[ServerSentEvent]:
     async for change in node.changes(after=last_event_id):
-        taken = [change.arguments["seat"]] if change.command else list(node.state.taken)
+        taken = [change.arguments["seat"]] if change.command == "book" else list(node.state.taken)
         yield ServerSentEvent(id=str(change.index), data=taken)

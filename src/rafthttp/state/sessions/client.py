@@ -193,7 +193,8 @@ class OnceClient:
                     raise
             except TimeoutError:
                 raise TimedOutError(
-                    "the command was not sent: no session could be opened in time",
+                    "the command was not sent: no leader answered in time. Check that a majority"
+                    " of the members is running, and try again",
                     outcome=Outcome.DEFINITE,
                 ) from None
 

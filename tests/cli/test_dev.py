@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import pty
+import shlex
 import socket
 import subprocess
 import sys
@@ -71,6 +72,9 @@ def test_keys_kill_pause_and_restart_processes_while_requests_go_on() -> None:
         wait_until(lambda: "q         stop all" in output(), "the keys are explained")
         urls = [f"http://127.0.0.1:{port + number}/seats" for number in range(3)]
         assert client.post(f"{urls[0]}/A1?user=ada").status_code == 200
+        status = shlex.split(output().partition("To see who leads: ")[2].splitlines()[0])
+        shown = subprocess.run([sys.executable, "-m", *status], capture_output=True, timeout=60)
+        assert b"leader" in shown.stdout, shown.stderr
         press("1", "killing n1")
         assert client.post(f"{urls[1]}/A2?user=bob").status_code == 200
         press("p2", "pausing n2")

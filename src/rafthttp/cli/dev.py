@@ -84,6 +84,9 @@ async def _run(app: str, nodes: int, port: int) -> None:
         out()
         variables = (f"{name}={value}" for name, value in cluster.client_environment.items())
         out(f"For a Client: export {shlex.join(variables)}")
+        first = cluster.members["n1"]
+        secret_file = shlex.quote(first.environment["RAFTHTTP_SECRET_FILE"])
+        out(f"To see who leads: rafthttp status --url {first.url} --secret-file {secret_file}")
         with _keys(cluster, stop):
             await stopped
     finally:

@@ -68,6 +68,7 @@ async def test_one_process_at_a_time_holds_a_lock_and_each_run_counts_once(
 
         async def lose(fault: Callable[[str], Awaitable[None]]) -> str:
             """Let a fault hit the holder, and wait until another process holds the lock."""
+            await cluster.ready()  # or the fault leaves no quorum until a process has started
             begin = time.monotonic()
             holder = (await until(lambda: uses.first(begin), "somebody holds the lock")).member
             struck = time.monotonic()

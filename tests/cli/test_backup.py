@@ -131,6 +131,8 @@ async def test_a_refused_command_changes_no_file(
         for words in (("backup", file), ("snapshot",)):
             await fails("key of clients does not", *words, *asked, "--secret-file", key)
         await fails("cannot write", "backup", tmp_path / "missing" / "backup", *asked)
+        (tmp_path / "link").symlink_to(key)
+        await fails("not a regular file", "backup", tmp_path / "link", *asked)
         await fails("in use", "inspect", tmp_path / "n1")
         await fails("the members are n1, n2", "remove", "n9", *asked)
         await nodes.stop(1)

@@ -122,21 +122,25 @@ def test_members_recognise_the_keys_of_others_for_each_of_their_secrets(role: Ro
     assert n2.check_request("GET", "", Headers(forgotten)) is None
 
 
-def test_many_clients_do_not_make_members_ask_for_a_new_run_id(
-    monkeypatch: pytest.MonkeyPatch,
+@pytest.mark.parametrize("other", [Role.MEMBER, Role.ADMIN])
+def test_many_clients_do_not_make_others_ask_for_a_new_run_id(
+    other: Role, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(identity, "SENDERS_MAX", 2)
-    n1, n2 = Identity("n1", [SECRET]), Identity("n2", [SECRET])
-    from_member = sent(n1, n2)
-    for _ in range(5):
-        client = Identity("app", [role_key(SECRET, Role.CLIENT)])
-        hello = n2.check_request("GET", "", Headers(client.sign_request(NOBODY, "GET", "")))
+    n2 = Identity("n2", [SECRET])
+
+    def first_request(role: Role) -> Signature:
+        sender = Identity("app", [role_key(SECRET, role)])
+        hello = n2.check_request("GET", "", Headers(sender.sign_request(NOBODY, "GET", "")))
         assert hello is not None
-        fields = n2.sign_response(hello, 200)
-        answer = client.check_response(200, hello.value, Headers(fields))
+        answer = sender.check_response(200, hello.value, Headers(n2.sign_response(hello, 200)))
         assert answer is not None
-        n2.freshness(sent(client, n2, answer.nonce))
-    assert n2.freshness(from_member) is Freshness.NEW
+        return sent(sender, n2, answer.nonce)
+
+    from_other = first_request(other)
+    for _ in range(5):
+        n2.freshness(first_request(Role.CLIENT))
+    assert n2.freshness(from_other) is Freshness.NEW
 
 
 @pytest.mark.parametrize("secrets", [[], ["short"], [SECRET, ""]])

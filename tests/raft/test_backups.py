@@ -114,3 +114,13 @@ def test_a_clock_that_is_behind_the_backup_restores_nothing() -> None:
     with pytest.raises(CantBootstrapError, match="clock"):
         restore_backup(io.BytesIO(a_backup(index=2**53)), *stores, N1)
     assert not has_existing_state(*stores)
+
+
+@pytest.mark.parametrize(("size", "count"), [(16 << 20, 1), (0, 32 << 10)])
+def test_extended_headers_without_end_are_refused_early(size: int, count: int) -> None:
+    head = tarfile.TarInfo("name")
+    head.type, head.size = tarfile.GNUTYPE_LONGNAME, size
+    file = io.BytesIO(gzip.compress(count * (head.tobuf() + bytes(size)), compresslevel=0))
+    with pytest.raises(CorruptSnapshotError, match="is no backup"):
+        read_backup(file)
+    assert file.tell() < 8 << 20

@@ -54,9 +54,9 @@ def run(options: Namespace) -> None:
 @contextmanager
 def _replacing(path: Path) -> Generator[BinaryIO]:
     """Yield a file that only this user can read. It gets its name once all of it is on disk."""
-    if path.exists() and not path.is_file():
+    # With a link, whoever can write to the directory would choose the file that is replaced.
+    if path.is_symlink() or (path.exists() and not path.is_file()):
         raise CommandFailedError(f"{path} is not a regular file")
-    path = path.resolve()
     descriptor, partial = tempfile.mkstemp(".partial", f"{path.name}.", path.parent)
     try:
         with open(descriptor, "wb") as file:

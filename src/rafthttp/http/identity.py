@@ -87,9 +87,9 @@ class Identity:
         self._trusted = parse_networks(trust)
         self.secrets = secrets
         self._counts = count(1)
-        self._from_members = _Receiver()
-        self._from_others = _Receiver()
-        """Apart, so that many clients do not make the members ask for a new run id."""
+        self._receivers = {role: _Receiver() for role in Role}
+        """Apart, so that clients cannot make members or administrators ask for a new run id."""
+        self._from_members = self._receivers[Role.MEMBER]
 
     @property
     def run_id(self) -> str:
@@ -155,7 +155,7 @@ class Identity:
         return self._receiver(request).freshness(request.nonce)
 
     def _receiver(self, request: Signature) -> _Receiver:
-        return self._from_members if self.role(request) is Role.MEMBER else self._from_others
+        return self._receivers[self.role(request)]
 
 
 class _Receiver:

@@ -11,6 +11,7 @@ from contextlib import suppress
 from typing import Any, Final, Protocol
 
 import msgspec
+from msgspec.structs import asdict
 
 from rafthttp.http.handler import ForwardHandler, ForwardRequest, ForwardResponse
 from rafthttp.node import client_messages as messages
@@ -100,7 +101,10 @@ class ClientEndpoint:
         if not fsm.cluster.schemas:
             await self._calls.wait_active(seconds)
         try:
-            _, entry = fsm.encode(getattr(machine.__class__, call.name), (), call.arguments)
+            # Encoded anew: a decoder skips unknown fields, which another release may read, and
+            # adds missing ones, whose defaults may differ from member to member.
+            checked = method.decode(method.encode((), call.arguments)[len(method.head) :])
+            _, entry = fsm.encode(getattr(machine.__class__, call.name), (), asdict(checked))
         except TypeError as error:
             raise _other_release(str(error)) from None
         if request_id is None:

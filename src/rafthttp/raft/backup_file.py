@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import gzip
 import hashlib
-import io
 import tarfile
 import zlib
 from collections.abc import AsyncIterable, Callable, Iterator
@@ -88,6 +87,19 @@ async def write_backup(file: BinaryIO, info: BackupInfo, state: AsyncIterable[by
         packed.write(sums + bytes(-len(sums) % tarfile.BLOCKSIZE + 2 * tarfile.BLOCKSIZE))
 
 
+class _Unpacked(gzip.GzipFile):
+    """Limits what is read beside the state: `tarfile` keeps extended headers of any size."""
+
+    left_bytes = 4 * _TEXT_BYTES_MAX
+
+    def read(self, size: int | None = -1) -> bytes:
+        data = super().read(size)
+        self.left_bytes -= len(data)
+        if self.left_bytes < 0:
+            raise tarfile.ReadError("it has too much data beside the state")
+        return data
+
+
 def read_backup(
     file: BinaryIO, on_piece: Callable[[BackupInfo, bytes], object] = lambda _, __: None
 ) -> BackupInfo:
@@ -103,7 +115,7 @@ def read_backup(
     """
     try:
         with (
-            gzip.GzipFile("", "rb", fileobj=file) as packed,
+            _Unpacked("", "rb", fileobj=file) as packed,
             tarfile.open(fileobj=packed, mode="r|", bufsize=_READ_BYTES) as archive,
         ):
             meta = b"".join(_next_file(archive, _META, range(_TEXT_BYTES_MAX)))
@@ -111,9 +123,11 @@ def read_backup(
             checksum = hashlib.sha256()
             for piece in _next_file(archive, _STATE, range(info.size, info.size + 1)):
                 checksum.update(piece)
+                packed.left_bytes += len(piece)
                 on_piece(info, piece)
             sums = b"".join(_next_file(archive, _SUMS, range(_TEXT_BYTES_MAX)))
-            packed.seek(0, io.SEEK_END)  # gzip has its own checksum there
+            while packed.read(_READ_BYTES):
+                pass  # gzip has its own checksum at the end
     except EOFError:
         raise CorruptSnapshotError("the backup is cut short") from None
     except (
@@ -121,6 +135,7 @@ def read_backup(
         zlib.error,
         tarfile.TarError,
         msgspec.DecodeError,
+        RecursionError,
         ValueError,
     ) as error:
         raise CorruptSnapshotError(f"the file is damaged, or is no backup: {error}") from None

@@ -90,3 +90,20 @@ async def test_the_command_misses_nothing_when_its_node_is_killed(tmp_path: Path
             watcher.send_signal(signal.SIGINT)
             await watcher.communicate()
         assert "Traceback" not in cluster.logs(), "the open stream held up a stop"
+
+
+async def test_watches_leave_half_of_the_connections_to_others(
+    services: Any, http: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(watch, "clients_max", lambda: 2)
+    async with services() as (member,), http(member) as client:
+
+        async def status() -> int:
+            async with client.stream("GET", "/kv?watch") as response:
+                return int(response.status_code)
+
+        async with client.stream("GET", "/kv?watch") as first:
+            assert (first.status_code, await status()) == (200, 503)
+        async with asyncio.timeout(TIMEOUT_SECONDS):
+            while await status() != 200:
+                pass

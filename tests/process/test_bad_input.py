@@ -408,3 +408,9 @@ def test_forged_messages_of_a_leader_lose_no_acknowledged_write(
         for key in keys:
             assert cluster.http.get(f"{node.url}/kv/{key}").text == key
         assert cluster.http.put(f"{node.url}/kv/after", content=b"v").status_code == 204
+
+
+def test_malformed_requests_cannot_fill_the_log(target: Target) -> None:
+    for _ in range(100):
+        exchange(target.victim.address, b"\0\r\n\r\n")
+    assert 0 < target.victim.output().count("Invalid HTTP request") < 50

@@ -10,6 +10,20 @@ import logging
 from datetime import UTC, datetime
 
 from rafthttp.raft.errors import one_line
+from rafthttp.raft.transport.bounded_log import BoundedLog
+
+
+def limit_uvicorn_warnings() -> None:
+    """Log only a few of each a minute: uvicorn warns of every malformed request of a stranger."""
+    bounded = BoundedLog(logging.getLogger("uvicorn"))
+
+    def passes(record: logging.LogRecord) -> bool:
+        if record.levelno != logging.WARNING:
+            return True
+        bounded.warning(str(record.msg), *(record.args or ()))
+        return False
+
+    logging.getLogger("uvicorn.error").addFilter(passes)
 
 
 class LogFormatter(logging.Formatter):

@@ -19,6 +19,7 @@ from typing import Final
 import uvicorn
 
 from rafthttp import AutopilotConfig, Config, Node, ServerID, State
+from rafthttp.admin.logs import limit_uvicorn_warnings
 from rafthttp.admin.status import log_serving
 from rafthttp.cli.output import CommandFailedError
 from rafthttp.cli.serve import ServeOptions
@@ -61,6 +62,7 @@ def run(options: ServeOptions) -> None:
         CommandFailedError: the node could not start, or had to stop.
         RaftHttpError: the node could not start.
     """
+    limit_uvicorn_warnings()
     with _loop_runner() as runner:
         runner.run(_serve(options))
 

@@ -27,6 +27,7 @@ from rafthttp.http.membership_client import change_membership as change_membersh
 from rafthttp.http.secret_files import new_secret as new_secret
 from rafthttp.http.secret_files import read_secrets as read_secrets
 from rafthttp.http.secret_files import write_secret as write_secret
+from rafthttp.http.servers.accepting import clients_max as clients_max
 from rafthttp.http.servers.aiohttp import AiohttpEndpoint as AiohttpEndpoint
 from rafthttp.http.servers.standalone import Listener as Listener
 from rafthttp.http.servers.uvicorn import UvicornServer as UvicornServer

@@ -14,7 +14,7 @@ from starlette.applications import Starlette
 from starlette.middleware import Middleware
 from starlette.middleware.errors import ServerErrorMiddleware
 from starlette.requests import Request
-from starlette.responses import Response, StreamingResponse
+from starlette.responses import Response
 from starlette.routing import Route
 from starlette.types import ASGIApp
 
@@ -27,7 +27,7 @@ from rafthttp.kv.model import BadRequestError
 from rafthttp.kv.openapi import DESCRIPTION
 from rafthttp.kv.refusals import REFUSED, refusal
 from rafthttp.kv.state import KeyValues
-from rafthttp.kv.watch import events
+from rafthttp.kv.watch import Watches
 
 LIST_LIMIT_DEFAULT: Final = 1000
 # A page of ten thousand keys blocks the event loop for about 10 ms.
@@ -72,7 +72,7 @@ def create_app(
         open_paths=[path, *open_paths],
     )
     routes = [
-        Route("/kv", partial(_list_or_watch, node), methods=["GET"]),
+        Route("/kv", partial(_list_or_watch, node, Watches(node)), methods=["GET"]),
         Route("/sessions", partial(_open_session, node), methods=["POST"]),
         Route("/openapi.json", JSONLine(DESCRIPTION), methods=["GET"]),
         *admin_routes(node),
@@ -89,16 +89,14 @@ def create_app(
     return node.mount(app, path)
 
 
-async def _list_or_watch(node: Node[KeyValues], request: Request) -> Response:
+async def _list_or_watch(node: Node[KeyValues], watches: Watches, request: Request) -> ASGIApp:
     """Return a page of the keys with a prefix, in order; or the stream of their changes."""
     query = request.query_params
     prefix = query.get("prefix", "")
     if "watch" in query:
         last = request.headers.get("last-event-id")
         after = _number("Last-Event-ID", last, 0, 2**64 - 1) if last else None
-        await node.read()  # once the stream has begun, it is too late for a 503
-        headers = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}  # the latter for nginx
-        return StreamingResponse(events(node, prefix, after), 200, headers, "text/event-stream")
+        return partial(watches.serve, prefix, after)
     limit = _number("limit", query.get("limit", str(LIST_LIMIT_DEFAULT)), 1, LIST_LIMIT_MAX)
     state = node.state if accepts_stale(request.scope) else await node.read()
     found = state.page(prefix, query.get("after", ""), limit + 1)

@@ -8,8 +8,11 @@ from contextlib import aclosing, suppress
 from typing import Final
 
 import msgspec
+from starlette.responses import StreamingResponse
+from starlette.types import Receive, Scope, Send
 
-from rafthttp import Change, Node, RaftError
+from rafthttp import Change, Node, OverloadedError, RaftError
+from rafthttp.http import clients_max
 from rafthttp.kv.model import Event
 from rafthttp.kv.state import KeyValues
 
@@ -17,9 +20,35 @@ from rafthttp.kv.state import KeyValues
 _CONFIRM_SECONDS: Final = 3.0
 # Each watcher gets its own copy. For a larger value, it sends a request of its own.
 _VALUE_SIZE_BYTES_MAX: Final = 64 << 10
+_HEADERS: Final = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}  # the latter for nginx
 
 
-async def events(node: Node[KeyValues], prefix: str, after: int | None) -> AsyncIterator[bytes]:
+class Watches:
+    """Limits the watches of a node, so that they leave connections for members and probes."""
+
+    def __init__(self, node: Node[KeyValues]) -> None:
+        self._node = node
+        self._open = 0
+
+    async def serve(
+        self, prefix: str, after: int | None, scope: Scope, receive: Receive, send: Send
+    ) -> None:
+        """Send the changes of keys with a prefix, or raise a `RaftError` before the response."""
+        if self._open >= clients_max() // 2:
+            raise OverloadedError(
+                f"this node has {self._open} watches, which is its limit. Use another node, or"
+                " allow it more open files (ulimit -n, LimitNOFILE)"
+            )
+        self._open += 1
+        try:
+            await self._node.read()  # once the stream has begun, it is too late for a 503
+            body = _events(self._node, prefix, after)
+            await StreamingResponse(body, 200, _HEADERS, "text/event-stream")(scope, receive, send)
+        finally:
+            self._open -= 1
+
+
+async def _events(node: Node[KeyValues], prefix: str, after: int | None) -> AsyncIterator[bytes]:
     """Yield the changes of keys with a prefix, until the node stops or is cut off from a quorum.
 
     Every few seconds the node confirms that it is up to date. The client then gets the last index,

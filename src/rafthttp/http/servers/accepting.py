@@ -38,8 +38,8 @@ class Client:
     """The connection of a client, from when it is accepted until `end`.
 
     It waits for its client, unless a request is being answered: for a TLS handshake, a request
-    head, the rest of a body, or the next request. If there are too many connections, the one that
-    has waited longest is closed. A request that is being answered is never cut off.
+    head, the rest of a body, or the next request. It also waits while its client does not read the
+    response. If there are too many connections, the one that has waited longest is closed.
 
     Args:
         close: Closes the connection.
@@ -52,7 +52,7 @@ class Client:
         self._timer: asyncio.TimerHandle | None = None
         _clients.add(self)
         self.wait_for_head()
-        if len(_clients) > _clients_max():
+        if len(_clients) > clients_max():
             next(iter(_waiting))._give_up()
 
     def wait_for_head(self) -> None:
@@ -65,7 +65,7 @@ class Client:
             self._timer = asyncio.get_running_loop().call_later(HEAD_SECONDS, self._give_up)
 
     def wait(self) -> None:
-        """Note that the client is to send more of a body, or its next request."""
+        """Note that the client is to send more of a body or its next request, or to read."""
         self.answer()
         _waiting[self] = None
 
@@ -95,7 +95,8 @@ def descriptors_max() -> int:
     return resource.getrlimit(resource.RLIMIT_NOFILE)[0]
 
 
-def _clients_max() -> int:
+def clients_max() -> int:
+    """Return how many connections of clients `Listener` and `raft_protocol()` keep open."""
     descriptors = descriptors_max()
     return min(descriptors - descriptors // NODE_SHARE, CLIENTS_MAX)
 

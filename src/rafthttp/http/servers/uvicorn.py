@@ -43,6 +43,12 @@ HEAD_SIZE_BYTES_MAX: Final = 64 << 10
 """Largest request head, and largest trailer with chunk heads; uvicorn's limit for h11. With
 httptools it has none: 140 MB of header fields took 2.9 GB of memory and blocked a follower."""
 
+PIPELINED_MAX: Final = 64
+PIPELINED_SIZE_BYTES_MAX: Final = 1 << 20
+"""Requests, and unparsed bytes, that may wait behind an unanswered request; load testers send 16.
+uvicorn reads on after each response, so pausing is no limit. With more, the connection is closed
+without a response, which the client would take for that of its first request (RFC 9112 §9.3.2)."""
+
 _ORDINARY_SIZE_BYTES_MAX: Final = 2048
 """To search more bytes for an upgrade would cost more than to parse head and body one by one."""
 
@@ -99,6 +105,16 @@ class HandOver(_Base):
         self._count_no_longer()
         super().connection_lost(exc)
 
+    def pause_writing(self) -> None:
+        """Note that the connection waits for its client to read."""
+        super().pause_writing()
+        self._note_progress()
+
+    def resume_writing(self) -> None:
+        """Note that the client has read."""
+        super().resume_writing()
+        self._note_progress()
+
     def shutdown(self) -> None:
         """Hand over no more connections, and end open requests: the server stops."""
         self._shutting_down = True
@@ -113,7 +129,9 @@ class HandOver(_Base):
         """Pass data to the parser, but not beyond the head of an upgrade request."""
         if self._held is not None:
             self._held += data
-            if len(self._held) > HELD_SIZE_BYTES_MAX:
+            if len(self._held) > PIPELINED_SIZE_BYTES_MAX:
+                self.transport.abort()
+            elif len(self._held) > HELD_SIZE_BYTES_MAX:
                 self.flow.pause_reading()
             return
         if self._is_ordinary(data):
@@ -121,7 +139,12 @@ class HandOver(_Base):
             super().data_received(data)
             self._note_progress()
             return
+        pieces = 0
         while data:
+            pieces += 1
+            if pieces > PIPELINED_MAX + 1 or self._unparsed_size() > PIPELINED_SIZE_BYTES_MAX:
+                self.transport.abort()
+                return
             cut = self._head_end(data)
             piece, data = data[:cut], data[cut:]
             before = self.cycle
@@ -145,6 +168,22 @@ class HandOver(_Base):
                 self._held = bytearray(data)
                 break
         self._note_progress()
+        self._pace_unread_body()
+
+    def _pace_unread_body(self) -> None:
+        """Read the body of an answered request only once in each event-loop iteration.
+
+        uvicorn drops such a body without a pause, and uvloop reads 8 MB in a row. In chunks of one
+        byte, they would block the event loop for a second.
+        """
+        cycle: Any = self.cycle
+        if cycle is not None and cycle.response_complete and cycle.more_body:
+            self.flow.pause_reading()
+            self.loop.call_soon(self._read_on, cycle)
+
+    def _read_on(self, cycle: object) -> None:
+        if self.cycle is cycle and not self.transport.is_closing():
+            self.flow.resume_reading()
 
     def on_response_complete(self) -> None:
         """Continue with the bytes kept, if the application refused an upgrade."""
@@ -246,6 +285,10 @@ class HandOver(_Base):
     def _head_is_incomplete(self) -> bool:
         raise NotImplementedError
 
+    def _unparsed_size(self) -> int:
+        """Return how many bytes the parser keeps for later; httptools parses all at once."""
+        return 0
+
     def _is_too_much(self, size: int) -> bool:
         """Return whether `size` more bytes make a head too large; h11 checks that itself."""
         del size
@@ -272,7 +315,7 @@ class HandOver(_Base):
             return  # lost, or handed over
         if self._head_is_incomplete():
             client.wait_for_head()
-        elif cycle is None or cycle.more_body or cycle.response_complete:
+        elif cycle is None or cycle.more_body or cycle.response_complete or self.flow.write_paused:
             client.wait()
         else:
             client.answer()
@@ -299,6 +342,9 @@ class RaftH11Protocol(HandOver, H11Protocol):
 
     def _head_is_incomplete(self) -> bool:
         return self.conn.their_state is h11.IDLE and bool(self.conn.trailing_data[0])
+
+    def _unparsed_size(self) -> int:
+        return len(self.conn.trailing_data[0])
 
 
 class _Connection:

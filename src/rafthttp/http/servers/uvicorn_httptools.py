@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 
-from rafthttp.http.servers.uvicorn import HEAD_SIZE_BYTES_MAX, HandOver
+from rafthttp.http.servers.uvicorn import HEAD_SIZE_BYTES_MAX, PIPELINED_MAX, HandOver
 
 if TYPE_CHECKING:
     # The two base classes declare `conn` and `parser` differently; only the common part is used.
@@ -23,9 +23,29 @@ else:
         _in_head = False
         # Bytes that the parser got since it last reported a head, a piece of a body, or the end.
         _held_size = 0
+        # The requests that were unanswered when the last one was pipelined behind them.
+        _earlier = ()
+
+        def connection_lost(self, exc: Exception | None) -> None:
+            """Report this to all requests. uvicorn reports it to the last one only."""
+            for cycle in self._earlier:
+                cycle.disconnected = True
+                cycle.message_event.set()
+            super().connection_lost(exc)
+
+        def send_400_response(self, msg: str) -> None:
+            """Send uvicorn's 400, unless the connection is closed."""
+            if not self.transport.is_closing():
+                super().send_400_response(msg)
 
         def on_message_begin(self) -> None:
-            """Note that a head begins."""
+            """Note that a head begins, and limit the requests that wait."""
+            if self.cycle is not None and not self.cycle.response_complete:
+                cycles = (*self._earlier, self.cycle)
+                self._earlier = [cycle for cycle in cycles if not cycle.response_complete]
+                if len(self._earlier) > PIPELINED_MAX:
+                    self.transport.abort()
+                    raise ConnectionAbortedError  # the only way to stop the parser
             self._in_head = True
             super().on_message_begin()
 

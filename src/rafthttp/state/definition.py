@@ -8,8 +8,10 @@ from collections.abc import Iterator
 from types import GenericAlias
 from typing import Any, ClassVar, Final, get_args, get_origin, get_type_hints
 
+from msgspec.inspect import type_info
+
 from rafthttp.state.methods import Method
-from rafthttp.state.pieces import capture
+from rafthttp.state.pieces import can_split, capture
 from rafthttp.state.schema import Schema
 from rafthttp.state.shapes import describe_object, is_dict
 from rafthttp.state.values import ENCODER, check_type, make_decoder
@@ -57,7 +59,7 @@ class Definition:
             if name in vars(machine.__mro__[-2]):
                 raise TypeError(f"{where} needs another name: StateMachine uses this one")
             origin: Any = get_origin(kind)
-            if dict in getattr(origin, "__bases__", ()) and len(get_args(kind)) == 2:
+            if _is_dict_subclass(origin) and len(get_args(kind)) == 2:
                 # A subclass, such as a sorted dictionary, is written like a dictionary.
                 self.fields[name] = GenericAlias(dict, get_args(kind))
                 check_type(self.fields[name], where)
@@ -67,6 +69,7 @@ class Definition:
             self.fields[name] = kind
             self._defaults[name] = _default(machine, name, kind, where)
         self._decoders = {name: make_decoder(kind) for name, kind in self.fields.items()}
+        self._splits = {name: can_split(type_info(kind)) for name, kind in self.fields.items()}
 
     def schema(self, version: int) -> Schema:
         """Return what a program with this class and version knows."""
@@ -81,7 +84,7 @@ class Definition:
     def capture_fields(self, values: dict[str, Any]) -> Iterator[tuple[str, Any]]:
         """Yield every field with its name. One with many items comes in several pieces."""
         for name in self.fields:
-            for piece in capture(values[name]):
+            for piece in capture(values[name], split=self._splits[name]):
                 yield name, piece
 
     def normalized(self, name: str, value: Any) -> bytes:
@@ -110,6 +113,11 @@ class Definition:
                 values[name].extend(piece)
             seen.add(name)
         return values
+
+
+def _is_dict_subclass(origin: object) -> bool:
+    # `typing.is_typeddict` does not know the `TypedDict` of typing_extensions.
+    return dict in getattr(origin, "__bases__", ()) and not hasattr(origin, "__required_keys__")
 
 
 def _default(machine: type, name: str, kind: Any, where: str) -> Any:

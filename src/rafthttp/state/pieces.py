@@ -7,11 +7,13 @@ encoded at once. A piece of text, bytes and numbers shares them with the state u
 from __future__ import annotations
 
 import itertools
+import sys
 from collections.abc import Iterable, Iterator
 from operator import length_hint
 from typing import Any, Final
 
 import msgspec
+from msgspec import inspect
 
 from rafthttp.state.shapes import is_dict, is_list
 from rafthttp.state.values import ENCODER
@@ -26,12 +28,26 @@ _LENGTH_MAX: Final = 1 << 20
 _IMMUTABLE: Final = frozenset({type(None), bool, int, float, str, bytes})
 
 
-def capture(value: Any, items_max: int = _ITEMS_MAX) -> Iterator[Any]:
+def can_split(info: inspect.Type) -> bool:
+    """Return whether each part of a value has the value's type, so that it can be read alone.
+
+    A part of a `TypedDict` would lack keys, and a part of a list may be shorter than allowed.
+    """
+    if isinstance(info, inspect.Metadata):
+        return can_split(info.type)
+    if isinstance(info, inspect.UnionType):
+        return all(isinstance(one, inspect.NoneType) or can_split(one) for one in info.types)
+    if isinstance(info, inspect.DictType | inspect.ListType):
+        return not info.min_length
+    return isinstance(info, inspect.AnyType)
+
+
+def capture(value: Any, items_max: int = _ITEMS_MAX, *, split: bool = True) -> Iterator[Any]:
     """Yield the value of a field in pieces for `ENCODER`, which later commands do not change."""
-    if not (is_dict(value) or is_list(value)):
+    if not split or not (is_dict(value) or is_list(value)):
         yield value if type(value) in _IMMUTABLE else _encoded(value)
         return
-    items: Iterator[Any] = iter(value.items() if is_dict(value) else value)
+    items: Iterator[Any] = iter(_items(value) if is_dict(value) else value)
     for _ in range(0, max(len(value), 1), items_max):
         taken = itertools.islice(items, items_max)
         piece = dict(taken) if is_dict(value) else list(taken)
@@ -42,6 +58,12 @@ def capture(value: Any, items_max: int = _ITEMS_MAX) -> Iterator[Any]:
             yield from capture(piece, max(len(piece) // (excess + 1), 1))
         else:
             yield piece
+
+
+def _items(value: dict[Any, Any]) -> Iterable[tuple[Any, Any]]:
+    # A `SortedDict` sorts its items when it is restored. Its own iterator is ten times slower.
+    sorted_dict = getattr(sys.modules.get("sortedcontainers"), "SortedDict", None)  # optional
+    return dict[Any, Any].items(value) if type(value) is sorted_dict else value.items()
 
 
 def _encoded(value: object) -> msgspec.Raw:

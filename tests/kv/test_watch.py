@@ -3,7 +3,7 @@
 import asyncio
 import json
 import signal
-from contextlib import aclosing
+from contextlib import AsyncExitStack, aclosing
 from pathlib import Path
 from typing import Any
 
@@ -45,6 +45,19 @@ async def test_a_watch_resumes_on_another_node(services: Any) -> None:
             assert await anext(events) == seen[1]
         async with aclosing(client.watch(after=999)) as events:
             assert (await anext(events)).type == "reset"
+
+
+async def test_a_client_with_a_hundred_watches_can_still_write(services: Any) -> None:
+    async with (
+        services() as (member,),
+        KVClient([member.url], timeout=5) as client,
+        AsyncExitStack() as stack,
+    ):
+        watches = [await stack.enter_async_context(aclosing(client.watch())) for _ in range(101)]
+        for events in watches:
+            assert (await anext(events)).type == "reset"
+        await client.put("a", b"1")
+        assert {(await anext(events)).key for events in watches} == {"a"}
 
 
 async def test_a_quiet_watch_gets_the_last_index_and_ends_without_a_quorum(

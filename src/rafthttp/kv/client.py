@@ -12,6 +12,7 @@ import random
 import uuid
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from ssl import SSLContext
 from typing import Any, Final, Self
 from urllib.parse import quote, urlsplit
@@ -105,12 +106,16 @@ class KVClient:
         self._calls: set[asyncio.Task[httpx.Response]] = set()
         """Requests in progress, also of cancelled callers. Each ends by its own timeout."""
         # `trust_env=False`: do not use a proxy that the environment configures.
-        self._http = httpx.AsyncClient(
+        make_pool = partial(
+            httpx.AsyncClient,
             timeout=_ATTEMPT_TIMEOUT,
             trust_env=False,
-            verify=True if ssl is None else ssl,
+            verify=ssl or httpx.create_ssl_context(trust_env=False),
             headers={} if token is None else {"Authorization": f"Bearer {token}"},
         )
+        self._http = make_pool()
+        # A watch keeps its connection, so watches must not use up those of other requests.
+        self._watches = make_pool(limits=httpx.Limits(max_connections=None))
 
     async def __aenter__(self) -> Self:
         return self
@@ -125,6 +130,7 @@ class KVClient:
             call.cancel()
         await asyncio.gather(*calls, return_exceptions=True)
         await self._http.aclose()
+        await self._watches.aclose()
 
     @property
     def urls(self) -> Sequence[str]:
@@ -320,7 +326,9 @@ class KVClient:
 
     async def _send(self, request: httpx.Request) -> httpx.Response:
         """Send a request, and read the body unless it is the stream of a watch."""
-        response = await self._http.send(request, stream="watch" in request.url.params)
+        is_watch = "watch" in request.url.params
+        pool = self._watches if is_watch else self._http
+        response = await pool.send(request, stream=is_watch)
         if not _is_event_stream(response):
             await response.aread()
         return response

@@ -4,6 +4,7 @@ import asyncio
 import gc
 import os
 import ssl
+import sys
 import threading
 from collections.abc import AsyncGenerator
 from contextlib import aclosing, asynccontextmanager
@@ -38,6 +39,7 @@ from rafthttp import (
 from rafthttp.http import Role, dial_tcp, new_secret, read_secrets, role_key, write_secret
 from rafthttp.http.client import MemberClient
 from rafthttp.http.identity import Identity
+from rafthttp.http.secret_files import shared_secret_file
 from rafthttp.node.forward_messages import decode_answers
 from rafthttp.state.cluster import ClusterState
 
@@ -205,6 +207,34 @@ async def test_threads_share_a_client_whose_own_thread_ends_with_it() -> None:
         del client, calls
         gc.collect()
         await until(lambda: not thread.is_alive())
+
+
+AFTER_THE_MAIN_THREAD = """
+import asyncio, pathlib, sys, threading
+from rafthttp import Client
+client = Client([sys.argv[1]], key_file=sys.argv[2])
+def work():
+    threading.main_thread().join()
+    pathlib.Path(sys.argv[2]).write_text(sys.argv[3])
+    with client.lock("a"):
+        print("held")
+client._background().submit(lambda _: asyncio.sleep(0)).result()  # starts its thread
+threading.Thread(target=work).start()
+"""
+
+
+@pytest.mark.process
+async def test_a_client_works_and_reads_a_new_key_after_the_main_thread_has_ended(
+    tmp_path: Path,
+) -> None:
+    write_secret(tmp_path / "key", new_secret())
+    key = role_key(read_secrets(shared_secret_file())[0], Role.CLIENT)
+    async with lone_node() as node:
+        arguments = ("-c", AFTER_THE_MAIN_THREAD, node.address, tmp_path / "key", key)
+        program = await asyncio.create_subprocess_exec(
+            sys.executable, *arguments, stdout=asyncio.subprocess.PIPE
+        )
+        assert (await program.communicate())[0].strip() == b"held"
 
 
 async def test_clients_and_members_wait_for_a_lock_in_one_queue() -> None:

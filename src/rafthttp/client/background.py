@@ -8,9 +8,9 @@ import selectors
 import sys
 import threading
 from collections.abc import Awaitable, Callable
-from concurrent.futures import Future
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from rafthttp.client.sender import Sender
 from rafthttp.client.settings import Settings
@@ -105,4 +105,18 @@ def _new_loop() -> asyncio.AbstractEventLoop:
         selector: selectors.BaseSelector = selectors.PollSelector()
     else:
         selector = selectors.DefaultSelector()
-    return asyncio.SelectorEventLoop(selector)
+    loop = asyncio.SelectorEventLoop(selector)
+    loop.set_default_executor(_Executor())
+    return loop
+
+
+class _Executor(ThreadPoolExecutor):
+    """Reads keys and certificates, also while other threads outlive the main thread."""
+
+    def submit(self, fn: Callable[..., _T], /, *args: Any, **kwargs: Any) -> Future[_T]:
+        try:
+            return super().submit(fn, *args, **kwargs)
+        except RuntimeError:  # Python closes all executors when the main thread ends
+            future = Future[_T]()
+            future.set_result(fn(*args, **kwargs))
+            return future

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from harness.servers.endpoints import ServerKind, raw_connection, uvicorn_server
-from harness.waiting import until
+from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp.http.servers import accepting
 
 GET = b"GET / HTTP/1.1\r\nHost: x\r\n\r\n"
@@ -58,7 +58,7 @@ def test_a_client_that_reads_nothing_makes_room_and_its_response_ends(
         if scope["method"] == "GET":
             await send({"type": "http.response.body", "body": bytes(16 << 20), "more_body": True})
             while "http.disconnect" not in seen:
-                seen.append((await receive())["type"])
+                seen.append((await asyncio.wait_for(receive(), TIMEOUT_SECONDS))["type"])
         await send({"type": "http.response.body"})
 
     async def scenario() -> None:

@@ -61,7 +61,7 @@ def test_a_leader_that_stepped_down_is_not_shown_although_others_still_name_it()
 @pytest.mark.parametrize(
     ("health", "fields", "reason"),
     [
-        (c_is_seen(0.1, 12_000), {}, "catching up: 12,000 entries behind"),
+        (c_is_seen(0.1, 12_000), {}, "behind by 12,000: it is catching up"),
         (c_is_seen(4, 7), {}, "has not replied to the leader for 4.0 s"),
         (c_is_seen(None, 7), {}, "has not replied to the leader yet"),
         (ClusterHealth(False, 1, (), {C: 41}), {}, "differs from the others' since entry 42"),

@@ -142,6 +142,8 @@ def test_the_page_follows_a_cluster_through_failures(
     expect(behind).to_have_text(re.compile("^[1-9]"))
     expect(row(page, first)).to_contain_text("it is catching up, or its disk is slow")
     expect(row(page, other)).to_contain_text("needed for the quorum")
+    metrics = servers.http.get(f"{servers.leader().url}/metrics").text
+    assert "raft_autopilot_failure_tolerance 0.0" in metrics
     page.screenshot(path=tmp_path / "behind.png", full_page=True)
     write_faults(faults, ServerFaults(clock_offset_seconds=3600))
     expect(behind).to_have_text("0")

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, fields
 from typing import Final, NamedTuple, Protocol
@@ -56,6 +57,10 @@ _CHANGE_SECONDS: Final = 10.0
 
 _DIAL_SECONDS: Final = 3.0
 """For a last attempt to reach a dead server: time for two retransmissions of a SYN."""
+
+_OVERDUE_SECONDS: Final = 2.0
+"""A healthy member has every entry that was committed this long ago. One whose disk hangs still
+replies to heartbeats, but is of no use for a quorum."""
 
 _VOTERS_LEFT_MIN: Final = 3
 """With three healthy voters, a cluster survives the loss of one."""
@@ -243,6 +248,10 @@ class Autopilot:
         self._threshold = config.contact_threshold(heartbeat_timeout)
         self._counter = self._new_counter()
         self._term: Term = 0
+        self._commits: deque[tuple[float, Index]] = deque()
+        """The time and the commit index of recent checks."""
+        self._due: Index = 0
+        """How much of the log a healthy member has."""
         self._goals: dict[ServerID, Index] = {}
         """How much of the log a joining server must have before it gets its vote."""
         self._answering: set[ServerID] = set()
@@ -310,7 +319,11 @@ class Autopilot:
             await asyncio.sleep(self._config.update_interval)
 
     async def _count_health(self) -> None:
-        self._counter_of_term().update(self._now(), self._members())
+        now, commits = self._now(), self._commits
+        commits.append((now, self._raft.commit_index))
+        while now - commits[0][0] >= max(_OVERDUE_SECONDS, self._threshold):
+            _, self._due = commits.popleft()
+        self._counter_of_term().update(now, self._members())
 
     async def _make_change(self) -> None:
         """Make the first change that is possible now.
@@ -423,8 +436,8 @@ class Autopilot:
             if progress is None:
                 progress = PeerProgress(0, now)
             lag = max(0, raft.commit_index - progress.match_index)
-            heard = progress.match_index > 0
-            members.append(MemberContact(*server, progress.contact, heard, lag))
+            heard, is_overdue = progress.match_index > 0, progress.match_index < self._due
+            members.append(MemberContact(*server, progress.contact, heard, lag, is_overdue))
         return members
 
     def _now(self) -> float:

@@ -65,6 +65,7 @@ class MemberContact(NamedTuple):
         contact: time of its last answer, on the event loop's clock.
         heard: whether it has answered this leader at all.
         lag: how many log entries it is behind.
+        is_overdue: whether it lacks an entry that was committed long ago.
     """
 
     id: ServerID
@@ -73,6 +74,7 @@ class MemberContact(NamedTuple):
     contact: float
     heard: bool
     lag: int
+    is_overdue: bool = False
 
 
 @dataclass(slots=True)
@@ -146,7 +148,7 @@ class HealthCounter:
 
     def _is_healthy(self, now: float, member: MemberContact) -> bool:
         recent = now - member.contact <= self._threshold
-        return member.heard and recent and member.lag <= self._lag_max
+        return member.heard and recent and member.lag <= self._lag_max and not member.is_overdue
 
     def _has_quorum(self, since: float | None, members: Sequence[MemberContact]) -> bool:
         voters = [member for member in members if member.suffrage is Suffrage.VOTER]

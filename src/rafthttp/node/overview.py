@@ -12,7 +12,7 @@ from typing import Final
 from msgspec import Struct
 
 from rafthttp.node.health import ClusterHealth, ServerHealth
-from rafthttp.node.report import OVERDUE_SECONDS, Report
+from rafthttp.node.report import Report
 from rafthttp.node.settings import NO_ADDRESS
 from rafthttp.raft.runtime.leader_history import LeaderTerm
 from rafthttp.raft.types import Configuration, ServerID
@@ -134,12 +134,11 @@ def make_overview(
     reports = {name: one.report for name, one in heard.items() if one.report and not one.error}
     term, leader = _leader(reports)
     health = heard[leader].health if leader is not None and leader in reports else None
-    recent = None if leader is None or health is None else reports[leader].recent_entries
     seen = {} if health is None else {one.id: one for one in health.servers}
     verdicts: dict[ServerID, tuple[bool | None, str | None]] = {}
     for server in configuration:
         name = server.id
-        verdicts[name] = _verdict(name, heard[name], seen.get(name), leader, recent)
+        verdicts[name] = _verdict(name, heard[name], seen.get(name), leader)
         if health is not None and name in health.differing:
             index = health.differing[name] + 1
             verdicts[name] = False, f"its state differs from the others' since entry {index:,}"
@@ -190,21 +189,15 @@ def _leader(reports: Mapping[str, Report]) -> tuple[int, str | None]:
 
 
 def _verdict(
-    name: str, heard: Heard, contact: ServerHealth | None, leader: str | None, recent: int | None
+    name: str, heard: Heard, contact: ServerHealth | None, leader: str | None
 ) -> tuple[bool | None, str | None]:
-    """Return whether a member is healthy, and the most specific reason or remark.
-
-    `recent` is the leader's `Report.recent_entries`.
-    """
+    """Return whether a member is healthy, and the most specific reason or remark."""
     report = heard.report
     problem = heard.error or (_own_problem(report, leader) if report else None)
     if problem is None and contact is not None and not contact.healthy:
         problem = _contact_problem(contact)
     if problem is not None:
         return False, problem
-    # A member whose disk hangs still replies to heartbeats, but is of no use for a quorum.
-    if contact is not None and recent is not None and contact.lag > recent:
-        return False, f"over {OVERDUE_SECONDS} s behind: it is catching up, or its disk is slow"
     if report is None:
         known = contact is not None or name == leader
         return known or None, "sends no reports: a member in Go, or another release"
@@ -233,7 +226,7 @@ def _contact_problem(contact: ServerHealth) -> str:
         return "has not replied to the leader yet"
     if contact.last_contact >= 1 or not contact.lag:
         return f"has not replied to the leader for {contact.last_contact:.1f} s"
-    return f"catching up: {contact.lag:,} entries behind"
+    return f"behind by {contact.lag:,}: it is catching up, or its disk is slow"
 
 
 def _headline(servers: Sequence[ServerOverview]) -> str:

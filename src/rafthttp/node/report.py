@@ -21,8 +21,6 @@ from rafthttp.raft.types import State
 SAMPLE_SECONDS: Final = 1.0
 _SAMPLES: Final = 5
 """The load is that of the last five seconds: steady enough to read, and still current."""
-OVERDUE_SECONDS: Final = 2
-"""A healthy member has every entry that is older than this. It normally takes milliseconds."""
 
 
 class Times(Struct, frozen=True):
@@ -43,7 +41,6 @@ class Report(Struct, frozen=True):
         snapshot_error: why its last snapshot failed.
         snapshot_receiving_size: the size of a snapshot that it is receiving now.
         disk_free_bytes: None without a data directory.
-        recent_entries: how many entries of its log may be younger than `OVERDUE_SECONDS`.
         commits_per_second: the entries that it committed as the leader.
         commit_time: None without recent commits.
         store_logs: the time of a flush to its disk; None without recent writes.
@@ -64,7 +61,6 @@ class Report(Struct, frozen=True):
     snapshot_receiving_bytes: int | None = None
     snapshot_receiving_size: int | None = None
     disk_free_bytes: int | None = None
-    recent_entries: int | None = None
     commits_per_second: float = 0.0
     commit_time: Times | None = None
     store_logs: Times | None = None
@@ -73,7 +69,6 @@ class Report(Struct, frozen=True):
 class _Sample(NamedTuple):
     time: float
     leads: bool
-    last_index: int
     commits: Sequence[int]
     flushes: Sequence[int]
 
@@ -109,7 +104,6 @@ class Reporter:
         raft, old, new = self._raft, self._samples[0], self._counts()
         if new.leads:  # the load of a new leader begins with its election
             old = next((one for one in reversed(self._samples) if not one.leads), old)
-        due = [one.last_index for one in self._samples if new.time - one.time >= OVERDUE_SECONDS]
         commits = [now - then for now, then in zip(new.commits, old.commits, strict=True)]
         flushes = [now - then for now, then in zip(new.flushes, old.flushes, strict=True)]
         leader, stats = raft.leader_with_id(), raft.stats()
@@ -122,7 +116,6 @@ class Reporter:
             "last_index": raft.last_index,
             "snapshot_index": stats["last_snapshot_index"],
             "disk_free_bytes": self.disk_free_bytes(),
-            "recent_entries": max(0, new.last_index - due[-1]) if due else None,
             "commits_per_second": sum(commits) / max(new.time - old.time, SAMPLE_SECONDS),
             "commit_time": times(commits),
             "store_logs": times(flushes),
@@ -140,9 +133,7 @@ class Reporter:
         metrics = self._raft.metrics()
         commits, flushes = metrics.commit_time.counts, metrics.store_logs.counts
         leads = self._raft.state is State.LEADER
-        return _Sample(
-            time.monotonic(), leads, self._raft.last_index, tuple(commits), tuple(flushes)
-        )
+        return _Sample(time.monotonic(), leads, tuple(commits), tuple(flushes))
 
 
 def times(counts: Sequence[int]) -> Times | None:

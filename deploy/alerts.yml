@@ -10,6 +10,14 @@ groups:
           summary: "No server of the cluster {{ $labels.job }} is known to lead"
           description: Nothing can be written. Start more than half of the voters, and let them reach each other.
 
+      - alert: RaftSeveralLeaders
+        expr: sum by (job) (raft_is_leader) > 1
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "The servers of {{ $labels.job }} are more than one cluster"
+          description: Clients write to different states. Back up each leader, and stop the servers of the wrong cluster.
+
       - alert: RaftNoFailureTolerance
         expr: max by (job) (raft_autopilot_failure_tolerance) == 0
         for: 5m

@@ -19,6 +19,18 @@ tests:
         eval_time: 1h
         exp_samples: [{labels: '{job="bad"}', value: 1}]
 
+  - name: RaftSeveralLeaders
+    interval: 1m
+    input_series:
+      - {series: 'raft_is_leader{job="bad",instance="a"}', values: '1x90'}
+      - {series: 'raft_is_leader{job="bad",instance="b"}', values: '1x90'}
+      - {series: 'raft_is_leader{job="good",instance="a"}', values: '1x60 0x30'}
+      - {series: 'raft_is_leader{job="good",instance="b"}', values: '0x59 1x30'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftSeveralLeaders",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
   - name: RaftNoFailureTolerance
     interval: 1m
     input_series:

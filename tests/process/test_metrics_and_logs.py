@@ -22,7 +22,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from harness.pages import assert_shows, block
 from harness.servers.load import writing
 from harness.servers.ports import free_ports
-from harness.servers.processes import ServeCluster, ServeProcess, serve_cluster
+from harness.servers.processes import ServeCluster, ServeProcess, run_cli, serve_cluster
 from harness.waiting import wait_until
 
 ROOT = Path(__file__).parents[2]
@@ -196,6 +196,17 @@ def break_a_disk(cluster: ServeCluster) -> None:
     with suppress(httpx.TransportError):
         cluster.http.put(f"{node.url}/kv/large", content=bytes(500_000))
     wait_for_line(cluster, "has stopped serving")
+
+
+@pytest.mark.parametrize(("timeout", "text"), [(0, "must be above 0"), (1, "cannot listen")])
+def test_the_error_that_ends_a_server_is_json_too(
+    servers: ServeCluster, timeout: int, text: str
+) -> None:
+    options = f"--listen={servers.nodes[0].address}", f"--timeout={timeout}"
+    ended = run_cli("serve", "--id=n9", "--in-memory", "--log-format=json", *options)
+    line = json.loads(ended.stderr)
+    assert (ended.returncode, line["level"], line["node"]) == (1, "ERROR", "n9")
+    assert text in line["message"]
 
 
 def test_a_bad_night_logs_every_documented_line(servers: ServeCluster) -> None:

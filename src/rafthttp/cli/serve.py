@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import ipaddress
 import logging
+from collections.abc import Callable
 from dataclasses import dataclass
+from functools import wraps
 from pathlib import Path
 from typing import Annotated, Final
 
 import typer
 
+from rafthttp import RaftHttpError
 from rafthttp.admin import LogFormatter
 from rafthttp.admin.access import Network
 from rafthttp.cli.options import SecretFile
-from rafthttp.cli.output import CommandFailedError
+from rafthttp.cli.output import CommandFailedError, ExitCode
 from rafthttp.cli.plain import parse_address
 from rafthttp.cli.tls import CERT_HELP, KEY_HELP, read_tls
 from rafthttp.http import TLSFiles, Tokens
@@ -65,6 +68,26 @@ class ServeOptions:
         return "http" if self.tls is None else "https"
 
 
+def _logging_errors(command: Callable[..., None]) -> Callable[..., None]:
+    """If the log is JSON, log the error that ends a command. Otherwise the caller prints it."""
+
+    @wraps(command)
+    def run(**options: object) -> None:
+        try:
+            command(**options)
+        except RaftHttpError as error:
+            if options["log_format"] != "json":
+                raise
+            # A wrong option ends the command before it has set up the log.
+            _log_to_stderr(str(options["node_id"]), "json", verbose=False)
+            logging.getLogger("rafthttp.serve").error("%s", error)
+            code = error.code if isinstance(error, CommandFailedError) else ExitCode.FAILED
+            raise typer.Exit(code) from None
+
+    return run
+
+
+@_logging_errors
 def serve(
     node_id: Annotated[
         str,

@@ -133,6 +133,7 @@ async def test_a_refused_command_changes_no_file(
         await fails("cannot write", "backup", tmp_path / "missing" / "backup", *asked)
         (tmp_path / "link").symlink_to(key)
         await fails("not a regular file", "backup", tmp_path / "link", *asked)
+        await fails("name a file", "backup", "-", *asked, code=2)
         await fails("in use", "inspect", tmp_path / "n1")
         await fails("the members are n1, n2", "remove", "n9", *asked)
         await nodes.stop(1)
@@ -152,6 +153,8 @@ async def test_a_refused_command_changes_no_file(
     file.write_bytes(whole[:-1])
     await fails("cut short", "inspect", file)
     await fails("cut short", *restore)
+    with pytest.raises(RaftHttpError, match="did not finish"):
+        await Node(Ledger, data_dir=tmp_path / "new").start()
     file.write_bytes(whole)
     assert await run(*restore) == 0
 
@@ -175,6 +178,28 @@ async def test_a_member_that_is_behind_catches_up_before_its_backup(tmp_path: Pa
         assert await backup == 0
     with (tmp_path / "backup").open("rb") as file:
         assert read_backup(file).index >= index
+
+
+@pytest.mark.slow
+async def test_a_backup_replaces_no_newer_one_and_none_of_another_cluster(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file = tmp_path / "backup"
+    async with TypedNodes(tmp_path, Ledger) as nodes:
+        await nodes.running[2].call(Ledger.add, "first")
+        assert await run("backup", file, *at(nodes.running[2], tmp_path)) == 0
+        await nodes.stop(2)
+        await nodes.running[0].call(Ledger.add, "second")
+        assert await run("backup", file, *at(nodes.running[0], tmp_path)) == 0
+        newest = file.read_bytes()
+        await nodes.stop(0)
+        await nodes.stop(1)
+        assert await run("backup", file, "--stale", *at(await nodes.start(2), tmp_path)) == 1
+        assert "this member is only at" in capsys.readouterr().err
+    async with TypedNodes(tmp_path / "empty", Ledger, 1) as nodes:
+        assert await run("backup", file, *at(nodes.running[0], tmp_path / "empty")) == 1
+    assert "has a backup of the cluster" in capsys.readouterr().err
+    assert file.read_bytes() == newest
 
 
 async def test_a_backup_that_the_member_gives_up_leaves_no_file(

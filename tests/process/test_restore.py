@@ -1,9 +1,11 @@
 """Restore a cluster of processes: with a crash, beside old members, and with a gigabyte."""
 
+import json
 import os
 import pty
 import random
 import re
+import shutil
 import subprocess
 import time
 from contextlib import suppress
@@ -13,6 +15,7 @@ import pytest
 
 from harness.servers.processes import ServeCluster, ServeProcess, command, run_cli
 from harness.waiting import wait_until
+from rafthttp import cli
 
 
 def restore_arguments(cluster: ServeCluster, file: Path) -> list[str]:
@@ -47,24 +50,68 @@ def test_a_restore_survives_old_members_and_a_killed_leader(
     cluster.start(first)
     for node in others:
         cluster.start(node, "--data-dir", str(node.data_dir.with_suffix(".old")))
-    wait_until(lambda: all((cluster.status(node) or {}).get("leader") for node in cluster.nodes))
+    wait_until(lambda: all((cluster.status(node) or {}).get("leader") for node in others))
     put(others[0], b"of the old cluster")
     wait_until(lambda: any("belongs to the cluster" in node.output() for node in others))
-    assert get(first) == b"saved"
-    assert len((cluster.status(first) or {})["servers"]) == 1
-    put(first, b"of the new cluster")
+    wait_until(lambda: "belongs to the cluster" in first.output())
+    assert "restored from a backup" in cluster.http.get(f"{first.url}/readyz").text
+    status = cluster.status(first) or {}
+    assert (status["leader"], len(status["servers"])) == (None, 1)
 
     for node in others:
         node.kill()
     for node in others:
         cluster.start(node)
     wait_until(lambda: any(any(node.data_dir.glob("snapshots/*")) for node in others), "it sends")
+    assert get(first) == b"saved"
+    put(first, b"of the new cluster")
     first.kill()
     cluster.start(first)
     cluster.wait_until_whole()
     first.kill()
     cluster.wait_until_whole()
     assert [get(node) for node in others] == 2 * [b"of the new cluster"]
+
+
+def test_two_restored_servers_wait_until_one_is_emptied(
+    cluster: ServeCluster, tmp_path: Path
+) -> None:
+    def readiness(node: ServeProcess) -> str:
+        return cluster.http.get(f"{node.url}/readyz").text if cluster.status(node) else ""
+
+    leader, file = cluster.leader(), tmp_path / "backup"
+    cluster.http.put(f"{leader.url}/kv/k", content=b"saved").raise_for_status()
+    assert cluster.administer("backup", leader, str(file)).returncode == 0
+    restore_arguments(cluster, file)
+    first, second, _ = cluster.nodes
+    for node in (first, second):  # without address and members, the command can check nothing
+        assert cli.run(["restore", str(file), f"--data-dir={node.data_dir}", "--id", node.id]) == 0
+    for node in cluster.nodes:
+        cluster.start(node, "--server-stabilization-time", "3600")
+    wait_until(lambda: all("belongs to the cluster" in readiness(one) for one in (first, second)))
+    assert not any((cluster.status(node) or {}).get("leader") for node in cluster.nodes)
+
+    first.kill()
+    shutil.rmtree(first.data_dir)
+    cluster.start(first)
+    wait_until(lambda: "the only copy" in readiness(second))
+    second.kill()
+    cluster.start(second)
+    cluster.wait_until_whole()
+    assert cluster.http.get(f"{first.url}/kv/k").content == b"saved"
+
+
+def test_servers_that_were_each_recovered_alone_report_the_conflict(
+    cluster: ServeCluster, tmp_path: Path
+) -> None:
+    for node in cluster.nodes:
+        node.kill()
+    left, peers = cluster.nodes[:2], tmp_path / "peers.json"
+    for node in left:
+        peers.write_text(json.dumps([{"id": node.id, "address": node.address}]))
+        assert cli.run(["recover", f"--data-dir={node.data_dir}", f"--servers={peers}"]) == 0
+        cluster.start(node)
+    wait_until(lambda: all((cluster.status(node) or {}).get("conflict") for node in left))
 
 
 def peak_mb(pid: int) -> int:

@@ -14,6 +14,8 @@ from rafthttp.cli.administrator import SNAPSHOT_SECONDS, administer, administrat
 from rafthttp.cli.output import CommandFailedError, ExitCode, out, size_text
 from rafthttp.cli.plain import Parser
 from rafthttp.cli.progress import progress_bar
+from rafthttp.raft import BackupInfo, read_backup
+from rafthttp.raft.errors import CorruptSnapshotError
 
 
 def parser() -> Parser:
@@ -35,6 +37,8 @@ def parser() -> Parser:
 def run(options: Namespace) -> None:
     """Fetch the backup from one member."""
     path: Path = options.file
+    if str(path) == "-":
+        raise CommandFailedError("a backup cannot go to stdout: name a file", ExitCode.USAGE)
     try:
         with _replacing(path) as file, progress_bar("Backing up") as advance:
             info = administer(
@@ -43,12 +47,32 @@ def run(options: Namespace) -> None:
                     member, file, options.timeout, stale=options.stale, on_progress=advance
                 ),
             )
+            _check_replaceable(path, info)
     except OSError as error:
         raise CommandFailedError(f"cannot write {path}: {error.strerror}") from None
     except CommandFailedError as error:
         advice = "; --stale needs no quorum" if error.code == ExitCode.NOT_HEALTHY else ""
         raise CommandFailedError(f"{error}. No backup was written{advice}", error.code) from None
     out(f"Wrote {path} ({size_text(path.stat().st_size)}): the state at entry {info.index}")
+
+
+def _check_replaceable(path: Path, new: BackupInfo) -> None:
+    """Keep a backup that may have the last copy of writes which the new one lacks.
+
+    A cluster that lost all its disks forms again, empty, and the nightly job still runs.
+    """
+    try:
+        with path.open("rb") as file:
+            old = read_backup(file)
+    except (FileNotFoundError, CorruptSnapshotError):
+        return
+    if old.cluster_id != new.cluster_id:
+        found = f"a backup of the cluster {old.cluster_id}, and this is {new.cluster_id}"
+    elif old.index > new.index:
+        found = f"the state at entry {old.index}, and this member is only at {new.index}"
+    else:
+        return
+    raise CommandFailedError(f"{path} has {found}: move it away, or name another file")
 
 
 @contextmanager

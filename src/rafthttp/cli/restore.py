@@ -1,7 +1,8 @@
 """`rafthttp restore`: begin a new cluster from a backup, in the data directory of one server.
 
 Two restored servers would be two clusters, and so would a restored server beside running members.
-This module refuses both.
+This module refuses both early, if it gets the list of members. The server checks again when it
+starts (`node/only_voter.py`).
 """
 
 from __future__ import annotations

@@ -45,9 +45,9 @@ async def find_cluster(
         own = introduction()
         others = {*own.members, *dialled_by()} - {own.address}
         async with asyncio.TaskGroup() as group:
-            asked = {at: group.create_task(_ask(layer, at)) for at in sorted(others)}
+            asked = {at: group.create_task(ask(layer, at)) for at in sorted(others)}
             # Nobody else may ask this server, and it has to know that its own address is served.
-            group.create_task(_ask(layer, own.address))
+            group.create_task(ask(layer, own.address))
         answers = {at: task.result() for at, task in asked.items()}
         step = formation.next_step(introduction(), answers)
         if not isinstance(step, Wait):
@@ -56,7 +56,7 @@ async def find_cluster(
         await asyncio.sleep(PAUSE_SECONDS * random.uniform(0.5, 1.5))  # noqa: S311 - no secret
 
 
-async def _ask(layer: Layer, address: ServerAddress) -> Introduction | str:
+async def ask(layer: Layer, address: ServerAddress) -> Introduction | str:
     """Return what a server says of itself, or in words why it says nothing."""
     try:
         said = await layer.introduce(address, ANSWER_SECONDS)

@@ -19,15 +19,16 @@ from rafthttp.node.formation import Adopt, FirstConfiguration, Introduction, Joi
 from rafthttp.node.join_cluster import end_join, join
 from rafthttp.node.lifetime import cancel
 from rafthttp.node.notes import Notes
+from rafthttp.node.only_voter import announce, wait_until_empty
 from rafthttp.node.stores import Stores
 from rafthttp.raft.bootstrap import bootstrap_cluster, has_existing_state
-from rafthttp.raft.cluster_id import CLUSTER_ID, finish_recovery
+from rafthttp.raft.cluster_id import CLUSTER_ID, RESTORE, RESTORE_BEGUN, finish_recovery
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import DataDirectoryError, MembershipError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.status import LatestConfiguration
 from rafthttp.raft.transport.network import NetworkTransport
-from rafthttp.raft.types import Configuration, Server, ServerAddress, ServerID, State
+from rafthttp.raft.types import Configuration, LogPosition, Server, ServerAddress, ServerID, State
 
 _log = logging.getLogger("rafthttp.node")
 
@@ -44,6 +45,7 @@ class Membership:
             runs alone.
         notes: What the node remembers.
         has_state: Whether its stores have the state of a member.
+        is_restoring: Whether that state is a backup that no other listed server has yet.
 
     Attributes:
         has_state: A node without state may be a voter that lost its disk. It may have voted in the
@@ -61,12 +63,15 @@ class Membership:
         notes: Notes,
         *,
         has_state: bool,
+        is_restoring: bool = False,
     ) -> None:
         self._id = server_id
         self._address = address
         self._members = members
         self.notes = notes
         self.has_state = has_state
+        self.is_restoring = is_restoring
+        self._others = [member for member in members if member != address]
         self.is_joining = False
         self.error: str | None = None
         self._task: asyncio.Task[None] | None = None
@@ -88,9 +93,17 @@ class Membership:
         """Read what the stores say. A node that runs alone gets its first state.
 
         Raises:
-            DataDirectoryError: There are snapshots, but no log.
+            DataDirectoryError: There are snapshots, but no log; or a restore did not finish.
         """
         server_id = config.local_id
+        restore = stores.log.get(RESTORE)
+        if restore == RESTORE_BEGUN:
+            raise DataDirectoryError(
+                f"the restore into {stores.location} did not finish, so {server_id} would begin a"
+                " cluster without the data. Empty the directory, and restore again"
+            )
+        if restore is not None and len(members) == 1:
+            stores.log.set({RESTORE: None})
         finish_recovery(stores.log, stores.snapshots)
         if not members and not has_existing_state(stores.log, stores.snapshots):
             stores.log.set({CLUSTER_ID: uuid.uuid4().hex.encode()})
@@ -107,7 +120,8 @@ class Membership:
                 " its votes, and must not serve with them. Restore the log (raft.db), or delete the"
                 " snapshots too and let the node join its cluster again"
             )
-        return cls(server_id, address, members, notes, has_state=has_state)
+        restoring = restore is not None and len(members) > 1
+        return cls(server_id, address, members, notes, has_state=has_state, is_restoring=restoring)
 
     def start(
         self,
@@ -122,18 +136,20 @@ class Membership:
         self._raft, self._layer, self._transport, self._timeout = raft, layer, transport, timeout
         self.notes.write_through(raft)
         latest = raft.get_configuration()
-        server = latest.configuration.get(self._id)
         if not self.has_state:
             work = self._find_cluster(introduction)
+        elif self.is_restoring:
+            work = self._begin_restored_cluster(raft)
         elif self.notes.pending:
             work = self._join((*self.notes.pending, *self._members))  # a stop interrupted it
         elif not self.is_member(latest):
             _log.warning("%s", self._has_left_text)
             return
-        elif self._members and server is not None and server.address != self._address:
-            _log.info("%s: has moved from %s to %s", self._id, server.address, self._address)
+        elif self._has_moved(latest):
             work = self._join(self._members)
         else:
+            if self._others:
+                self._task = asyncio.create_task(announce(raft, layer, self._others))
             return
         self.is_joining = True
         self._task = asyncio.create_task(work)
@@ -189,7 +205,8 @@ class Membership:
         """Why this running node cannot serve a cluster's state, and what to do; None if it can."""
         assert self._raft is not None, "`start` comes first"
         latest = self._raft.get_configuration()
-        if self.is_joining and not (self.has_state and self.is_member(latest)):
+        takes_part = self.has_state and not self.is_restoring and self.is_member(latest)
+        if self.is_joining and not takes_part:
             return f"{self._id} is not a member yet: {self.error or 'it has just started'}"
         if not self.is_member(latest):
             return self._has_left_text
@@ -236,6 +253,27 @@ class Membership:
             first.cluster_id,
             ", ".join(server.id for server in first.servers if server.id != self._id) or "nobody",
         )
+
+    async def _begin_restored_cluster(self, raft: Raft) -> None:
+        """Lead once no listed server can belong to another cluster; the others then join."""
+        await wait_until_empty(self._layer, self._others, self._on_wait)
+        # This comes first: once another server has joined, a restart could never pass the check.
+        await raft.write_values({RESTORE: None})
+        await raft.readmit(LogPosition(0, 0))  # it has forgotten no vote
+        _log.info("%s: begins cluster %s from a backup", self._id, self._layer.cluster_id)
+        if self._has_moved(raft.get_configuration()):
+            await self._join(self._members)
+        self.is_joining, self.error = False, None
+        await announce(raft, self._layer, self._others)
+        self.is_restoring = False
+
+    def _has_moved(self, latest: LatestConfiguration) -> bool:
+        """Return whether the configuration has this node at another address, and log that."""
+        server = latest.configuration.get(self._id)
+        if not self._members or server is None or server.address == self._address:
+            return False
+        _log.info("%s: has moved from %s to %s", self._id, server.address, self._address)
+        return True
 
     def _on_wait(self, reason: str) -> None:
         if reason != self.error:

@@ -561,7 +561,7 @@ class Node(NodeStatus, Generic[M]):
                 stores.snapshots,
                 transport,
                 forward_read=leader_client.read_index,
-                serving=membership.has_state,
+                serving=membership.has_state and not membership.is_restoring,
             )
             on_failure.pop_all()  # from now on the server closes its stores and its transport
         self._running = running = RunningNode(

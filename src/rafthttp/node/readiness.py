@@ -11,6 +11,7 @@ from typing import Final
 
 from rafthttp.http.messages import Response, text_response
 from rafthttp.http.probes import HEALTH
+from rafthttp.node.only_voter import is_only_voter
 from rafthttp.node.running import RunningNode
 from rafthttp.raft.errors import NotLeaderError, RaftError
 from rafthttp.raft.types import State
@@ -51,6 +52,10 @@ async def _why_not_ready(running: RunningNode) -> str | None:
     obstacle = running.membership.obstacle
     if obstacle is not None:
         return obstacle
+    if running.membership.is_restoring and is_only_voter(raft):
+        return (
+            f"{raft.id} has the only copy of a restored backup: wait until the others have joined"
+        )
     try:
         # This node reaches a leader, the leader reaches a majority, and the state here is current.
         await running.requests.read_index(READ_SECONDS)

@@ -28,6 +28,12 @@ RECOVERY: Final = b"Recovery"
 """Stable key of the last recovery: msgpack [old id, new id, term, index, configuration]. An id that
 does not exist is an empty text."""
 
+RESTORE: Final = b"Restore"
+"""Stable key that exists from the start of a restore until the restored server may lead a cluster.
+Its value is `RESTORE_BEGUN` until the whole backup is on disk, and then `RESTORE_WRITTEN`."""
+RESTORE_BEGUN: Final = b"begun"
+RESTORE_WRITTEN: Final = b"written"
+
 _DIGITS: Final = 32
 
 

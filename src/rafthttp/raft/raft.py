@@ -7,7 +7,7 @@ import logging
 import random
 import time
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, BinaryIO
 
 from rafthttp.raft.config import Config, ReloadableConfig, check_advertised
@@ -93,7 +93,7 @@ class Raft(RaftMembers):
                 `read_index` raises NotLeaderError on followers.
             serving: if False, the server refuses every RPC until `readmit` is called. Use this for
                 a server that has no state and may have been a voter before: it no longer knows its
-                votes and what it acknowledged (S62).
+                votes and what it acknowledged (S62). With state, it does not campaign meanwhile.
             rng: the random generator for election timeouts. The system's by default.
             wall_ns: the clock for `Log.appended_at_ns`, in nanoseconds since the Unix epoch.
 
@@ -111,6 +111,9 @@ class Raft(RaftMembers):
         raft = cls(config, transport)
         raft._log_store = log_store
         state = await restore_and_load(config, fsm, log_store, snapshot_store)
+        if not serving and state.last_index:
+            beyond_log = LogPosition(state.hard_state.term, state.last_index + 1)
+            state = replace(state, votes_from=max(state.votes_from, beyond_log))
         raft._driver = Driver(
             config,
             fsm,

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import BinaryIO, Final
 
 from rafthttp.raft.backup_file import BackupInfo, read_backup
-from rafthttp.raft.cluster_id import CLUSTER_ID
+from rafthttp.raft.cluster_id import CLUSTER_ID, RESTORE, RESTORE_BEGUN, RESTORE_WRITTEN
 from rafthttp.raft.config import check_advertised
 from rafthttp.raft.core.ready import HardState
 from rafthttp.raft.errors import CantBootstrapError
@@ -49,6 +49,7 @@ def restore_backup(
     """Make a stopped server without data the only member of a new cluster with a backup's state.
 
     Call this for one server, and let the others join it. Blocks until everything is on disk.
+    If this fails, a `Node` refuses the empty stores until a restore succeeds.
 
     The old cluster went on after the backup, and gave out log indexes as the fences of locks. So
     the new log begins at the present time in microseconds, above every index that a cluster with
@@ -62,8 +63,8 @@ def restore_backup(
         on_progress: gets the bytes of the state that are written, and those in total.
 
     Raises:
-        CantBootstrapError: the stores have data, or the clock is behind. Nothing was changed.
-        CorruptSnapshotError: the backup is damaged. Nothing was changed.
+        CantBootstrapError: the stores have data, or the clock is behind. Nothing was restored.
+        CorruptSnapshotError: the backup is damaged. Nothing was restored.
         StorageError: the disk failed. Empty the stores, and restore again.
     """
     check_advertised(server.address)
@@ -78,6 +79,7 @@ def restore_backup(
         done += len(piece)
         on_progress(done, info.size)
 
+    log_store.set({RESTORE: RESTORE_BEGUN})
     try:
         target.open()
         info = read_backup(file, write)
@@ -86,9 +88,11 @@ def restore_backup(
         meta = target.close()
     finally:
         target.cancel()
-    # After a crash before this write, a node refuses to start: it has a snapshot and no vote. After
-    # a crash behind it, the start does the rest.
+    # After a crash before this write, a node refuses to start. After a crash behind it, the start
+    # does the rest.
     vote = stored_state.encode_hard_state(HardState(_FIRST_TERM, None))
-    log_store.set({CLUSTER_ID: cluster_id.encode(), stored_state.HARD_STATE: vote})
+    log_store.set(
+        {CLUSTER_ID: cluster_id.encode(), stored_state.HARD_STATE: vote, RESTORE: RESTORE_WRITTEN}
+    )
     stored_state.reset_log(log_store, meta)
     return Restored(info, index, cluster_id)

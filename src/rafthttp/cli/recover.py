@@ -49,7 +49,10 @@ def recover(
     """Change the members of a stopped node, after most members are lost for good."""
     configuration = read_config_json(servers)
     for number, server in enumerate(configuration):
-        parse_address(server.address, f"{servers}: [{number}].address")
+        try:
+            parse_address(server.address, f"{servers}: [{number}].address")
+        except CommandFailedError as error:  # the file is wrong, not the command line
+            raise CommandFailedError(str(error)) from None
     with closing(SqliteStore.open(data_dir, None)) as store:
         snapshots = FileSnapshotStore(data_dir / SNAPSHOTS)
         if configuration.get(store.node_id) is None:

@@ -143,6 +143,7 @@ async def test_a_node_lets_the_event_loop_run_before_it_refuses() -> None:
         lambda: node.apply(b"x"),
         node.linearizable,
         node.open_session,
+        node.overview,
         node.read,
         node.read_index,
         node.leave,

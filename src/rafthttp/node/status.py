@@ -19,6 +19,7 @@ from rafthttp.node.running import RunningNode
 from rafthttp.node.settings import Settings
 from rafthttp.raft.errors import ShutdownError
 from rafthttp.raft.raft import Raft
+from rafthttp.raft.refusals import refusable
 from rafthttp.raft.types import Leader, ServerAddress, ServerID
 
 if TYPE_CHECKING:
@@ -124,6 +125,7 @@ class NodeStatus:
             return health
         return replace(health, healthy=False, differing=self._agreement.differing)
 
+    @refusable
     async def overview(self) -> Overview:
         """Ask all members, and return what the dashboard shows: health, load and leader changes.
 

@@ -54,7 +54,8 @@ def test_a_restore_survives_old_members_and_a_killed_leader(
     put(others[0], b"of the old cluster")
     wait_until(lambda: any("belongs to the cluster" in node.output() for node in others))
     wait_until(lambda: "belongs to the cluster" in first.output())
-    assert "restored from a backup" in cluster.http.get(f"{first.url}/readyz").text
+    for path in ("readyz", "servers"):
+        assert "restored from a backup" in cluster.http.get(f"{first.url}/{path}").text
     status = cluster.status(first) or {}
     assert (status["leader"], len(status["servers"])) == (None, 1)
 

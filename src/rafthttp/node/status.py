@@ -135,7 +135,7 @@ class NodeStatus:
             ShutdownError: the node does not run.
         """
         running = self._check_running()
-        obstacle = None if self.is_member else running.membership.obstacle
+        obstacle = None if self.is_member and not self.joining else running.membership.obstacle
         return await running.monitor.overview(obstacle)
 
     @cached_property

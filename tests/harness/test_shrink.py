@@ -55,7 +55,7 @@ def test_a_number_is_bisected() -> None:
 @pytest.mark.parametrize(
     ("name", "seed", "broken", "kinds_max"),
     [
-        ("minority", 1, "election safety", 1),
+        ("minority", 5, "election safety", 1),
         ("always_truncate", 33, "durable commit", 2),
         ("truncation_not_written", 3, "no gap on disk", 4),
     ],

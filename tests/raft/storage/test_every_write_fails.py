@@ -147,6 +147,11 @@ class StandardCursor(apsw.Cursor):
         with as_standard():
             return list(islice(self, size))
 
+    def executemany(self, *args: Any, **kwargs: Any) -> Any:
+        """Run a statement for each row. Outside a transaction, this also commits."""
+        with as_standard():
+            return super().executemany(*args, **kwargs)  # pyright: ignore[reportUnknownMemberType] - apsw's zeroblob
+
     def close(self, force: bool = False) -> None:
         """As the standard library's, which tells no errors here."""
         del force

@@ -28,8 +28,7 @@ EXPECTED_EVENTS = set(
     "seeds",
     [
         range(15),
-        pytest.param(range(15, 30), marks=pytest.mark.slow),
-        *(pytest.param(range(at, at + 15), marks=pytest.mark.soak) for at in range(30, 105, 15)),
+        *(pytest.param(range(at, at + 15), marks=pytest.mark.soak) for at in range(15, 105, 15)),
     ],
 )
 def test_no_seed_breaks_an_invariant(seeds: range) -> None:
@@ -48,32 +47,37 @@ def test_no_seed_of_many_breaks_an_invariant(batch: int) -> None:
     assert not simulate_server_seeds(range(first, first + 200)).failures
 
 
+def simulate_until_seen(faults: Faults, *events: str, kind: str | None = None) -> None:
+    """Run seeds until each of the events has happened three times; six seeds must be enough."""
+    seen: Counter[str] = Counter()
+    for seed in range(6):
+        seen += simulate_servers(seed, faults, kind=kind).seen
+        if min(seen[event] for event in events) >= 3:
+            return
+    raise AssertionError(f"too few of {events} in {seen}")
+
+
 @pytest.mark.slow
 def test_servers_that_lost_their_disk_are_readmitted() -> None:
     """S8, S62: disks are wiped, or refused because of a flipped bit. Each server is readmitted."""
     faults = Faults(wipe_rate=3, flip_rate=3, crash_rate=1, snapshot_rate=5)
-    seen: Counter[str] = Counter()
-    for seed in range(6):
-        seen += simulate_servers(seed, faults, kind="node").seen
-    assert min(seen["wipe"], seen["flip"]) >= 3
+    simulate_until_seen(faults, "wipe", "flip", kind="node")
 
 
 @pytest.mark.slow
 def test_a_server_refuses_an_older_copy_of_its_database_and_joins_again() -> None:
-    seen: Counter[str] = Counter()
-    for seed in range(6):
-        seen += simulate_servers(seed, Faults(old_copy_rate=5, crash_rate=1), kind="node").seen
-    assert seen["set_back"] >= 3
+    simulate_until_seen(Faults(old_copy_rate=5, crash_rate=1), "set_back", kind="node")
 
 
 @pytest.mark.slow
 def test_a_separate_cluster_of_the_wiped_first_server_does_not_disturb_the_original() -> None:
     """S62: the cluster IDs differ, so that neither cluster accepts the other's streams."""
-    seen: Counter[str] = Counter()
-    for seed in range(6):
-        seen += simulate_servers(seed, Faults(old_command_rate=5, crash_rate=1), kind="node").seen
-    assert seen["separate_cluster"] >= 3
-    assert seen["refused_stranger"] >= 3
+    simulate_until_seen(
+        Faults(old_command_rate=5, crash_rate=1),
+        "separate_cluster",
+        "refused_stranger",
+        kind="node",
+    )
 
 
 @pytest.mark.slow
@@ -86,20 +90,14 @@ def test_the_cluster_survives_snapshots_that_cannot_be_written() -> None:
         crash_rate=3,
         clog_rate=3,
     )
-    seen: Counter[str] = Counter()
-    for seed in range(6):
-        seen += simulate_servers(seed, faults).seen
-    assert min(seen[f"failed_snapshot_{when}"] for when in ("create", "write", "close")) >= 3
+    simulate_until_seen(faults, *(f"failed_snapshot_{at}" for at in ("create", "write", "close")))
 
 
 @pytest.mark.slow
 def test_a_crash_keeps_some_of_several_writes_in_progress() -> None:
     """S7. Slow disks make it likely that several writes are in progress when a process dies."""
     faults = Faults(torn_write_chance=1, crash_rate=10, fsync_ns_max=20_000_000)
-    seen: Counter[str] = Counter()
-    for seed in range(6):
-        seen += simulate_servers(seed, faults).seen
-    assert seen["torn_write"] >= 3
+    simulate_until_seen(faults, "torn_write")
 
 
 @pytest.mark.parametrize("kind", ["raft", "node"])

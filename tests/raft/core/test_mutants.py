@@ -23,6 +23,7 @@ pytestmark = pytest.mark.interpreted
 
 TESTDATA = Path(__file__).parent / "testdata"
 BY_NAME = {mutant.name: mutant for mutant in MUTANTS}
+TAKES_MINUTES = "answers_are_counted_from_the_end"
 
 
 def test_every_mutant_has_a_checker_that_must_catch_it() -> None:
@@ -52,7 +53,14 @@ def test_differing_replicas_reveal_the_mutant(mutant: Mutant) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("mutant", [m for m in MUTANTS if m.expected_failure], ids=lambda m: m.name)
+@pytest.mark.parametrize(
+    "mutant",
+    [
+        pytest.param(m, id=m.name, marks=[pytest.mark.soak] if m.name == TAKES_MINUTES else [])
+        for m in MUTANTS
+        if m.expected_failure
+    ],
+)
 def test_the_simulator_of_whole_servers_catches_the_mutant(mutant: Mutant) -> None:
     assert caught_by_servers(mutant) is not None
 

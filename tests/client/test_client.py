@@ -141,7 +141,13 @@ async def test_an_https_url_needs_a_certificate_that_the_client_trusts(
     listener = loopback_listener()
     members = [f"https://{address_of(listener)}"]
     async with lone_node() as node:
-        serve = LosingRelay(node.address).serve
+
+        async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            try:
+                await LosingRelay(node.address).serve(reader, writer)
+            finally:
+                writer.close()
+
         async with await asyncio.start_server(serve, sock=listener, ssl=context):
             async with AsyncClient(members, timeout=1) as client:
                 with pytest.raises(TimedOutError, match="its certificate is not trusted"):

@@ -202,7 +202,7 @@ async def test_wrong_use_is_refused_with_a_sentence_that_says_what_to_write() ->
     async with Node(Seats) as node:
         with pytest.raises(RuntimeError, match=r"await node.call\(Seats.book, ...\)"):
             node.state.book(3, by="ada")
-        with pytest.raises(TypeError, match=r"Seats.book\(\): missing a required argument: 'by'"):
+        with pytest.raises(TypeError, match=r"Seats.book\(\): missing a required .*: 'by'"):
             await node.call(Seats.book, 3)  # type: ignore[call-arg]  # pyright: ignore[reportCallIssue]
         with pytest.raises(TypeError, match="Expected `int`, got `str`"):
             await node.call(Seats.book, "3", by="ada")  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]

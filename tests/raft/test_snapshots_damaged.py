@@ -13,6 +13,7 @@ import pytest
 
 from harness.memory_cluster import MemoryCluster, Recorder
 from harness.waiting import until
+from rafthttp.raft.core.ready import ProgressState
 from rafthttp.raft.errors import CorruptLogError
 from rafthttp.raft.storage import reserve
 from rafthttp.raft.storage.snapshot_files import FileSnapshotStore
@@ -113,6 +114,11 @@ def test_a_leader_takes_a_new_snapshot_if_the_newest_is_damaged(
             leader = await cluster.leader()
             await leader.add_nonvoter(N2, cluster.address(N2))
             commands = await with_two_snapshots(cluster)
+            # An attempt that has opened the snapshot already would not see the damage.
+            leadership = leader._driver.core._role.leadership
+            assert leadership is not None
+            await until(lambda: leadership.peers[N2].state is not ProgressState.SNAPSHOT)
+            caplog.clear()  # of the attempts while n2 was down
             damage(newest(cluster, tmp_path))
             await cluster.start(N2)
             await until(lambda: recorded(cluster, N2) == commands)

@@ -61,7 +61,7 @@ class _Caller(Node[Seats]):
     def __init__(self) -> None:
         super().__init__(Seats)
         assert self._typed is not None
-        self.fsm: TypedFSM[Seats] = self._typed
+        self.fsm: TypedFSM[Seats] = self._typed.fsm
         self.fsm.apply(Log(1, 1, LogType.COMMAND, self.fsm.activation()))
         _, self.entry = self.fsm.encode(Seats.book, ("A1", "ann"), {})
         self._answer = self.fsm.apply(Log(2, 1, LogType.COMMAND, self.entry))

@@ -9,7 +9,7 @@ from typing import Any, Final
 from harness.mutants.mutant import ExpectedFailure, Patch
 from harness.simulator.faults import Faults
 from rafthttp.raft.core.pauses import Pauses
-from rafthttp.raft.members import RaftMembers
+from rafthttp.raft.members import Members
 from rafthttp.raft.runtime.applier import Applier
 from rafthttp.raft.runtime.cache import LogCache
 from rafthttp.raft.runtime.changes import Change
@@ -36,15 +36,15 @@ def answers_are_counted_from_the_end(patch: Patch) -> None:
 
 def deposed_leaders_confirm(patch: Patch) -> None:
     """Raft §8: a leader answers from its own configuration, though it may have been deposed."""
-    original = RaftMembers._change
+    original = Members.change
 
-    async def change(self: RaftMembers, wanted: Change, *args: Any) -> Index:
+    async def change(self: Members, wanted: Change, *args: Any) -> Index:
         core = self._driver.core
         if core.state is State.LEADER and wanted(core.configuration) == core.configuration:
             return core.configuration_index
         return await original(self, wanted, *args)
 
-    patch.set(RaftMembers, "_change", change)
+    patch.set(Members, "change", change)
 
 
 def pauses_count_as_silence(patch: Patch) -> None:

@@ -321,9 +321,9 @@ class NodeMember(Member):
 
     async def _is_accepted_at(self, node: Node, address: ServerAddress) -> bool:
         """Whether the server at `address` accepts requests from this one."""
-        assert node._running is not None, "it runs"
+        assert node._runner.running is not None, "it runs"
         try:
-            stream = await node._running.layer.dial(address, node.timeout)
+            stream = await node._runner.running.layer.dial(address, node.timeout)
         except PeerUnreachableError as error:
             is_refused = f"answered {HTTPStatus.CONFLICT:d}" in str(error)
             self.disk.seen["refused_stranger"] += is_refused

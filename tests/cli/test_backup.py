@@ -87,7 +87,7 @@ async def test_fences_jobs_changes_and_versions_survive_a_restore(tmp_path: Path
 
     def finished(node: Node[Ledger]) -> int:
         assert node._typed is not None
-        return sum(one.is_done for one in node._typed.cluster.runs.values())
+        return sum(one.is_done for one in node._typed.fsm.cluster.runs.values())
 
     async with TypedNodes(tmp_path, Ledger, 1, declare) as nodes:
         old = nodes.running[0]
@@ -138,7 +138,7 @@ async def test_a_refused_command_changes_no_file(
         await fails("the members are n1, n2", "remove", "n9", *asked)
         await nodes.stop(1)
         await until(lambda: node.leader is None)
-        node._check_running().requests._timeout = 0.1
+        node._runner.check_running().requests._timeout = 0.1
         await fails("--stale needs no quorum", "backup", file, *asked, code=3)
         assert [one.read_bytes() for one in [file, *partial_files(tmp_path)]] == [whole]
         assert await run("backup", file, "--stale", *asked) == 0

@@ -88,7 +88,7 @@ async def lone_node() -> AsyncGenerator[Node[Counter]]:
 
 def locks_of(node: Node[Counter]) -> ClusterState:
     assert node._typed is not None
-    return node._typed.cluster
+    return node._typed.fsm.cluster
 
 
 async def test_results_and_exceptions_arrive_with_their_types() -> None:

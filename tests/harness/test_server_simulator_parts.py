@@ -30,13 +30,14 @@ from harness.server_simulator.loop import Process
 from harness.server_simulator.machine import COMMAND
 from harness.server_simulator.run import SimulatedCluster
 from rafthttp.http.handler import Handler
+from rafthttp.raft.calls import Calls
 from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.core.election import Campaign
 from rafthttp.raft.core.leadership import Leadership
 from rafthttp.raft.core.server import Server
 from rafthttp.raft.errors import Outcome, StorageError, TimedOutError
 from rafthttp.raft.raft import Raft
-from rafthttp.raft.reading import RaftReads
+from rafthttp.raft.reading import Reads
 from rafthttp.raft.runtime.disk import ThreadDiskQueue, _Write
 from rafthttp.raft.transport.pipeline import Pipeline
 from rafthttp.raft.types import Configuration, LogWrite, ServerID, State
@@ -328,19 +329,19 @@ def _submit_early(self: ThreadDiskQueue, seq: int, write: LogWrite) -> bool:
     return True
 
 
-_within = Raft._within
+_within = Calls.within
 
 
-async def _timeouts_are_definite(self: Raft, future: Any, timeout: float | None) -> Any:
+async def _timeouts_are_definite(self: Calls, *args: Any) -> Any:
     try:
-        return await _within(self, future, timeout)
+        return await _within(self, *args)
     except TimedOutError as error:
         raise TimedOutError("late", outcome=Outcome.DEFINITE) from error
 
 
-async def _read_without_a_quorum(self: RaftReads, _: float | None) -> int:
+async def _read_without_a_quorum(self: Reads, _: float | None) -> int:
     self._driver.check_leads()
-    return self.commit_index
+    return self._driver.core.commit_index
 
 
 async def _repeat_without_a_session(self: OnceClient, command: bytes, timeout: float) -> Any:
@@ -428,13 +429,13 @@ def _change_at_any_time(self: Leadership) -> bool:
             _accept_other_clusters,
         ),
         ("acknowledged", "raft", None, Raft, "apply", _answer_without_applying),
-        ("errors", "raft", Faults(hung_fsync_rate=10), Raft, "_within", _timeouts_are_definite),
+        ("errors", "raft", Faults(hung_fsync_rate=10), Calls, "within", _timeouts_are_definite),
         (
             "linearizable",
             "raft",
             Faults(clog_rate=6, transfer_rate=15),
-            RaftReads,
-            "_confirm_by_round",
+            Reads,
+            "confirm_by_round",
             _read_without_a_quorum,
         ),
         (

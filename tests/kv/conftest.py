@@ -57,7 +57,7 @@ async def _services(
 
         def whole(member: Member) -> bool:
             voters = member.node.raft.get_configuration().configuration.voters
-            typed = member.node._typed
+            typed = member.node._given.typed
             is_active = typed is not None and bool(typed.rules.active)
             return is_active and len(voters) == size and member.node.leader is not None
 

@@ -45,7 +45,7 @@ async def test_a_release_is_active_soon_after_the_last_member_runs_it(tmp_path: 
                 await node.call(MoreSeats.free, "a")
         await nodes.stop(2)
         await nodes.start(2, MoreSeats)
-        typed = [node._typed for node in nodes.running.values()]
+        typed = [node._given.typed for node in nodes.running.values()]
         await until(lambda: all(one and not one.rules.differ for one in typed), "it is active")
         for node in nodes.running.values():
             await node.call(MoreSeats.book, "c")
@@ -59,9 +59,9 @@ async def test_a_new_cluster_with_different_programs_calls_nothing(tmp_path: Pat
         first = await nodes.start(0)
         await nodes.start(1, MoreSeats)
         await until(lambda: first.leader, "a leader")
-        assert first._calls is not None
+        assert first._typed is not None
         with pytest.raises(VersionError, match="Start the same program on each of them"):
-            await first._calls.call(Seats.book, ("a",), {}, 0.5)
+            await first._typed.calls.call(Seats.book, ("a",), {}, 0.5)
     finally:
         await nodes.close()
 

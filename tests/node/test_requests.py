@@ -107,8 +107,8 @@ def _has_joined(node: Node, size: int) -> bool:
 
 
 def session_client(node: Node) -> OnceClient:
-    assert node._running is not None
-    client = node._running.requests._session_client
+    assert node._runner.running is not None
+    client = node._runner.running.requests._session_client
     assert client is not None
     return client
 

@@ -302,7 +302,7 @@ async def test_a_member_whose_backup_was_never_committed_serves_no_read_from_it(
         async def forward(leader: Leader, timeout: float) -> Index:
             return await cluster.rafts[leader.id].confirm_read_index(timeout=timeout)
 
-        old._forwarded = FollowerReads(forward)
+        old._reads._forwarded = FollowerReads(forward)
         refuse(cluster, old.id, True)
         cluster.reconnect(old.id)
         await until(lambda: old.leader_with_id() == new.leader_with_id())

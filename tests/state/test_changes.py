@@ -102,13 +102,13 @@ async def test_a_restored_snapshot_begins_again() -> None:
         for seat in ("A1", "A2"):
             await other.call(Seats.book, seat)
         snapshot = io.BytesIO()
-        other._fsm.inner.snapshot().persist(snapshot)
+        other._given.fsm.inner.snapshot().persist(snapshot)
         snapshot.seek(0)
         async with aclosing(node.changes()) as changes:
             await following(changes, 1)
             waiting = asyncio.create_task(following(changes, 1))
             await asyncio.sleep(0)
-            await asyncio.to_thread(node._fsm.inner.restore, snapshot)
+            await asyncio.to_thread(node._given.fsm.inner.restore, snapshot)
             assert (await waiting)[0].command is None
             assert list(node.state.taken) == ["A1", "A2"]
 
@@ -117,10 +117,10 @@ async def test_a_change_that_a_restore_has_undone_begins_again() -> None:
     async with Node(Seats) as node:
         await node.call(Seats.book, "A1")
         backup = io.BytesIO()
-        node._fsm.inner.snapshot().persist(backup)
+        node._given.fsm.inner.snapshot().persist(backup)
         await node.call(Seats.book, "A2")
         undone = node.raft.applied_index
-        node._fsm.inner.restore(io.BytesIO(backup.getvalue()))
+        node._given.fsm.inner.restore(io.BytesIO(backup.getvalue()))
         await node.call(Seats.book, "A3")
         async with aclosing(node.changes(after=undone)) as changes:
             assert (await following(changes, 1))[0].command is None
@@ -134,7 +134,7 @@ async def test_large_commands_behind_small_ones_stay_within_the_limit(
         for seat in (*"abcdef", "x" * 1500, "y" * 1500):
             await node.call(Seats.book, seat)
         assert node._typed is not None
-        assert len(node._typed.history.after(0)) == 1
+        assert len(node._typed.fsm.history.after(0)) == 1
 
 
 async def test_iterators_end_with_the_node() -> None:

@@ -43,8 +43,8 @@ def turns(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def cluster_of(node: Node[Application]) -> ClusterClient:
-    assert node._cluster is not None
-    return node._cluster
+    assert node._typed is not None
+    return node._typed.cluster
 
 
 async def call(cluster: ClusterClient, function: Any, *args: Any) -> Any:
@@ -83,11 +83,11 @@ async def test_a_wait_sees_a_state_that_was_restored_on_another_thread() -> None
     async with Node(Application) as node, Node(Application) as other:
         await call(cluster_of(other), Turns.add, "ada")
         file = io.BytesIO()
-        other._fsm.inner.snapshot().persist(file)
+        other._given.fsm.inner.snapshot().persist(file)
         file.seek(0)
         waiting = asyncio.create_task(
             cluster_of(node).wait_until(lambda state: is_first("ada", state))
         )
         await asyncio.sleep(0)
-        await asyncio.to_thread(node._fsm.inner.restore, file)
+        await asyncio.to_thread(node._given.fsm.inner.restore, file)
         await until(waiting.done, "the wait has ended")

@@ -25,8 +25,8 @@ def short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def run_of(node: Node[Empty], job: str) -> Run | None:
     """Return the latest run of a job that this node knows."""
-    assert node._cluster is not None
-    return node._cluster.state.runs.get(f"job/{job}")
+    assert node._typed is not None
+    return node._typed.cluster.state.runs.get(f"job/{job}")
 
 
 async def has_length(events: list[Any], count: int) -> None:

@@ -23,8 +23,8 @@ from rafthttp.state.locks import Claim
 
 def claims(node: Node[Empty], name: str = "x") -> list[Claim]:
     """Return the requests for a lock that this node knows, the holder's first."""
-    assert node._cluster is not None
-    state = node._cluster.state
+    assert node._typed is not None
+    state = node._typed.cluster.state
     return [state.claims[fence] for fence in state.queues.get(name, ())]
 
 
@@ -89,7 +89,7 @@ async def test_the_block_is_cancelled_when_its_node_is_cut_off(tmp_path: Path) -
         assert held[0].lost
         assert lost.value.outcome is Outcome.UNKNOWN
         assert not holder.cancelling()
-        running = node._check_running().locks
+        running = node._runner.check_running().locks
         assert running is not None
         running._timeout = 0.1
         with pytest.raises(RaftError, match="the lock x was not taken: ") as refused:

@@ -29,12 +29,16 @@ _WAITING_MAX: Final = 512
 half of what a `Handler` accepts from clients."""
 
 
-class _Node(Protocol):
+class CalledNode(Protocol):
     """What clients need of a `Node`."""
 
-    async def open_session(self, *, timeout: float) -> ClientSession: ...
+    async def open_session(self, *, timeout: float) -> ClientSession:
+        """Open a session."""
+        ...
 
-    async def read_index(self, *, timeout: float) -> int: ...
+    async def read_index(self, *, timeout: float) -> int:
+        """Wait until local reads are linearizable."""
+        ...
 
     async def apply(
         self,
@@ -43,14 +47,16 @@ class _Node(Protocol):
         timeout: float,
         request_id: str | SessionRequest,
         request_payload: bytes | None,
-    ) -> Any: ...
+    ) -> Any:
+        """Replicate one command."""
+        ...
 
 
 class ClientEndpoint:
     """Answers the requests of clients, and passes all other requests to `answer_other`."""
 
     def __init__(
-        self, node: _Node, fsm: TypedFSM[Any], calls: Calls, answer_other: ForwardHandler
+        self, node: CalledNode, fsm: TypedFSM[Any], calls: Calls, answer_other: ForwardHandler
     ) -> None:
         self._node = node
         self._fsm = fsm

@@ -6,7 +6,11 @@ from typing import Any, NamedTuple, cast
 
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.fsm import FSM
+from rafthttp.state.calls import Calls, ReadIndex, Replicate
+from rafthttp.state.changes import Changes
+from rafthttp.state.cluster_client import ClusterClient
 from rafthttp.state.machine import StateMachine
+from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES
 from rafthttp.state.sessions.fsm import SessionFSM
 from rafthttp.state.typed_fsm import TypedFSM
 
@@ -45,6 +49,10 @@ class GivenState(NamedTuple):
             return cls(given, given, None, applies_once=True)
         return cls(given, SessionFSM(cast("FSM", given)), None, applies_once=False)
 
+    def command_size_bytes_max(self, entry_size_bytes_max: int) -> int:
+        """Return the size of the largest command that fits into a log entry."""
+        return entry_size_bytes_max - (ENVELOPE_SIZE_BYTES if self.applies_once else 0)
+
     def check_fits(self, entry_size_bytes_max: int) -> None:
         """Raise `ConfigError` if the log cannot take the entry that every command waits for."""
         if self.typed is not None and (size := len(self.typed.activation())) > entry_size_bytes_max:
@@ -52,3 +60,15 @@ class GivenState(NamedTuple):
                 f"entry_size_bytes_max is {entry_size_bytes_max}; it must be at least {size}, for"
                 " the entry that describes the commands of this state machine"
             )
+
+
+class TypedState:
+    """The parts that only a node with a `StateMachine` has. The arguments are those of `Calls`."""
+
+    def __init__(
+        self, fsm: TypedFSM[Any], replicate: Replicate, read_index: ReadIndex, timeout: float
+    ) -> None:
+        self.fsm = fsm
+        self.calls = Calls(fsm, replicate, read_index, timeout)
+        self.cluster = ClusterClient(fsm, self.calls)
+        self.changes = Changes(fsm, read_index)

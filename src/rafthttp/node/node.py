@@ -1,69 +1,56 @@
 """`Node`: one member of a cluster inside an application, from start to stop.
 
-This module connects the parts in the right order: stores, HTTP endpoint, transport, consensus
-server, membership, autopilot. An application can do the same by hand with the same parts.
+This module documents the API. `runner` starts and stops the parts that do the work.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack
+from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
-from functools import partial
+from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, Self, TypeVar
 
 from rafthttp.http.access import Authorize, HeadersFactory
 from rafthttp.http.dial import Dial
-from rafthttp.http.handler import ForwardHandler
+from rafthttp.http.handler import Handler
+from rafthttp.http.messages import Request, Response
 from rafthttp.http.probes import probe_paths
 from rafthttp.http.tls_files import TLSFiles
 from rafthttp.http.validation import parse_path
-from rafthttp.node.administration import answer_request
-from rafthttp.node.agreement import Agreement, answer_state_request
-from rafthttp.node.autopilot import Autopilot, AutopilotConfig
-from rafthttp.node.backups import Backups
-from rafthttp.node.client_endpoint import ClientEndpoint
+from rafthttp.node.autopilot import AutopilotConfig
 from rafthttp.node.connections import Connections
 from rafthttp.node.endpoint import Endpoint
-from rafthttp.node.formation import Introduction
-from rafthttp.node.forwarder import BATCH_SIZE_BYTES_MAX
-from rafthttp.node.given_state import GivenState
-from rafthttp.node.identity import open_identity
-from rafthttp.node.initial_state import InitialState
-from rafthttp.node.leader_client import LeaderClient
-from rafthttp.node.lifetime import Lifetime, cancel
-from rafthttp.node.membership import Membership
-from rafthttp.node.monitor import Monitor
+from rafthttp.node.given_state import GivenState, TypedState
+from rafthttp.node.health import ClusterHealth
 from rafthttp.node.mount import mount
-from rafthttp.node.one_process import as_only_process
-from rafthttp.node.report import Reporter
-from rafthttp.node.requests import Requests
-from rafthttp.node.running import HAND_OVER_SECONDS, RunningNode
-from rafthttp.node.settings import NO_ADDRESS, Settings
-from rafthttp.node.status import NodeStatus
-from rafthttp.node.stores import Stores, open_stores, own_stores
+from rafthttp.node.overview import Overview
+from rafthttp.node.readiness import answer_probe
+from rafthttp.node.runner import ID_ALONE, Arguments, Runner
+from rafthttp.node.running import HAND_OVER_SECONDS
+from rafthttp.node.settings import Settings
+from rafthttp.node.stores import own_stores
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ConfigError, RaftError, ShutdownError
 from rafthttp.raft.fsm import FSM
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.refusals import refusable
 from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
-from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.transport.protocols import ServerAddressProvider
 from rafthttp.raft.types import Index, Leader, ServerAddress, ServerID
 from rafthttp.state.calls import Calls
-from rafthttp.state.changes import Change, Changes
-from rafthttp.state.cluster_client import ClusterClient
+from rafthttp.state.changes import Change
 from rafthttp.state.jobs import Jobs
-from rafthttp.state.lock_keeper import Lock, LockBlock, LockKeeper
+from rafthttp.state.lock_keeper import Lock, LockBlock
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.sessions.client import ClientSession
-from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES, SessionRequest
-from rafthttp.state.sessions.fsm import SessionFSM
+from rafthttp.state.sessions.envelope import SessionRequest
 
 if TYPE_CHECKING:
+    from prometheus_client.registry import Collector
+
     # An application that serves aiohttp or Django does not have Starlette.
     from starlette.applications import Starlette
     from typing_extensions import TypeVar as TypeVarWithDefault
@@ -76,15 +63,8 @@ else:
 P = ParamSpec("P")
 R = TypeVar("R")
 
-_FORWARD_EXTRA_BYTES: Final = 2 * BATCH_SIZE_BYTES_MAX
-"""A forwarded request may have envelopes and many small commands beside its largest command."""
 
-
-ID_ALONE: Final = ServerID("n1")
-"""Id of a node that runs alone and has neither an id nor an address."""
-
-
-class Node(NodeStatus, Generic[M]):
+class Node(Generic[M]):
     """One member of a cluster, on an HTTP port that the application serves.
 
     Every member gets the same list of members, at every start. Members without data form the
@@ -166,36 +146,28 @@ class Node(NodeStatus, Generic[M]):
         self._call_timeout = timeout if call_timeout is None else call_timeout
         if not self._call_timeout > 0:
             raise ConfigError(f"a timeout is {self._call_timeout}; it must be above 0")
-        given = GivenState.of(state_machine)
+        self._given = given = GivenState.of(state_machine)
         self.state: M = given.state
-        self._fsm = given.fsm
-        self._typed = given.typed
-        self._calls: Calls | None = None
-        self._cluster: ClusterClient | None = None
-        self._changes: Changes | None = None
+        self._typed: TypedState | None = None
         if given.typed is not None:
-            self._calls = Calls(given.typed, self.apply, self.read_index, self._call_timeout)
-            self._cluster = ClusterClient(given.typed, self._calls)
-            self._changes = Changes(given.typed, self.read_index)
+            self._typed = TypedState(given.typed, self.apply, self.read_index, self._call_timeout)
         self.applies_once: Final = given.applies_once
         """Whether a command that is sent several times is applied once."""
-        self._initial_state = InitialState(self._fsm)
         self.config = Config() if config is None else config
         given.check_fits(self.config.entry_size_bytes_max)
         id = id or self.config.local_id  # noqa: A001 - as above
-        self._given = Settings.parse(id, address, members, data_dir, secret_file, tls, trust)
-        super().__init__(self._given)
+        settings = Settings.parse(id, address, members, data_dir, secret_file, tls, trust)
         self.path = parse_path(path)
         if self.config.local_id not in ("", id):
             raise ConfigError(f"config.local_id is {self.config.local_id!r}, not {id!r}")
-        replace(self.config, local_id=self._given.id or ID_ALONE).validate()
-        self._autopilot_config = AutopilotConfig() if autopilot is None else autopilot
-        self._autopilot_config.validate(self.config.heartbeat_timeout)
+        replace(self.config, local_id=settings.id or ID_ALONE).validate()
+        autopilot = AutopilotConfig() if autopilot is None else autopilot
+        autopilot.validate(self.config.heartbeat_timeout)
         self.timeout = timeout
         self.paths: Final = (self.path, *probe_paths(self.path))
         """The paths that `asgi` serves: the endpoint and its probes."""
-        self._own_stores = own_stores(log_store, snapshot_store, data_dir)
-        self._connections = Connections(
+        stores = own_stores(log_store, snapshot_store, data_dir)
+        connections = Connections(
             path=self.path,
             authorize=authorize,
             headers=headers,
@@ -205,11 +177,11 @@ class Node(NodeStatus, Generic[M]):
             carrier=carrier,
             timeout=timeout,
         )
-        self._is_mounted = False
-        self._lifetime = Lifetime(self._name, self._start, self._hand_over)
-        self.job: Final = Jobs(self._cluster, self.lock)
+        self.job: Final = Jobs(None if self._typed is None else self._typed.cluster, self.lock)
         """Declares a function that runs on one process of the cluster at a time."""
-        self.asgi: Final = Endpoint(self, self._why_not_running)
+        arguments = Arguments(settings, stores, connections, autopilot, self._call_timeout)
+        self._runner = Runner(self, arguments, given, self._typed, self.job)
+        self.asgi: Final = Endpoint(self, self._runner.why_not_running)
         """The endpoint as an ASGI application, for servers and frameworks that take one."""
 
     async def start(self) -> None:
@@ -225,7 +197,7 @@ class Node(NodeStatus, Generic[M]):
                 state machine cannot be restored.
             RuntimeError: the node is running.
         """
-        await self._lifetime.start()
+        await self._runner.lifetime.start()
 
     async def stop(self, *, hand_over: float = HAND_OVER_SECONDS) -> None:
         """Stop serving and close everything. Idempotent.
@@ -236,9 +208,9 @@ class Node(NodeStatus, Generic[M]):
             hand_over: how many seconds a leader may take to let another member lead first, so that
                 clients need not wait for an election. With 0 it does not try.
         """
-        if self._running is not None:
-            self._check_running()
-        await self._lifetime.stop(hand_over)
+        if self._runner.running is not None:
+            self._runner.check_running()
+        await self._runner.lifetime.stop(hand_over)
 
     async def __aenter__(self) -> Self:
         await self.start()
@@ -264,14 +236,13 @@ class Node(NodeStatus, Generic[M]):
         if not self.path.endswith(path) or not path.startswith("/"):
             raise ConfigError(f"cannot mount at {path!r}: the node's path is {self.path!r}")
         mount(app, path, self.path, self.asgi, self, self.job)
-        self._is_mounted = True
+        self._runner.is_mounted = True
         return app
 
     @property
     def command_size_bytes_max(self) -> int:
         """Size of the largest command that `apply` accepts."""
-        envelope = ENVELOPE_SIZE_BYTES if self.applies_once else 0
-        return self.config.entry_size_bytes_max - envelope
+        return self._given.command_size_bytes_max(self.config.entry_size_bytes_max)
 
     # -- commands and reads
 
@@ -335,7 +306,7 @@ class Node(NodeStatus, Generic[M]):
         Raises:
             RaftError: always definite, as a read changes nothing.
         """
-        await self._check_running().requests.read_index(None)
+        await self._runner.check_running().requests.read_index(None)
         return self.state
 
     def lock(
@@ -367,7 +338,7 @@ class Node(NodeStatus, Generic[M]):
             ConfigError: `ttl` or `timeout` is too small.
             TypeError: the node has no `StateMachine`.
         """
-        locks = self._check_running().locks
+        locks = self._runner.check_running().locks
         if locks is None:
             raise TypeError("locks need a StateMachine; an FSM has no place for them in its log")
         return LockBlock(locks, name, ttl, timeout)
@@ -405,8 +376,8 @@ class Node(NodeStatus, Generic[M]):
                 exception is raised.
         """
         try:
-            requests = self._check_running().requests
-            if self._typed is not None and not self._typed.rules.active:
+            requests = self._runner.check_running().requests
+            if self._typed is not None and not self._typed.fsm.rules.active:
                 # Other bytes at the start of the log would mark it as that of another program.
                 await self._typed_calls().wait_active(timeout or self._call_timeout)
             return await requests.apply(data, timeout, request_id, request_payload)
@@ -422,7 +393,7 @@ class Node(NodeStatus, Generic[M]):
             RaftError: always definite; no session was opened.
             ConfigError: the state machine is no `SessionFSM`.
         """
-        return await self._check_running().requests.open_session(timeout)
+        return await self._runner.check_running().requests.open_session(timeout)
 
     @refusable
     async def read_index(self, *, timeout: float | None = None) -> Index:
@@ -431,7 +402,7 @@ class Node(NodeStatus, Generic[M]):
         Raises:
             RaftError: always definite, as a read changes nothing.
         """
-        return await self._check_running().requests.read_index(timeout)
+        return await self._runner.check_running().requests.read_index(timeout)
 
     async def linearizable(self, *, timeout: float | None = None) -> None:
         """Wait until local reads are linearizable. Read the state machine after this returns.
@@ -459,9 +430,9 @@ class Node(NodeStatus, Generic[M]):
             RaftError: definite; this member cannot reach the others.
             TypeError: the node has no `StateMachine`.
         """
-        if self._changes is None:
+        if self._typed is None:
             raise TypeError("changes() needs a StateMachine")
-        return self._changes.after(after)
+        return self._typed.changes.after(after)
 
     # -- membership and leadership
 
@@ -472,7 +443,7 @@ class Node(NodeStatus, Generic[M]):
         Raises:
             MembershipError: the cluster refused, or did not do it within the timeout.
         """
-        running = self._check_running()
+        running = self._runner.check_running()
         await running.membership.leave(self.timeout if timeout is None else timeout)
 
     @refusable
@@ -489,7 +460,7 @@ class Node(NodeStatus, Generic[M]):
             LeadershipTransferError: definite; see `Raft.leadership_transfer`.
             NotLeaderError: definite; this node does not lead.
         """
-        raft = self._check_running().raft
+        raft = self._runner.check_running().raft
         if to is None:
             return await raft.leadership_transfer(timeout=timeout)
         target = ServerID(to)
@@ -497,134 +468,120 @@ class Node(NodeStatus, Generic[M]):
         address = ServerAddress("") if server is None else server.address
         return await raft.leadership_transfer_to_server(target, address, timeout=timeout)
 
+    # -- status
+
+    @property
+    def id(self) -> ServerID:
+        """The id of this member.
+
+        Raises:
+            ShutdownError: no id was passed, and the node has not found one yet, because it was
+                never started.
+        """
+        if self._runner.settings.id is None:
+            raise ShutdownError(self._runner.why_not_running())
+        return self._runner.settings.id
+
+    @property
+    def address(self) -> ServerAddress:
+        """The address at which other members reach this one.
+
+        Raises:
+            ShutdownError: no address was passed, and the node was never started.
+        """
+        if self._runner.settings.address is None:
+            raise ShutdownError(self._runner.why_not_running())
+        return self._runner.settings.address
+
+    @property
+    def raft(self) -> Raft:
+        """The consensus server.
+
+        Raises:
+            ShutdownError: the node does not run.
+        """
+        if self._runner.running is None:
+            raise ShutdownError(self._runner.why_not_running())
+        return self._runner.running.raft
+
+    @property
+    def handler(self) -> Handler | None:
+        """The endpoint, for adapters to web servers; None while the node does not run."""
+        running = self._runner.running
+        return None if running is None else running.handler
+
+    @property
+    def leader(self) -> Leader | None:
+        """The leader that this node knows; None also while the node does not run."""
+        running = self._runner.running
+        return None if running is None else running.raft.leader_with_id()
+
+    @property
+    def joining(self) -> bool:
+        """Whether this node is looking for its cluster, or is asking to be made a member."""
+        running = self._runner.running
+        return running is not None and running.membership.is_joining
+
+    @property
+    def join_error(self) -> str | None:
+        """Why joining has not succeeded yet, or None."""
+        running = self._runner.running
+        return None if running is None else running.membership.error
+
+    @property
+    def is_member(self) -> bool:
+        """Whether this node is in the latest configuration it knows, and has not left since.
+
+        False while the node does not run.
+        """
+        running = self._runner.running
+        return running is not None and running.is_member
+
+    @property
+    def has_left(self) -> bool:
+        """Whether this node has left its cluster. It stays out until its data are deleted."""
+        running = self._runner.running
+        return running is not None and running.membership.notes.has_left(
+            running.raft.get_configuration()
+        )
+
+    @property
+    def cluster_id(self) -> str | None:
+        """Name of the cluster to which this node belongs, or belonged before it left."""
+        running = self._runner.running
+        return None if running is None else running.layer.cluster_id
+
+    def health(self) -> ClusterHealth | None:
+        """Return the health of every member, or None if this node does not lead."""
+        return self._runner.health()
+
+    @refusable
+    async def overview(self) -> Overview:
+        """Ask all members, and return what the dashboard shows: health, load and leader changes.
+
+        It works on every member, also without a quorum, and takes a second at most.
+
+        Raises:
+            ShutdownError: the node does not run.
+        """
+        return await self._runner.check_running().overview()
+
+    @cached_property
+    def collector(self) -> Collector:
+        """The metrics of this node, for `prometheus_client.REGISTRY.register`."""
+        from rafthttp.node.collector import NodeCollector
+
+        return NodeCollector(lambda: self._runner.running)
+
+    async def probe(self, request: Request) -> Response:
+        """Answer `GET …/healthz` and `GET …/readyz`; see `answer_probe`."""
+        return await answer_probe(
+            request.path, self._runner.running, self._runner.why_not_running()
+        )
+
     # -- inside
 
     def _typed_calls(self) -> Calls:
-        if self._calls is None:
+        if self._typed is None:
             raise TypeError("call() needs a StateMachine; an FSM gets its commands from apply()")
-        return self._calls
-
-    async def _start(self, stack: AsyncExitStack) -> None:
-        """Start the parts, each after those that it needs. `stack` stops them in reverse order."""
-        connections = self._connections
-        settings = self._given.with_environment()
-        settings.check_complete(keeps_data=self._own_stores is not None, is_typed=bool(self._typed))
-        if settings.data_dir is None:
-            stack.enter_context(as_only_process())
-        address = settings.address or NO_ADDRESS
-        if settings.tls is not None:
-            stack.push_async_callback(cancel, asyncio.create_task(settings.tls.follow()))
-        async with AsyncExitStack() as on_failure:
-            if self._own_stores is not None:
-                stores, server_id = self._own_stores, settings.id or ServerID(address)
-            else:
-                stores, server_id = await open_stores(
-                    settings.data_dir, settings.id, ServerID(settings.address or ID_ALONE)
-                )
-            on_failure.callback(stores.close)
-            self._settings = replace(settings, id=server_id, address=address)
-            config = replace(self.config, local_id=server_id)
-            membership = await Membership.open(config, address, settings.members or (), stores)
-            identity = await open_identity(server_id, settings, stack)
-
-            backups = Backups(self, stores.snapshots, partial(answer_request, self))
-            stack.callback(backups.close)
-            answer: ForwardHandler = backups.answer
-            if self._typed is not None:
-                clients = ClientEndpoint(self, self._typed, self._typed_calls(), answer)
-                answer = partial(answer_state_request, self._typed, clients)
-
-            def introduction() -> Introduction:
-                return membership.introduction(handler.first_request_at)
-
-            handler, layer = connections.open(
-                identity,
-                address,
-                membership.notes.cluster_id,
-                settings.tls,
-                forward=partial(self._answer_report, answer),
-                introduction=lambda: introduction().pack(),
-                forward_size_bytes_max=config.entry_size_bytes_max + _FORWARD_EXTRA_BYTES,
-            )
-            handler.join_refusal = membership.join_refusal
-            transport = NetworkTransport(
-                layer, timeout=self.timeout, address_provider=connections.address_provider
-            )
-            on_failure.push_async_callback(transport.close)
-            leader_client = LeaderClient(
-                layer, transport.address_of, pending_bytes_max=config.pending_bytes_max
-            )
-            raft = await Raft.start(
-                config,
-                await self._prepared_fsm(stores),
-                stores.log,
-                stores.snapshots,
-                transport,
-                forward_read=leader_client.read_index,
-                serving=membership.has_state and not membership.is_restoring,
-            )
-            on_failure.pop_all()  # from now on the server closes its stores and its transport
-        self._running = running = RunningNode(
-            loop=asyncio.get_running_loop(),
-            raft=raft,
-            layer=layer,
-            handler=handler,
-            membership=membership,
-            autopilot=Autopilot(raft, self._autopilot_config, config.heartbeat_timeout),
-            leader_client=leader_client,
-            requests=Requests(
-                raft,
-                leader_client,
-                command_size_bytes_max=self.command_size_bytes_max,
-                sessions=self.applies_once,
-                timeout=self._call_timeout,
-            ),
-            monitor=Monitor(
-                raft,
-                layer,
-                transport.address_of,
-                Reporter(raft, self.health, handler.conflict, settings.data_dir),
-            ),
-            end_streams=self._end_changes,
-            locks=None
-            if self._cluster is None
-            else LockKeeper(self._cluster, server_id, self.timeout),
-        )
-        self._was_started = True
-        stack.callback(self._forget_running)
-        running.start_tasks(stack)
-        if self._typed is not None:
-            self._agreement = Agreement(raft, layer, transport.address_of, self._typed)
-            stack.push_async_callback(cancel, asyncio.create_task(self._agreement.run()))
-        membership.start(raft, layer, transport, introduction, timeout=self.timeout)
-        stack.push_async_callback(membership.close)
-        if not self._is_mounted:
-            self.job.start()
-
-    async def _prepared_fsm(self, stores: Stores) -> SessionFSM:
-        """Return the state machine in its initial state."""
-        if self.config.no_snapshot_restore_on_start:
-            # A state machine that keeps its state itself knows which entries it has applied.
-            self._fsm.begin(replayed_to=stores.log.last_index())
-        else:
-            self._fsm.begin(replayed_to=0)
-            await self._initial_state.enter()
-        return self._fsm
-
-    def _forget_running(self) -> None:
-        self._running = None
-        self._end_changes()
-        if self._cluster is not None:
-            self._cluster.end_waits(ShutdownError(f"{self._name} was stopped"))
-
-    def _end_changes(self) -> None:
-        if self._changes is not None:
-            self._changes.end()
-
-    async def _hand_over(self, seconds: float) -> None:
-        await self.job.stop()
-        running = self._running
-        if running is not None and running.locks is not None:
-            await running.locks.close(seconds)
-        if seconds > 0 and running is not None:
-            await running.raft.hand_over(timeout=seconds)
+        return self._typed.calls

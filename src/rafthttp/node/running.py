@@ -12,11 +12,13 @@ from typing import Final
 from rafthttp.http.handler import Handler
 from rafthttp.http.layer import Layer
 from rafthttp.http.membership import handle_change_requests
+from rafthttp.node.agreement import Agreement
 from rafthttp.node.autopilot import Autopilot
 from rafthttp.node.leader_client import LeaderClient
 from rafthttp.node.lifetime import cancel
 from rafthttp.node.membership import Membership
 from rafthttp.node.monitor import Monitor
+from rafthttp.node.overview import Overview
 from rafthttp.node.requests import Requests
 from rafthttp.node.settings import NO_ADDRESS
 from rafthttp.node.web_server_stop import hand_over_when_web_server_stops
@@ -52,6 +54,18 @@ class RunningNode:
     end_streams: Callable[[], None]
     locks: LockKeeper | None
     """None with an `FSM`, whose log has no place for them."""
+    agreement: Agreement | None
+    """Compares the members' copies of a `StateMachine`; None with an `FSM`."""
+
+    @property
+    def is_member(self) -> bool:
+        """Whether the node is in the latest configuration it knows, and has not left since."""
+        return self.membership.is_member(self.raft.get_configuration())
+
+    async def overview(self) -> Overview:
+        """Ask all members for their reports, and add what keeps this node from joining."""
+        has_joined = self.is_member and not self.membership.is_joining
+        return await self.monitor.overview(None if has_joined else self.membership.obstacle)
 
     def start_tasks(self, stack: AsyncExitStack) -> None:
         """Start the background tasks. `stack` ends them, and shuts the server down between them."""
@@ -83,6 +97,8 @@ class RunningNode:
             works.append(
                 remove_abandoned_claims(self.locks.cluster, lambda: self.raft.state is State.LEADER)
             )
+        if self.agreement is not None:
+            works.append(self.agreement.run())
         for work in works:
             stack.push_async_callback(cancel, asyncio.create_task(work))
 

@@ -1,4 +1,8 @@
-"""Provide `Raft`, the public consensus server. One instance is one member of a cluster."""
+"""Provide `Raft`, the public consensus server. One instance is one member of a cluster.
+
+This module documents the API. The work is done by `calls`, `reading`, `members`, `status` and
+`live_restore`, and below them by the `Driver` of `runtime`.
+"""
 
 from __future__ import annotations
 
@@ -6,26 +10,29 @@ import asyncio
 import logging
 import random
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, BinaryIO
 
+from rafthttp.raft import status
+from rafthttp.raft.calls import Calls
 from rafthttp.raft.config import Config, ReloadableConfig, check_advertised
 from rafthttp.raft.errors import (
-    Outcome,
     RaftError,
-    ShutdownError,
-    TimedOutError,
 )
 from rafthttp.raft.fsm import FSM, check_fsm
-from rafthttp.raft.members import RaftMembers
+from rafthttp.raft.live_restore import restore_live
+from rafthttp.raft.members import Members
+from rafthttp.raft.observer import Observer
+from rafthttp.raft.reading import ForwardRead, Reads
 from rafthttp.raft.refusals import refusable
-from rafthttp.raft.runtime import transfer
+from rafthttp.raft.runtime import changes, transfer
 from rafthttp.raft.runtime.driver import Driver
 from rafthttp.raft.runtime.lifecycle import bootstrap_live, readmit, watch_removal
+from rafthttp.raft.runtime.metrics import Metrics
 from rafthttp.raft.runtime.proposals import COMMAND, check_command
-from rafthttp.raft.runtime.reads import FollowerReads
 from rafthttp.raft.runtime.startup import restore_and_load
+from rafthttp.raft.status import LatestConfiguration, PeerProgress
 from rafthttp.raft.storage.protocols import LogStore, SnapshotMeta, SnapshotStore
 from rafthttp.raft.transport.protocols import Transport
 from rafthttp.raft.types import (
@@ -34,9 +41,11 @@ from rafthttp.raft.types import (
     Leader,
     LogPosition,
     LogType,
+    Server,
     ServerAddress,
     ServerID,
     State,
+    Term,
 )
 
 _log = logging.getLogger("rafthttp.raft")
@@ -55,7 +64,7 @@ class Applied:
     response: Any
 
 
-class Raft(RaftMembers):
+class Raft:
     """A member of a Raft cluster (hashicorp/raft's `Raft`).
 
     Create it with `start` and end it with `shutdown`. Call its methods on the event loop that ran
@@ -63,6 +72,21 @@ class Raft(RaftMembers):
 
     Methods that wait have a `timeout` in seconds. None waits until the server knows the result.
     """
+
+    def __init__(
+        self,
+        driver: Driver,
+        log_store: LogStore,
+        transport: Transport,
+        forward_read: ForwardRead | None,
+    ) -> None:
+        self._driver = driver
+        self._log_store = log_store
+        self._transport = transport
+        self._calls = Calls(driver)
+        self._reads = Reads(driver, self._calls, forward_read)
+        self._members = Members(driver, self._calls, self._reads, transport)
+        self._stop: asyncio.Task[None] | None = None
 
     @classmethod
     async def start(
@@ -93,7 +117,7 @@ class Raft(RaftMembers):
                 `read_index` raises NotLeaderError on followers.
             serving: if False, the server refuses every RPC until `readmit` is called. Use this for
                 a server that has no state and may have been a voter before: it no longer knows its
-                votes and what it acknowledged (S62). With state, it does not campaign meanwhile.
+                votes and what it acknowledged. With state, it does not campaign meanwhile.
             rng: the random generator for election timeouts. The system's by default.
             wall_ns: the clock for `Log.appended_at_ns`, in nanoseconds since the Unix epoch.
 
@@ -108,29 +132,30 @@ class Raft(RaftMembers):
         config.validate()
         check_advertised(transport.local_address)
         check_fsm(fsm)
-        raft = cls(config, transport)
-        raft._log_store = log_store
         state = await restore_and_load(config, fsm, log_store, snapshot_store)
         if not serving and state.last_index:
             beyond_log = LogPosition(state.hard_state.term, state.last_index + 1)
             state = replace(state, votes_from=max(state.votes_from, beyond_log))
-        raft._driver = Driver(
+
+        def on_failed(error: Exception) -> None:
+            raft._begin_shutdown(error)
+
+        driver = Driver(
             config,
             fsm,
             log_store,
             snapshot_store,
             transport,
             state,
-            on_failed=raft._on_failed,
+            on_failed=on_failed,
             rng=rng,
             wall_ns=wall_ns,
         )
-        if forward_read is not None:
-            raft._forwarded = FollowerReads(forward_read)
-        raft._driver.inbound.refuses_all = not serving
-        raft._driver.start()
+        raft = cls(driver, log_store, transport, forward_read)
+        driver.inbound.refuses_all = not serving
+        driver.start()
         if config.shutdown_on_remove:
-            watch_removal(raft._driver, raft.id, config.election_timeout, raft._begin_shutdown)
+            watch_removal(driver, raft.id, config.election_timeout, raft._begin_shutdown)
         return raft
 
     @refusable
@@ -149,7 +174,7 @@ class Raft(RaftMembers):
             ProtocolError: `votes_from` is out of range.
             ShutdownError: the server is shut down.
         """
-        self._begin_call(None)
+        self._calls.begin(None)
         await readmit(self._driver, self._log_store, votes_from)
 
     @property
@@ -168,7 +193,7 @@ class Raft(RaftMembers):
             StorageError: the values may or may not have been written.
             ShutdownError: definite; nothing was written.
         """
-        self._begin_call(None)
+        self._calls.begin(None)
         await self._driver.disk.call(self._log_store.set, values)
 
     # -- commands
@@ -190,16 +215,16 @@ class Raft(RaftMembers):
             TimedOutError, ShutdownError, StorageFailedError: see `outcome`.
         """
         check_command(data)
-        self._check_loop()
+        self._calls.check_loop()
         try:
-            deadline = None if timeout is None else self._begin_call(timeout)
+            deadline = None if timeout is None else self._calls.begin(timeout)
             future = self._driver.propose(COMMAND, data, b"")
         except RaftError:
             await asyncio.sleep(0)  # what `refusable` does, without its coroutine a command
             raise
         if deadline is None:
             return (await future)[1]
-        return (await self._within(future, deadline))[1]
+        return (await self._calls.within(future, deadline, self._calls.not_applied))[1]
 
     @refusable
     async def apply_log(
@@ -211,9 +236,9 @@ class Raft(RaftMembers):
         """
         check_command(data)
         check_command(extensions)
-        deadline = self._begin_call(timeout)
+        deadline = self._calls.begin(timeout)
         future = self._driver.propose(COMMAND, data, extensions)
-        index, response = await self._within(future, deadline)
+        index, response = await self._calls.within(future, deadline, self._calls.not_applied)
         return Applied(index, response)
 
     @refusable
@@ -222,9 +247,170 @@ class Raft(RaftMembers):
 
         Raises the errors of `apply`.
         """
-        deadline = self._begin_call(timeout)
+        deadline = self._calls.begin(timeout)
         future = self._driver.propose(LogType.BARRIER, b"", b"")
-        return (await self._within(future, deadline))[0]
+        return (await self._calls.within(future, deadline, self._calls.not_applied))[0]
+
+    # -- reads
+
+    @refusable
+    async def verify_leader(self, *, timeout: float | None = None) -> None:
+        """Check with a quorum that this server still leads.
+
+        Raises:
+            NotLeaderError: it does not lead, or lost its role before a quorum answered.
+        """
+        await self._reads.confirm_by_round(self._calls.begin(timeout))
+
+    @refusable
+    async def read_index(self, *, timeout: float | None = None) -> Index:
+        """Wait until a read of the local state machine is linearizable, and return its index.
+
+        After this returns, the state machine has everything that was committed before the call
+        (Raft thesis §6.4). The leader asks a quorum first, in one round for all calls of an
+        event-loop iteration, or not at all with `Config.lease_reads`. A follower asks the leader
+        for the index, and waits until it has applied it.
+
+        Raises:
+            NotLeaderError: no leader is known, or this server was started without `forward_read`.
+            TimedOutError: the timeout passed.
+        """
+        return await self._reads.read_index(self._calls.begin(timeout))
+
+    @refusable
+    async def confirm_read_index(self, *, timeout: float | None = None) -> Index:
+        """Return an index confirmed by a quorum, without waiting until it is applied (leader only).
+
+        A follower's `read_index` calls this on the leader.
+
+        Raises:
+            NotLeaderError: this server does not lead.
+        """
+        return await self._reads.confirm(self._calls.begin(timeout))
+
+    def committed_in_term(self) -> LogPosition:
+        """Return the last committed entry, which is of the current term (leader only).
+
+        Raises:
+            NotLeaderError: this server does not lead, or has committed nothing in its term yet.
+        """
+        return self._reads.committed_in_term()
+
+    def flush_commit(self) -> None:
+        """Send the commit index to idle followers now, because a reader there waits for it."""
+        self._driver.flush_commit()
+
+    # -- members
+
+    @refusable
+    async def add_voter(
+        self,
+        server_id: ServerID,
+        address: ServerAddress,
+        prev_index: Index = 0,
+        *,
+        force: bool = False,
+        timeout: float | None = None,
+    ) -> Index:
+        """Add a voter, give a member a vote, or change the address of a member (leader only).
+
+        The server must answer at the address with this id: its vote counts at once, and a cluster
+        that needs the vote of an unreachable server can commit nothing, not even the removal of
+        that server.
+
+        Args:
+            server_id: the id of the server.
+            address: where the other members reach it.
+            prev_index: refuse the change unless the latest configuration has this index. 0 skips
+                the check.
+            force: skip the dial. Use this for a server that starts later: a cluster of one voter
+                then commits nothing until it runs.
+            timeout: in seconds.
+
+        Returns:
+            The index of the change, once it is committed. If nothing needs to change, the index of
+            the current configuration.
+
+        Raises:
+            ConfigurationChangeError: definite; the server does not answer, or the change is not
+                allowed.
+            NotLeaderError, LeadershipLostError, TimedOutError: as for `apply`.
+        """
+        change = changes.voter(server_id, address)
+        return await self._members.change(change, prev_index, timeout, None if force else server_id)
+
+    @refusable
+    async def add_nonvoter(
+        self,
+        server_id: ServerID,
+        address: ServerAddress,
+        prev_index: Index = 0,
+        *,
+        timeout: float | None = None,
+    ) -> Index:
+        """Add a member that receives the log and does not vote. A voter stays a voter.
+
+        The server need not run yet. Otherwise like `add_voter`.
+        """
+        return await self._members.change(changes.nonvoter(server_id, address), prev_index, timeout)
+
+    @refusable
+    async def add_staging(
+        self,
+        server_id: ServerID,
+        address: ServerAddress,
+        prev_index: Index = 0,
+        *,
+        force: bool = False,
+        timeout: float | None = None,
+    ) -> Index:
+        """Add a member that gets its vote once it has caught up with the log.
+
+        `Autopilot` gives it the vote, or a repeated join. hashicorp/raft sees a nonvoter. Otherwise
+        like `add_voter`.
+        """
+        change = changes.staging(server_id, address)
+        return await self._members.change(change, prev_index, timeout, None if force else server_id)
+
+    @refusable
+    async def demote_voter(
+        self, server_id: ServerID, prev_index: Index = 0, *, timeout: float | None = None
+    ) -> Index:
+        """Take the vote from a member, which stays a member. An unknown id changes nothing.
+
+        Otherwise like `add_voter`.
+        """
+        return await self._members.change(changes.demoted(server_id), prev_index, timeout)
+
+    @refusable
+    async def remove_server(
+        self, server_id: ServerID, prev_index: Index = 0, *, timeout: float | None = None
+    ) -> Index:
+        """Remove a member. An unknown id changes nothing.
+
+        A leader that removes itself steps down once the change is committed. Otherwise like
+        `add_voter`.
+        """
+        return await self._members.change(changes.removed(server_id), prev_index, timeout)
+
+    @refusable
+    async def wait_caught_up(self, server_id: ServerID, *, timeout: float) -> None:
+        """Wait until the log of a member has all entries that are committed now (leader only).
+
+        Raises:
+            TimedOutError: the member did not catch up in time.
+            NotLeaderError: this server does not lead, or no longer.
+        """
+        await self._members.wait_caught_up(server_id, timeout)
+
+    @refusable
+    async def identify(self, server: Server, *, timeout: float) -> ServerID:
+        """Dial a server at its Raft address, and return the id with which it answers.
+
+        Raises:
+            TransportError: no Raft server answers there.
+        """
+        return await self._members.identify(server, timeout)
 
     # -- a new cluster
 
@@ -241,7 +427,7 @@ class Raft(RaftMembers):
             CantBootstrapError: the server already has state.
             ConfigError: this server is not a voter of the configuration.
         """
-        self._begin_call(None)
+        self._calls.begin(None)
         bootstrap_live(self._driver, configuration, self.id)
         core = self._driver.core
         await self._driver.watch(lambda: core.durable_index >= 1)
@@ -253,7 +439,7 @@ class Raft(RaftMembers):
     async def leadership_transfer(self, *, timeout: float | None = None) -> Leader:
         """Transfer leadership to the voter with the most complete log, and return the new leader.
 
-        The leader first sends that voter all entries (S65). Meanwhile new commands are refused with
+        The leader first sends that voter all entries. Meanwhile new commands are refused with
         LeadershipTransferError. If no other server has taken over after the election timeout, this
         server leads on. Commands that were pending before are committed, or end with an unknown
         outcome. If a transfer is already running, this call waits for it, and only starts another
@@ -263,7 +449,7 @@ class Raft(RaftMembers):
             LeadershipTransferError: there is no suitable voter, or none took over in time. The
                 outcome is definite if this server leads on, and unknown if another server may still
                 take over.
-            NotLeaderError: this server does not lead (S68).
+            NotLeaderError: this server does not lead.
             TimedOutError: the timeout passed. Definite or unknown as for LeadershipTransferError.
         """
         return await self._transfer(None, None, timeout)
@@ -298,14 +484,14 @@ class Raft(RaftMembers):
         Returns:
             Whether this server does not lead, or no longer.
         """
-        self._check_loop()
-        if not self._driver.core.is_dispensable or self._stop is not None:
+        self._calls.check_loop()
+        if not self._driver.core.is_dispensable or self._calls.is_closed:
             return self.state is not State.LEADER
         try:
             if wait_heard:
                 await self.leadership_transfer(timeout=timeout)
             else:
-                await transfer.step_down(self._driver, None, None, self._begin_call(timeout))
+                await transfer.step_down(self._driver, None, None, self._calls.begin(timeout))
         except RaftError as error:
             _log.warning(
                 "%s could not transfer its leadership before it stops: %s. The other members elect"
@@ -329,8 +515,8 @@ class Raft(RaftMembers):
             SnapshotError: the state machine or the disk failed, or the server has no snapshot
                 store. The server goes on.
         """
-        deadline = self._begin_call(timeout)
-        return await self._before(
+        deadline = self._calls.begin(timeout)
+        return await self._calls.before(
             self._driver.snapshots.take(),
             deadline,
             "the snapshot was not completed within the timeout",
@@ -362,33 +548,105 @@ class Raft(RaftMembers):
             SnapshotError: the restore failed. Nothing has changed if the outcome is definite.
             LeadershipLostError, TimedOutError, ShutdownError: see `outcome`.
         """
-        deadline = self._begin_call(timeout)
-        restores = self._driver.restorer
-        await self._wait_changeable(deadline, lambda: not restores.is_busy)
-        running = restores.begin(meta, source)
-        try:
-            async with asyncio.timeout_at(deadline):
-                await asyncio.shield(running)
-        except TimeoutError:
-            given_up = restores.cancel_copying()
-            raise TimedOutError(
-                f"the backup was not restored within {timeout:g} s",
-                outcome=Outcome.DEFINITE if given_up else Outcome.UNKNOWN,
-                leader=self.leader_with_id(),
-            ) from None
-        except asyncio.CancelledError:
-            if running.cancelled():
-                raise ShutdownError(
-                    f"server {self.id} was shut down during the restore", outcome=Outcome.UNKNOWN
-                ) from None
-            restores.cancel_copying()
-            raise
+        await restore_live(self._driver, self._calls, self._members, meta, source, timeout)
+
+    # -- status
+
+    def get_configuration(self) -> LatestConfiguration:
+        """Return the latest configuration in this server's log, committed or not."""
+        core = self._driver.core
+        return LatestConfiguration(core.configuration, core.configuration_index)
+
+    @property
+    def id(self) -> ServerID:
+        """The id of this server."""
+        return self._driver.config.local_id
+
+    @property
+    def address(self) -> ServerAddress:
+        """The address at which other servers reach this one."""
+        return self._transport.local_address
+
+    @property
+    def state(self) -> State:
+        """The current role."""
+        return State.SHUTDOWN if self._calls.is_closed else self._driver.core.state
+
+    @property
+    def current_term(self) -> Term:
+        """The current term."""
+        return self._driver.core.term
+
+    @property
+    def last_index(self) -> Index:
+        """The index of the last entry in the log, on disk or still being written."""
+        return self._driver.core.last_index
+
+    @property
+    def commit_index(self) -> Index:
+        """The highest index that this server knows to be committed."""
+        return self._driver.core.commit_index
+
+    @property
+    def applied_index(self) -> Index:
+        """The highest index that the state machine has applied."""
+        return self._driver.applier.applied
+
+    @property
+    def last_contact(self) -> float | None:
+        """Seconds since the leader was last heard: 0 on the leader, None if never."""
+        return status.last_contact(self._driver)
+
+    def peer_progress(self, server_id: ServerID) -> PeerProgress | None:
+        """Return how far another member is (leader only).
+
+        None if this server does not lead, or the other one is no member.
+        """
+        return status.peer_progress(self._driver, server_id)
+
+    @property
+    def failure(self) -> Exception | None:
+        """The error that stopped this server, or None."""
+        return self._calls.failure
+
+    def leader_with_id(self) -> Leader | None:
+        """Return the leader, or None if this server knows none."""
+        return None if self._calls.is_closed else self._driver.leader
+
+    def leader_changes(self) -> AsyncIterator[Leader | None]:
+        """Iterate over the leaders: the current one first, then each change, until the shutdown.
+
+        A slow reader skips to the newest. None means that no leader is known.
+        """
+        return self._driver.notifier.leaders()
+
+    def register_observer(self, observer: Observer) -> None:
+        """Report observations to `observer` until `deregister_observer` or the shutdown."""
+        self._driver.notifier.register(observer)
+
+    def deregister_observer(self, observer: Observer) -> None:
+        """Report nothing more to `observer`; its iterator ends. Idempotent."""
+        self._driver.notifier.deregister(observer)
+
+    def stats(self) -> dict[str, str | int | float | None]:
+        """Return metrics for people and monitoring.
+
+        The keys are hashicorp/raft's where it has them.
+        """
+        return status.stats(self._driver, self.state, self.failure)
+
+    def metrics(self) -> Metrics:
+        """Return what this server has counted and timed since its start."""
+        return status.metrics(self._driver)
+
+    def __repr__(self) -> str:
+        return f"<Raft {self.id} at {self.address}: {self.state.value} in term {self.current_term}>"
 
     # -- settings
 
     def reloadable_config(self) -> ReloadableConfig:
         """Return the current values of the settings that `reload_config` can change."""
-        return ReloadableConfig.of(self._config)
+        return ReloadableConfig.of(self._driver.config)
 
     def reload_config(self, changed: ReloadableConfig) -> None:
         """Change settings of the running server, with immediate effect.
@@ -397,9 +655,8 @@ class Raft(RaftMembers):
             ConfigError: a setting is out of its bounds; nothing has changed.
             ShutdownError: the server is shut down.
         """
-        self._begin_call(None)
-        self._config = changed.applied_to(self._config)
-        self._driver.reconfigure(self._config)
+        self._calls.begin(None)
+        self._driver.reconfigure(changed.applied_to(self._driver.config))
 
     # -- shutdown
 
@@ -410,18 +667,15 @@ class Raft(RaftMembers):
             hand_over: how many seconds a leader may take to transfer its leadership first, so that
                 the cluster does not have to wait for an election. None skips the transfer.
         """
-        self._check_loop()
+        self._calls.check_loop()
         if hand_over is not None:
             await self.hand_over(timeout=hand_over)
-        if self._stop is None:
-            self._stop = asyncio.get_running_loop().create_task(self._shutdown())
-        await asyncio.shield(self._stop)
+        await asyncio.shield(self._begin_shutdown())
 
     # -- inside
 
     async def _shutdown(self) -> None:
-        if self._forwarded is not None:
-            self._forwarded.close(ShutdownError(f"server {self.id} was shut down"))
+        self._reads.close()
         await self._driver.close()
 
     async def _transfer(
@@ -431,14 +685,12 @@ class Raft(RaftMembers):
             self._driver,
             server_id,
             address,
-            self._begin_call(timeout),
-            self._config.election_timeout,
+            self._calls.begin(timeout),
+            self._driver.config.election_timeout,
         )
 
-    def _on_failed(self, error: Exception) -> None:
-        self._failure = error
-        self._begin_shutdown()
-
-    def _begin_shutdown(self) -> None:
+    def _begin_shutdown(self, failure: Exception | None = None) -> asyncio.Task[None]:
+        self._calls.close(failure)
         if self._stop is None:
             self._stop = asyncio.get_running_loop().create_task(self._shutdown())
+        return self._stop

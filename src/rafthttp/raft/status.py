@@ -2,26 +2,17 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from typing import Final
 
-from rafthttp.raft.config import Config
-from rafthttp.raft.observer import Observer
 from rafthttp.raft.runtime.driver import Driver
 from rafthttp.raft.runtime.metrics import Metrics
-from rafthttp.raft.storage.protocols import LogStore
-from rafthttp.raft.transport.protocols import Transport
 from rafthttp.raft.types import (
     PROTOCOL_VERSION,
     Configuration,
     Index,
-    Leader,
-    ServerAddress,
     ServerID,
     State,
-    Term,
 )
 
 # The oldest protocol that `wire.rpc` accepts, and the version of the snapshot stores.
@@ -56,156 +47,75 @@ class PeerProgress:
     contact: float
 
 
-class RaftStatus:
-    """The methods and properties of `Raft` that only report."""
+def last_contact(driver: Driver) -> float | None:
+    """Return the seconds since the leader was last heard: 0 on the leader, None if never."""
+    core = driver.core
+    if core.state is State.LEADER:
+        return 0.0
+    heard = core.last_contact_ns
+    return None if heard is None else max(0, driver.now_ns() - heard) / 1e9
 
-    def __init__(self, config: Config, transport: Transport) -> None:
-        self._config = config
-        self._transport = transport
-        self._driver: Driver
-        self._log_store: LogStore
-        self._stop: asyncio.Task[None] | None = None
-        self._failure: Exception | None = None
-        self._loop = asyncio.get_running_loop()
 
-    def get_configuration(self) -> LatestConfiguration:
-        """Return the latest configuration in this server's log, committed or not."""
-        core = self._driver.core
-        return LatestConfiguration(core.configuration, core.configuration_index)
+def peer_progress(driver: Driver, server_id: ServerID) -> PeerProgress | None:
+    """Return how far another member is, if this server leads."""
+    core = driver.core
+    heard = core.contact_ns(server_id)
+    return None if heard is None else PeerProgress(core.match_index(server_id), heard / 1e9)
 
-    @property
-    def id(self) -> ServerID:
-        """The id of this server."""
-        return self._config.local_id
 
-    @property
-    def address(self) -> ServerAddress:
-        """The address at which other servers reach this one."""
-        return self._transport.local_address
+def stats(
+    driver: Driver, state: State, failure: Exception | None
+) -> dict[str, str | int | float | None]:
+    """Return the figures of `Raft.stats`."""
+    core, snapshots = driver.core, driver.snapshots
+    return {
+        "state": state.value,
+        "state_reason": driver.notifier.role_reason,
+        "term": core.term,
+        "last_log_index": core.last_index,
+        "last_log_term": core.last_term,
+        "last_snapshot_index": snapshots.last_index,
+        "last_snapshot_term": snapshots.last_term,
+        "snapshot_error": snapshots.error,
+        "commit_index": core.commit_index,
+        "applied_index": driver.applier.applied,
+        "fsm_pending": core.commit_index - driver.applier.applied,
+        "pending_applies": len(driver.pending),
+        "last_contact": last_contact(driver),
+        "num_peers": _num_peers(driver),
+        "latest_configuration_index": core.configuration_index,
+        "latest_configuration": ", ".join(
+            f"{s.id} at {s.address} ({s.suffrage.name.lower()})" for s in core.configuration
+        ),
+        "protocol_version": PROTOCOL_VERSION,
+        "protocol_version_min": _PROTOCOL_VERSION_MIN,
+        "protocol_version_max": PROTOCOL_VERSION,
+        "snapshot_version_min": _SNAPSHOT_VERSION,
+        "snapshot_version_max": _SNAPSHOT_VERSION,
+        "failure": None if failure is None else str(failure),
+        **_snapshot_figures(driver),
+    }
 
-    @property
-    def state(self) -> State:
-        """The current role."""
-        return State.SHUTDOWN if self._stop is not None else self._driver.core.state
 
-    @property
-    def current_term(self) -> Term:
-        """The current term."""
-        return self._driver.core.term
+def metrics(driver: Driver) -> Metrics:
+    """Return what a server has counted and timed since its start."""
+    return Metrics(
+        commit_time=driver.pending.commit_time,
+        store_logs=driver.disk.flush_time,
+        fsm_apply_batch=driver.applier.batch_time,
+        event_loop_delay=driver.loop_watch.longest_delay_ns(driver.now_ns()) / 1e9,
+        roles=driver.notifier.roles,
+        leaders=driver.notifier.history,
+        snapshot_index=driver.snapshots.last_index,
+        snapshot_failures=driver.snapshots.failures,
+        snapshots_received=driver.inbound.installer.received,
+    )
 
-    @property
-    def last_index(self) -> Index:
-        """The index of the last entry in the log, on disk or still being written."""
-        return self._driver.core.last_index
 
-    @property
-    def commit_index(self) -> Index:
-        """The highest index that this server knows to be committed."""
-        return self._driver.core.commit_index
-
-    @property
-    def applied_index(self) -> Index:
-        """The highest index that the state machine has applied."""
-        return self._driver.applier.applied
-
-    @property
-    def last_contact(self) -> float | None:
-        """Seconds since the leader was last heard: 0 on the leader, None if never."""
-        core = self._driver.core
-        if core.state is State.LEADER:
-            return 0.0
-        heard = core.last_contact_ns
-        return None if heard is None else max(0, self._driver.now_ns() - heard) / 1e9
-
-    def peer_progress(self, server_id: ServerID) -> PeerProgress | None:
-        """Return how far another member is (leader only).
-
-        None if this server does not lead, or the other one is no member.
-        """
-        core = self._driver.core
-        heard = core.contact_ns(server_id)
-        return None if heard is None else PeerProgress(core.match_index(server_id), heard / 1e9)
-
-    @property
-    def failure(self) -> Exception | None:
-        """The error that stopped this server, or None."""
-        return self._failure or self._driver.failure
-
-    def leader_with_id(self) -> Leader | None:
-        """Return the leader, or None if this server knows none."""
-        return None if self._stop is not None else self._driver.leader
-
-    def leader_changes(self) -> AsyncIterator[Leader | None]:
-        """Iterate over the leaders: the current one first, then each change, until the shutdown.
-
-        A slow reader skips to the newest. None means that no leader is known.
-        """
-        return self._driver.notifier.leaders()
-
-    def register_observer(self, observer: Observer) -> None:
-        """Report observations to `observer` until `deregister_observer` or the shutdown."""
-        self._driver.notifier.register(observer)
-
-    def deregister_observer(self, observer: Observer) -> None:
-        """Report nothing more to `observer`; its iterator ends. Idempotent."""
-        self._driver.notifier.deregister(observer)
-
-    def stats(self) -> dict[str, str | int | float | None]:
-        """Return metrics for people and monitoring.
-
-        The keys are hashicorp/raft's where it has them.
-        """
-        core, snapshots = self._driver.core, self._driver.snapshots
-        return {
-            "state": self.state.value,
-            "state_reason": self._driver.notifier.role_reason,
-            "term": core.term,
-            "last_log_index": core.last_index,
-            "last_log_term": core.last_term,
-            "last_snapshot_index": snapshots.last_index,
-            "last_snapshot_term": snapshots.last_term,
-            "snapshot_error": snapshots.error,
-            "commit_index": core.commit_index,
-            "applied_index": self.applied_index,
-            "fsm_pending": core.commit_index - self.applied_index,
-            "pending_applies": len(self._driver.pending),
-            "last_contact": self.last_contact,
-            "num_peers": self._num_peers(),
-            "latest_configuration_index": core.configuration_index,
-            "latest_configuration": ", ".join(
-                f"{s.id} at {s.address} ({s.suffrage.name.lower()})" for s in core.configuration
-            ),
-            "protocol_version": PROTOCOL_VERSION,
-            "protocol_version_min": _PROTOCOL_VERSION_MIN,
-            "protocol_version_max": PROTOCOL_VERSION,
-            "snapshot_version_min": _SNAPSHOT_VERSION,
-            "snapshot_version_max": _SNAPSHOT_VERSION,
-            "failure": None if self.failure is None else str(self.failure),
-            **_snapshot_figures(self._driver),
-        }
-
-    def metrics(self) -> Metrics:
-        """Return what this server has counted and timed since its start."""
-        driver = self._driver
-        return Metrics(
-            commit_time=driver.pending.commit_time,
-            store_logs=driver.disk.flush_time,
-            fsm_apply_batch=driver.applier.batch_time,
-            event_loop_delay=driver.loop_watch.longest_delay_ns(driver.now_ns()) / 1e9,
-            roles=driver.notifier.roles,
-            leaders=driver.notifier.history,
-            snapshot_index=driver.snapshots.last_index,
-            snapshot_failures=driver.snapshots.failures,
-            snapshots_received=driver.inbound.installer.received,
-        )
-
-    def _num_peers(self) -> int:
-        """Count the other voters; 0 if this server does not vote (as hashicorp/raft counts)."""
-        voters = self._driver.core.configuration.voters
-        return len(voters) - 1 if any(server.id == self.id for server in voters) else 0
-
-    def __repr__(self) -> str:
-        return f"<Raft {self.id} at {self.address}: {self.state.value} in term {self.current_term}>"
+def _num_peers(driver: Driver) -> int:
+    """Count the other voters; 0 if this server does not vote (as hashicorp/raft counts)."""
+    voters = driver.core.configuration.voters
+    return len(voters) - 1 if any(server.id == driver.config.local_id for server in voters) else 0
 
 
 def _snapshot_figures(driver: Driver) -> dict[str, int | None]:

@@ -94,7 +94,7 @@ class Driver:
         rng: random.Random | None = None,
         wall_ns: Callable[[], int] = time.time_ns,
     ) -> None:
-        self._config = config
+        self.config = config
         self._transport = transport
         self._loop = asyncio.get_running_loop()
         self.thread_id = threading.get_ident()  # on which the event loop ran lately
@@ -272,6 +272,7 @@ class Driver:
 
     def reconfigure(self, config: Config) -> None:
         """Use changed settings (`ReloadableConfig`) from now on."""
+        self.config = config
         self.core.reconfigure(core_config(config), self.now_ns())
         self.loop_watch.interval_ns = watch_interval_ns(config)
         self.snapshots.reconfigure(config)
@@ -290,7 +291,7 @@ class Driver:
             paused_ns = self.loop_watch.look(now)
             if paused_ns:
                 self.core.on_paused(paused_ns, now)
-                self.notifier.paused(paused_ns, self._config)
+                self.notifier.paused(paused_ns, self.config)
             if now >= self.core.deadline_ns:
                 self.core.tick(now)
             if self.pending.queued:
@@ -310,7 +311,7 @@ class Driver:
 
     def _propose_queued(self, now: int) -> None:
         core = self.core
-        if core.undurable_bytes > self._config.pending_bytes_max and core.accepts_proposals:
+        if core.undurable_bytes > self.config.pending_bytes_max and core.accepts_proposals:
             # While this disk is slow, the other servers' copies commit entries, but memory is
             # limited. Queued commands wait until a write is completed or leadership is lost.
             return
@@ -453,7 +454,7 @@ class Driver:
         _log.critical(
             "%s stops after an error that it cannot recover from: %s. The other members go on."
             " Remove the cause and restart the server.",
-            self._config.local_id,
+            self.config.local_id,
             error,
             exc_info=error,
         )

@@ -57,7 +57,7 @@ async def readmit(driver: Driver, log_store: LogStore, votes_from: LogPosition) 
 
 
 def watch_removal(
-    driver: Driver, local_id: ServerID, patience: float, on_removed: Callable[[], None]
+    driver: Driver, local_id: ServerID, patience: float, on_removed: Callable[[], object]
 ) -> None:
     """Call `on_removed` once this server has led until its own removal was committed.
 

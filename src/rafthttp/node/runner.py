@@ -1,0 +1,301 @@
+"""Start and stop the parts of a `Node`.
+
+This module connects the parts in the right order: stores, HTTP endpoint, transport, consensus
+server, membership, autopilot. An application can do the same by hand with the same parts.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import (
+    Final,
+    Protocol,
+)
+
+from rafthttp.http.handler import ForwardHandler, ForwardRequest, ForwardResponse, Handler
+from rafthttp.http.layer import Layer
+from rafthttp.node.administration import AdministeredNode, answer_request
+from rafthttp.node.agreement import Agreement, answer_state_request
+from rafthttp.node.autopilot import Autopilot, AutopilotConfig
+from rafthttp.node.backups import Backups
+from rafthttp.node.client_endpoint import CalledNode, ClientEndpoint
+from rafthttp.node.connections import Connections
+from rafthttp.node.formation import Introduction
+from rafthttp.node.forwarder import BATCH_SIZE_BYTES_MAX
+from rafthttp.node.given_state import GivenState, TypedState
+from rafthttp.node.health import ClusterHealth
+from rafthttp.node.identity import open_identity
+from rafthttp.node.initial_state import InitialState
+from rafthttp.node.leader_client import LeaderClient
+from rafthttp.node.lifetime import Lifetime, cancel
+from rafthttp.node.membership import Membership
+from rafthttp.node.monitor import REPORT, Monitor
+from rafthttp.node.one_process import as_only_process
+from rafthttp.node.report import Reporter
+from rafthttp.node.requests import Requests
+from rafthttp.node.running import RunningNode
+from rafthttp.node.settings import NO_ADDRESS, Settings
+from rafthttp.node.stores import Stores, open_stores
+from rafthttp.raft.config import Config
+from rafthttp.raft.errors import ShutdownError
+from rafthttp.raft.raft import Raft
+from rafthttp.raft.transport.network import NetworkTransport
+from rafthttp.raft.types import ServerID
+from rafthttp.state.jobs import Jobs
+from rafthttp.state.lock_keeper import LockKeeper
+from rafthttp.state.sessions.fsm import SessionFSM
+
+_FORWARD_EXTRA_BYTES: Final = 2 * BATCH_SIZE_BYTES_MAX
+"""A forwarded request may have envelopes and many small commands beside its largest command."""
+
+ID_ALONE: Final = ServerID("n1")
+"""Id of a node that runs alone and has neither an id nor an address."""
+
+
+class _Node(AdministeredNode, CalledNode, Protocol):
+    """What the parts need of a `Node`."""
+
+    config: Config
+    timeout: float
+
+
+@dataclass(frozen=True, slots=True)
+class Arguments:
+    """The checked arguments of `Node`, from which every start begins."""
+
+    settings: Settings
+    stores: Stores | None
+    connections: Connections
+    autopilot: AutopilotConfig
+    call_timeout: float
+
+
+class Runner:
+    """Owns everything of a node that changes with a start or a stop.
+
+    Attributes:
+        settings: those of the latest start; before the first one, those of the arguments.
+        running: the parts of the node, or None while it does not run.
+        is_mounted: whether an application starts the jobs, after its own start-up.
+        lifetime: starts and stops the node.
+    """
+
+    def __init__(
+        self,
+        node: _Node,
+        arguments: Arguments,
+        state: GivenState,
+        typed: TypedState | None,
+        jobs: Jobs,
+    ) -> None:
+        self._node = node
+        self._arguments = arguments
+        self._state = state
+        self._typed = typed
+        self._jobs = jobs
+        self._initial_state = InitialState(state.fsm)
+        self._was_started = False
+        self.settings = arguments.settings
+        self.running: RunningNode | None = None
+        self.is_mounted = False
+        self.lifetime = Lifetime(self._name, self._start, self._hand_over)
+
+    @property
+    def _name(self) -> str:
+        return "the node" if self.settings.id is None else f"node {self.settings.id}"
+
+    def why_not_running(self) -> str:
+        """Return a sentence for those who call the node while it does not run."""
+        if self._was_started:
+            return f"{self._name} is not running: it was stopped"
+        return (
+            f"{self._name} is not running: it was never started. `Node.mount` makes an application"
+            " start it, if the web server runs with lifespan on; or await `Node.start` first"
+        )
+
+    def check_running(self) -> RunningNode:
+        """Return the parts of the running node, for a call from this event loop.
+
+        Raises:
+            ShutdownError: definite; the node does not run.
+            RuntimeError: the node runs on another event loop.
+        """
+        running = self.running
+        if running is None:
+            raise ShutdownError(self.why_not_running())
+        if asyncio.get_running_loop() is not running.loop:
+            raise RuntimeError(
+                f"{self._name} runs on another event loop, and nothing was done. From another"
+                " thread, use asyncio.run_coroutine_threadsafe(call, loop_of_the_node).result(), or"
+                " in a synchronous FastAPI endpoint anyio.from_thread.run(node.apply, command)"
+            )
+        return running
+
+    def health(self) -> ClusterHealth | None:
+        """Return the health of every member, or None if this node does not lead."""
+        if self.running is None:
+            return None
+        health, agreement = self.running.autopilot.health(), self.running.agreement
+        if health is None or agreement is None or not agreement.differing:
+            return health
+        return replace(health, healthy=False, differing=agreement.differing)
+
+    async def _start(self, stack: AsyncExitStack) -> None:
+        """Start the parts, each after those that it needs. `stack` stops them in reverse order."""
+        connections = self._arguments.connections
+        settings = self._arguments.settings.with_environment()
+        settings.check_complete(
+            keeps_data=self._arguments.stores is not None, is_typed=bool(self._typed)
+        )
+        if settings.data_dir is None:
+            stack.enter_context(as_only_process())
+        address = settings.address or NO_ADDRESS
+        if settings.tls is not None:
+            stack.push_async_callback(cancel, asyncio.create_task(settings.tls.follow()))
+        async with AsyncExitStack() as on_failure:
+            stores, server_id = await self._open_stores(settings)
+            on_failure.callback(stores.close)
+            self.settings = replace(settings, id=server_id, address=address)
+            config = replace(self._node.config, local_id=server_id)
+            membership = await Membership.open(config, address, settings.members or (), stores)
+            identity = await open_identity(server_id, settings, stack)
+
+            def introduction() -> Introduction:
+                return membership.introduction(handler.first_request_at)
+
+            handler, layer = connections.open(
+                identity,
+                address,
+                membership.notes.cluster_id,
+                settings.tls,
+                forward=self._open_answers(stores, stack),
+                introduction=lambda: introduction().pack(),
+                forward_size_bytes_max=config.entry_size_bytes_max + _FORWARD_EXTRA_BYTES,
+            )
+            handler.join_refusal = membership.join_refusal
+            transport = NetworkTransport(
+                layer, timeout=self._node.timeout, address_provider=connections.address_provider
+            )
+            on_failure.push_async_callback(transport.close)
+            leader_client = LeaderClient(
+                layer, transport.address_of, pending_bytes_max=config.pending_bytes_max
+            )
+            raft = await Raft.start(
+                config,
+                await self._prepared_fsm(stores),
+                stores.log,
+                stores.snapshots,
+                transport,
+                forward_read=leader_client.read_index,
+                serving=membership.has_state and not membership.is_restoring,
+            )
+            on_failure.pop_all()  # from now on the server closes its stores and its transport
+        self.running = self._parts(raft, handler, layer, transport, leader_client, membership)
+        self._was_started = True
+        stack.callback(self._forget_running)
+        self.running.start_tasks(stack)
+        membership.start(raft, layer, transport, introduction, timeout=self._node.timeout)
+        stack.push_async_callback(membership.close)
+        if not self.is_mounted:
+            self._jobs.start()
+
+    async def _open_stores(self, settings: Settings) -> tuple[Stores, ServerID]:
+        if self._arguments.stores is not None:
+            return self._arguments.stores, settings.id or ServerID(settings.address or NO_ADDRESS)
+        return await open_stores(
+            settings.data_dir, settings.id, ServerID(settings.address or ID_ALONE)
+        )
+
+    def _open_answers(self, stores: Stores, stack: AsyncExitStack) -> ForwardHandler:
+        """Chain the parts that answer requests. Each passes on those that it does not know."""
+        node, typed = self._node, self._typed
+        backups = Backups(node, stores.snapshots, partial(answer_request, node))
+        stack.callback(backups.close)
+        answer: ForwardHandler = backups.answer
+        if typed is not None:
+            clients = ClientEndpoint(node, typed.fsm, typed.calls, answer)
+            answer = partial(answer_state_request, typed.fsm, clients)
+        return partial(self._answer_report, answer)
+
+    async def _answer_report(
+        self,
+        answer: Callable[[ForwardRequest], Awaitable[ForwardResponse]],
+        request: ForwardRequest,
+    ) -> ForwardResponse:
+        """Answer a member that requests a report, and pass other requests to `answer`."""
+        if request.op == REPORT and self.running is not None:
+            return self.running.monitor.answer()
+        return await answer(request)
+
+    def _parts(
+        self,
+        raft: Raft,
+        handler: Handler,
+        layer: Layer,
+        transport: NetworkTransport,
+        leader_client: LeaderClient,
+        membership: Membership,
+    ) -> RunningNode:
+        """Create the parts that need a running server."""
+        config, typed = self._node.config, self._typed
+        return RunningNode(
+            loop=asyncio.get_running_loop(),
+            raft=raft,
+            layer=layer,
+            handler=handler,
+            membership=membership,
+            autopilot=Autopilot(raft, self._arguments.autopilot, config.heartbeat_timeout),
+            leader_client=leader_client,
+            requests=Requests(
+                raft,
+                leader_client,
+                command_size_bytes_max=self._state.command_size_bytes_max(
+                    config.entry_size_bytes_max
+                ),
+                sessions=self._state.applies_once,
+                timeout=self._arguments.call_timeout,
+            ),
+            monitor=Monitor(
+                raft,
+                layer,
+                transport.address_of,
+                Reporter(raft, self.health, handler.conflict, self.settings.data_dir),
+            ),
+            end_streams=self._end_changes,
+            locks=None if typed is None else LockKeeper(typed.cluster, raft.id, self._node.timeout),
+            agreement=None
+            if typed is None
+            else Agreement(raft, layer, transport.address_of, typed.fsm),
+        )
+
+    async def _prepared_fsm(self, stores: Stores) -> SessionFSM:
+        """Return the state machine in its initial state."""
+        if self._node.config.no_snapshot_restore_on_start:
+            # A state machine that keeps its state itself knows which entries it has applied.
+            self._state.fsm.begin(replayed_to=stores.log.last_index())
+        else:
+            self._state.fsm.begin(replayed_to=0)
+            await self._initial_state.enter()
+        return self._state.fsm
+
+    def _forget_running(self) -> None:
+        self.running = None
+        self._end_changes()
+        if self._typed is not None:
+            self._typed.cluster.end_waits(ShutdownError(f"{self._name} was stopped"))
+
+    def _end_changes(self) -> None:
+        if self._typed is not None:
+            self._typed.changes.end()
+
+    async def _hand_over(self, seconds: float) -> None:
+        await self._jobs.stop()
+        running = self.running
+        if running is not None and running.locks is not None:
+            await running.locks.close(seconds)
+        if seconds > 0 and running is not None:
+            await running.raft.hand_over(timeout=seconds)

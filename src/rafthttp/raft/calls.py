@@ -1,0 +1,133 @@
+"""Decide whether a call of `Raft` may begin, and end it at its deadline."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Awaitable
+from typing import Any, TypeVar
+
+from rafthttp.raft.errors import (
+    ConfigError,
+    Outcome,
+    ShutdownError,
+    TimedOutError,
+)
+from rafthttp.raft.runtime.driver import Driver
+from rafthttp.raft.runtime.timeouts import Expire, Timeouts
+from rafthttp.raft.types import (
+    Index,
+    Leader,
+)
+
+_T = TypeVar("_T")
+
+
+class Calls:
+    """The checks and timeouts that all calls of one server share.
+
+    Attributes:
+        is_closed: whether the shutdown has begun, so that new calls are refused.
+    """
+
+    def __init__(self, driver: Driver) -> None:
+        self.is_closed = False
+        self._driver = driver
+        self._id = driver.config.local_id
+        self._loop = asyncio.get_running_loop()
+        self._timeouts = Timeouts()
+        self._failure: Exception | None = None
+
+    def close(self, failure: Exception | None) -> None:
+        """Refuse all further calls, and name `failure` as the reason if there is one."""
+        self.is_closed = True
+        self._failure = failure or self._failure
+
+    @property
+    def failure(self) -> Exception | None:
+        """The error that stopped this server, or None."""
+        return self._failure or self._driver.failure
+
+    def leader(self) -> Leader | None:
+        """Return the leader, or None if this server knows none."""
+        return None if self.is_closed else self._driver.leader
+
+    def now(self) -> float:
+        """Return the time on the clock of deadlines, in seconds."""
+        return self._loop.time()
+
+    def check_loop(self) -> None:
+        """Refuse a call from outside the event loop that the server runs on.
+
+        Its futures and timers belong to that loop: a call from another one would change the server
+        in the middle of its own work, and wait forever.
+
+        Raises:
+            RuntimeError: nothing was done; the text says how to make the call.
+        """
+        if threading.get_ident() == self._driver.thread_id and self._loop.is_running():
+            return  # `get_running_loop` is a system call in Python 3.11
+        try:
+            is_own = asyncio.get_running_loop() is self._loop
+        except RuntimeError:  # no loop runs in this thread
+            is_own = False
+        if not is_own:
+            raise RuntimeError(
+                f"server {self._id} runs on another event loop, and this call did nothing. From"
+                " another thread, use asyncio.run_coroutine_threadsafe(call, loop).result(), with"
+                " the loop on which Raft.start was awaited"
+            )
+
+    def begin(self, timeout: float | None) -> float | None:
+        """Check that a public call may begin; return its deadline on the loop's clock.
+
+        Raises:
+            ShutdownError: definite.
+            ConfigError: the timeout is not above 0.
+            RuntimeError: as `check_loop`.
+        """
+        self.check_loop()
+        if self.is_closed:
+            because = "" if self.failure is None else f": {self.failure}"
+            raise ShutdownError(f"server {self._id} is shut down{because}")
+        if timeout is None:
+            return None
+        if timeout <= 0:
+            raise ConfigError(f"timeout is {timeout}; it must be above 0")
+        return self._loop.time() + timeout
+
+    async def before(self, waiting: Awaitable[_T], deadline: float | None, text: str) -> _T:
+        """Wait for something that changes nothing. A timeout is therefore definite."""
+        try:
+            async with asyncio.timeout_at(deadline):
+                return await waiting
+        except TimeoutError:
+            raise TimedOutError(text, outcome=Outcome.DEFINITE, leader=self.leader()) from None
+
+    async def within(
+        self, future: asyncio.Future[_T], deadline: float | None, expire: Expire
+    ) -> _T:
+        """Wait for a proposal or a round of heartbeats; `expire` ends it at the deadline."""
+        if deadline is None:
+            return await future
+        self._timeouts.add(future, deadline, expire)
+        try:
+            return await future
+        finally:
+            self._timeouts.remove(future)
+
+    def not_applied(self, future: asyncio.Future[tuple[Index, Any]]) -> None:
+        """Time a proposal out. The outcome is unknown once the command is in the log."""
+        outcome = Outcome.DEFINITE if self._driver.pending.is_queued(future) else Outcome.UNKNOWN
+        self._time_out(future, "the command was not applied within the timeout", outcome)
+
+    def not_confirmed(self, future: asyncio.Future[Index]) -> None:
+        """Time a round of heartbeats out."""
+        text = "no quorum confirmed the leadership within the timeout"
+        self._time_out(future, text, Outcome.DEFINITE)
+
+    def _time_out(self, future: asyncio.Future[Any], text: str, outcome: Outcome) -> None:
+        """End a call whose timeout has passed, unless it ended in this event-loop iteration."""
+        if not future.done():
+            future.set_exception(TimedOutError(text, outcome=outcome, leader=self.leader()))
+            future.exception()  # the waiting call may be cancelled in this event-loop iteration

@@ -2,7 +2,7 @@
 
 A test that waits for something in an event loop is an `async def`. It runs in a loop of its own and
 must leave neither tasks nor open sockets behind. It waits for conditions with
-`harness.waiting.until`.
+`harness.waiting.until`. An argument with a `loop_factory`, such as a `ServerKind`, makes the loop.
 
 `make test` runs the tests that are not marked `slow`, and `make test-all` those that are. All tests
 of the directories in `CLUSTERS` start clusters of real processes, and are marked here.
@@ -40,7 +40,9 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> None:
 
         @functools.wraps(test)
         def run(**arguments: Any) -> None:
-            asyncio.run(_run_to_the_end(test(**arguments)))
+            loops = (one.loop_factory for one in arguments.values() if hasattr(one, "loop_factory"))
+            with asyncio.Runner(loop_factory=next(loops, None)) as runner:
+                runner.run(_run_to_the_end(test(**arguments)))
             # Unclosed sockets and forgotten errors fail this test, and not a later one.
             gc.collect()
 

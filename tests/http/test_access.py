@@ -42,11 +42,8 @@ def peer(client: str | None, *headers: tuple[str, str]) -> PeerInfo:
     return PeerInfo(Purpose.STREAM, Headers(headers), address, None, "/raft")
 
 
-def may(rule: Authorize, who: PeerInfo) -> bool:
-    async def ask() -> bool:
-        return isinstance(await rule(who), Principal)
-
-    return asyncio.run(ask())
+async def may(rule: Authorize, who: PeerInfo) -> bool:
+    return isinstance(await rule(who), Principal)
 
 
 @pytest.mark.parametrize(
@@ -65,15 +62,17 @@ def may(rule: Authorize, who: PeerInfo) -> bool:
         (None, False),
     ],
 )
-def test_by_default_only_loopback_peers_are_allowed(client: str | None, expected: bool) -> None:
-    assert may(allow_loopback, peer(client)) is expected
+async def test_by_default_only_loopback_peers_are_allowed(
+    client: str | None, expected: bool
+) -> None:
+    assert await may(allow_loopback, peer(client)) is expected
 
 
 @pytest.mark.parametrize("header", FORWARDED)
-def test_an_address_behind_a_proxy_is_not_trusted(header: tuple[str, str]) -> None:
-    assert not may(allow_loopback, peer("127.0.0.1", header))
-    assert not may(allow_cidrs(["127.0.0.0/8"]), peer("127.0.0.1", header))
-    assert may(bearer_token("t"), peer("127.0.0.1", header, ("Authorization", "Bearer t")))
+async def test_an_address_behind_a_proxy_is_not_trusted(header: tuple[str, str]) -> None:
+    assert not await may(allow_loopback, peer("127.0.0.1", header))
+    assert not await may(allow_cidrs(["127.0.0.0/8"]), peer("127.0.0.1", header))
+    assert await may(bearer_token("t"), peer("127.0.0.1", header, ("Authorization", "Bearer t")))
 
 
 @pytest.mark.parametrize(
@@ -90,8 +89,10 @@ def test_an_address_behind_a_proxy_is_not_trusted(header: tuple[str, str]) -> No
         (None, False),
     ],
 )
-def test_addresses_in_allowed_networks_are_allowed(client: str | None, expected: bool) -> None:
-    assert may(allow_cidrs(["10.0.0.0/8", "fd00::/8", "192.0.2.1"]), peer(client)) is expected
+async def test_addresses_in_allowed_networks_are_allowed(
+    client: str | None, expected: bool
+) -> None:
+    assert await may(allow_cidrs(["10.0.0.0/8", "fd00::/8", "192.0.2.1"]), peer(client)) is expected
 
 
 @pytest.mark.parametrize("networks", [[], ["10.0.0.1/8"], ["nonsense"], ["10.0.0.0/8", "::/200"]])
@@ -117,9 +118,9 @@ def test_an_invalid_or_empty_list_of_networks_is_an_error(networks: list[str]) -
         ([], False),
     ],
 )
-def test_only_the_right_bearer_token_is_allowed(shown: list[str], expected: bool) -> None:
+async def test_only_the_right_bearer_token_is_allowed(shown: list[str], expected: bool) -> None:
     headers = [("Authorization", value) for value in shown]
-    assert may(bearer_token("s3cret"), peer("203.0.113.1", *headers)) is expected
+    assert await may(bearer_token("s3cret"), peer("203.0.113.1", *headers)) is expected
 
 
 @pytest.mark.parametrize("token", ["", "a b", "a\n", "ä", "\x00"])
@@ -130,14 +131,14 @@ def test_an_invalid_token_is_an_error(token: str) -> None:
         token_headers(token)
 
 
-def test_every_rule_of_require_all_must_allow() -> None:
+async def test_every_rule_of_require_all_must_allow() -> None:
     both = require_all(bearer_token("t"), allow_cidrs(["10.0.0.0/8"]))
     shown = ("Authorization", "Bearer t")
-    assert may(both, peer("10.0.0.1", shown))
-    assert not may(both, peer("10.0.0.1"))
-    assert not may(both, peer("11.0.0.1", shown))
-    assert may(allow_everybody, peer(None))
-    assert may(allow_everybody, peer("203.0.113.1"))
+    assert await may(both, peer("10.0.0.1", shown))
+    assert not await may(both, peer("10.0.0.1"))
+    assert not await may(both, peer("11.0.0.1", shown))
+    assert await may(allow_everybody, peer(None))
+    assert await may(allow_everybody, peer("203.0.113.1"))
     with pytest.raises(ConfigError, match="at least one rule"):
         require_all()
 
@@ -158,170 +159,145 @@ async def never(request: ForwardRequest) -> ForwardResponse:
     raise AssertionError("not authorised")
 
 
-def test_every_kind_of_request_is_authorised_first(kind: ServerKind) -> None:
-    async def main() -> None:
-        asked: list[PeerInfo] = []
+async def test_every_kind_of_request_is_authorised_first(kind: ServerKind) -> None:
+    asked: list[PeerInfo] = []
 
-        async def refuse(who: PeerInfo) -> Principal | Refusal:
-            asked.append(who)
-            return Refusal("not you")
+    async def refuse(who: PeerInfo) -> Principal | Refusal:
+        asked.append(who)
+        return Refusal("not you")
 
-        handler = Handler(authorize=refuse, forward=never)
-        async with kind.serve(handler) as port:
-            for purpose in Purpose:
+    handler = Handler(authorize=refuse, forward=never)
+    async with kind.serve(handler) as port:
+        for purpose in Purpose:
+            async with raw_connection(port) as raw:
+                raw.send(REQUESTS[purpose] + b"X-Y: z\r\n\r\n")
+                status, headers, body = await raw.response()
+                assert (status, body) == (401, b"not you\n")
+                assert headers["www-authenticate"] == "Bearer"
+                who = asked.pop()
+                assert not asked
+                assert who.purpose is purpose
+                assert who.client is not None
+                assert who.client == raw.writer.get_extra_info("sockname")
+                assert who.headers.get("x-y") == "z"
+                assert who.path == "/raft"
+                assert who.certificate is None
+    assert not handler._upgrades._items
+    assert not handler._requests._items
+
+
+async def test_by_default_requests_through_a_proxy_are_refused(kind: ServerKind) -> None:
+    async with kind.serve(Handler(forward=never)) as port:
+        for purpose in Purpose:
+            for name, value in FORWARDED:
                 async with raw_connection(port) as raw:
-                    raw.send(REQUESTS[purpose] + b"X-Y: z\r\n\r\n")
-                    status, headers, body = await raw.response()
-                    assert (status, body) == (401, b"not you\n")
-                    assert headers["www-authenticate"] == "Bearer"
-                    who = asked.pop()
-                    assert not asked
-                    assert who.purpose is purpose
-                    assert who.client is not None
-                    assert who.client == raw.writer.get_extra_info("sockname")
-                    assert who.headers.get("x-y") == "z"
-                    assert who.path == "/raft"
-                    assert who.certificate is None
-        assert not handler._upgrades._items
-        assert not handler._requests._items
-
-    kind.run(main)
+                    raw.send(REQUESTS[purpose] + f"{name}: {value}\r\n\r\n".encode())
+                    assert (await raw.response())[0] == 401, (purpose, name)
 
 
-def test_by_default_requests_through_a_proxy_are_refused(kind: ServerKind) -> None:
-    async def main() -> None:
-        async with kind.serve(Handler(forward=never)) as port:
-            for purpose in Purpose:
-                for name, value in FORWARDED:
-                    async with raw_connection(port) as raw:
-                        raw.send(REQUESTS[purpose] + f"{name}: {value}\r\n\r\n".encode())
-                        assert (await raw.response())[0] == 401, (purpose, name)
-
-    kind.run(main)
-
-
-def test_requests_of_web_pages_are_always_refused(kind: ServerKind) -> None:
-    async def main() -> None:
-        handler = Handler(authorize=allow_everybody, forward=never)
-        async with kind.serve(handler) as port:
-            for purpose in Purpose:
-                async with raw_connection(port) as raw:
-                    raw.send(REQUESTS[purpose] + b"Origin: http://127.0.0.1\r\n\r\n")
-                    status, _, body = await raw.response()
-                    assert (status, body) == (403, b"requests from web pages are refused\n")
-
-    kind.run(main)
+async def test_requests_of_web_pages_are_always_refused(kind: ServerKind) -> None:
+    handler = Handler(authorize=allow_everybody, forward=never)
+    async with kind.serve(handler) as port:
+        for purpose in Purpose:
+            async with raw_connection(port) as raw:
+                raw.send(REQUESTS[purpose] + b"Origin: http://127.0.0.1\r\n\r\n")
+                status, _, body = await raw.response()
+                assert (status, body) == (403, b"requests from web pages are refused\n")
 
 
 @pytest.mark.parametrize("purpose", Purpose)
-def test_a_rule_that_raises_refuses_the_request(
+async def test_a_rule_that_raises_refuses_the_request(
     on_loop: ServerKind, purpose: Purpose, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def fail(who: PeerInfo) -> Principal | Refusal:
         raise ZeroDivisionError
 
-    async def main() -> None:
-        handler = Handler(authorize=fail, forward=never)
-        async with on_loop.serve(handler) as port, raw_connection(port) as raw:
-            raw.send(REQUESTS[purpose] + b"\r\n")
-            assert (await raw.response())[0] == 500
-
-    on_loop.run(main)
+    handler = Handler(authorize=fail, forward=never)
+    async with on_loop.serve(handler) as port, raw_connection(port) as raw:
+        raw.send(REQUESTS[purpose] + b"\r\n")
+        assert (await raw.response())[0] == 500
     assert "ZeroDivisionError" in caplog.text
 
 
-def test_a_rule_that_hangs_refuses_the_request(on_loop: ServerKind) -> None:
+async def test_a_rule_that_hangs_refuses_the_request(on_loop: ServerKind) -> None:
     async def hang(who: PeerInfo) -> Principal | Refusal:
         await asyncio.Event().wait()
         raise AssertionError
 
-    async def main() -> None:
-        handler = Handler(timeout=0.05, authorize=hang)
-        async with on_loop.serve(handler) as port, raw_connection(port) as raw:
-            raw.send(REQUESTS[Purpose.STREAM] + b"\r\n")
-            assert (await raw.response())[0] == 503
-
-    on_loop.run(main)
+    handler = Handler(timeout=0.05, authorize=hang)
+    async with on_loop.serve(handler) as port, raw_connection(port) as raw:
+        raw.send(REQUESTS[Purpose.STREAM] + b"\r\n")
+        assert (await raw.response())[0] == 503
 
 
-def test_a_rule_can_refuse_with_403(on_loop: ServerKind) -> None:
+async def test_a_rule_can_refuse_with_403(on_loop: ServerKind) -> None:
     async def refuse(who: PeerInfo) -> Principal | Refusal:
         return Refusal("never", status=403)
 
-    async def main() -> None:
-        async with on_loop.serve(Handler(authorize=refuse)) as port, raw_connection(port) as raw:
-            raw.send(REQUESTS[Purpose.STREAM] + b"\r\n")
-            status, headers, _ = await raw.response()
-            assert status == 403
-            assert "www-authenticate" not in headers
-
-    on_loop.run(main)
+    async with on_loop.serve(Handler(authorize=refuse)) as port, raw_connection(port) as raw:
+        raw.send(REQUESTS[Purpose.STREAM] + b"\r\n")
+        status, headers, _ = await raw.response()
+        assert status == 403
+        assert "www-authenticate" not in headers
 
 
 @pytest.mark.parametrize("token", ["right", "wrong", None])
-def test_a_layer_sends_its_token(kind: ServerKind, token: str | None) -> None:
-    async def main() -> None:
-        async def ok(request: ForwardRequest) -> ForwardResponse:
-            return ForwardResponse(200)
+async def test_a_layer_sends_its_token(kind: ServerKind, token: str | None) -> None:
+    async def ok(request: ForwardRequest) -> ForwardResponse:
+        return ForwardResponse(200)
 
-        handler = Handler(authorize=bearer_token("right"), forward=ok)
-        headers = None if token is None else token_headers(token)
-        layer = Layer("/raft", "127.0.0.1:9", Handler(), dial_tcp(), headers=headers)
+    handler = Handler(authorize=bearer_token("right"), forward=ok)
+    headers = None if token is None else token_headers(token)
+    layer = Layer("/raft", "127.0.0.1:9", Handler(), dial_tcp(), headers=headers)
 
-        async def serve() -> None:
-            async for request in handler.requests():
-                request.respond()
+    async def serve() -> None:
+        async for request in handler.requests():
+            request.respond()
 
-        async def accept() -> None:
-            (await handler.accept()).abort()
+    async def accept() -> None:
+        (await handler.accept()).abort()
 
-        async with kind.serve(handler) as port:
-            address = ServerAddress(f"127.0.0.1:{port}")
-            if token == "right":
-                tasks = [asyncio.create_task(serve()), asyncio.create_task(accept())]
-                (await layer.dial(address, 5.0)).abort()
-                await layer.join(ServerID("n9"), address, 5.0)
-                await layer.leave(ServerID("n9"), address, 5.0)
-                assert (await layer.forward(address, "op", b"", 5.0)).status == 200
-                await handler.close()
-                await asyncio.gather(*tasks)
-            else:
-                with pytest.raises(PeerUnreachableError, match="401"):
-                    await layer.dial(address, 5.0)
-                for call in (layer.join, layer.leave):
-                    with pytest.raises(MembershipError, match="401") as caught:
-                        await call(ServerID("n9"), address, 5.0)
-                    assert caught.value.status == 401
-                assert (await layer.forward(address, "op", b"", 5.0)).status == 401
-            await layer.close()
-
-    kind.run(main)
+    async with kind.serve(handler) as port:
+        address = ServerAddress(f"127.0.0.1:{port}")
+        if token == "right":
+            tasks = [asyncio.create_task(serve()), asyncio.create_task(accept())]
+            (await layer.dial(address, 5.0)).abort()
+            await layer.join(ServerID("n9"), address, 5.0)
+            await layer.leave(ServerID("n9"), address, 5.0)
+            assert (await layer.forward(address, "op", b"", 5.0)).status == 200
+            await handler.close()
+            await asyncio.gather(*tasks)
+        else:
+            with pytest.raises(PeerUnreachableError, match="401"):
+                await layer.dial(address, 5.0)
+            for call in (layer.join, layer.leave):
+                with pytest.raises(MembershipError, match="401") as caught:
+                    await call(ServerID("n9"), address, 5.0)
+                assert caught.value.status == 401
+            assert (await layer.forward(address, "op", b"", 5.0)).status == 401
+        await layer.close()
 
 
-def test_an_address_from_x_forwarded_for_is_not_trusted(
+async def test_an_address_from_x_forwarded_for_is_not_trusted(
     uvicorn_kind: ServerKind,
 ) -> None:
     """uvicorn rewrites `scope["client"]` from X-Forwarded-For, of a trusted proxy by default."""
+    asked: list[PeerInfo] = []
 
-    async def main() -> None:
-        asked: list[PeerInfo] = []
+    async def note(who: PeerInfo) -> Principal | Refusal:
+        asked.append(who)
+        return await allow_cidrs(["203.0.113.0/24"])(who)
 
-        async def note(who: PeerInfo) -> Principal | Refusal:
-            asked.append(who)
-            return await allow_cidrs(["203.0.113.0/24"])(who)
-
-        handler = Handler(authorize=note)
-        assert uvicorn_kind.http is not None
-        options = {"proxy_headers": True, "forwarded_allow_ips": "*"}
-        async with (
-            uvicorn_server(handler, uvicorn_kind.http, **options) as (port, _),
-            raw_connection(port) as raw,
-        ):
-            raw.send(REQUESTS[Purpose.LEAVE] + b"X-Forwarded-For: 203.0.113.1\r\n\r\n")
-            assert (await raw.response())[0] == 401
-            (who,) = asked
-            assert who.client is not None
-            assert who.client[0] == "127.0.0.1"
-            await handler.close()
-
-    uvicorn_kind.run(main)
+    handler = Handler(authorize=note)
+    assert uvicorn_kind.http is not None
+    options = {"proxy_headers": True, "forwarded_allow_ips": "*"}
+    async with (
+        uvicorn_server(handler, uvicorn_kind.http, **options) as (port, _),
+        raw_connection(port) as raw,
+    ):
+        raw.send(REQUESTS[Purpose.LEAVE] + b"X-Forwarded-For: 203.0.113.1\r\n\r\n")
+        assert (await raw.response())[0] == 401
+        (who,) = asked
+        assert who.client is not None
+        assert who.client[0] == "127.0.0.1"
+        await handler.close()

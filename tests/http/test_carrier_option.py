@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-
 import pytest
 from starlette.applications import Starlette
 from starlette.middleware import Middleware
@@ -47,49 +45,42 @@ def test_serve_refuses_an_unknown_carrier(capsys: pytest.CaptureFixture[str]) ->
     assert "--carrier is 'smoke'" in capsys.readouterr().err
 
 
-def test_a_node_that_does_not_run_refuses_websockets() -> None:
-    async def main() -> None:
-        app = Starlette()
-        Node(Nothing(), id="n1", address="127.0.0.1:1").mount(app)
-        async with (
-            uvicorn_server(app, "auto", ws="websockets-sansio") as (port, _),
-            raw_connection(port) as raw,
-        ):
-            raw.send(HEAD)
-            status, headers, body = await raw.response()
-            assert status == 503
-            assert b"node n1 is not running" in body
-            assert headers["retry-after"] == "1"
-
-    asyncio.run(main())
+async def test_a_node_that_does_not_run_refuses_websockets() -> None:
+    app = Starlette()
+    Node(Nothing(), id="n1", address="127.0.0.1:1").mount(app)
+    async with (
+        uvicorn_server(app, "auto", ws="websockets-sansio") as (port, _),
+        raw_connection(port) as raw,
+    ):
+        raw.send(HEAD)
+        status, headers, body = await raw.response()
+        assert status == 503
+        assert b"node n1 is not running" in body
+        assert headers["retry-after"] == "1"
 
 
-def test_the_endpoint_authorises_websockets_that_middleware_does_not_see() -> None:
+async def test_the_endpoint_authorises_websockets_that_middleware_does_not_see() -> None:
     """The guard is asked for requests only; the endpoint itself asks for every WebSocket."""
+    seen: list[str] = []
 
-    async def main() -> None:
-        seen: list[str] = []
+    async def guard(request: Request, call_next: RequestResponseEndpoint) -> Response:
+        seen.append(request.method)
+        del call_next
+        return PlainTextResponse("guarded", status_code=418)
 
-        async def guard(request: Request, call_next: RequestResponseEndpoint) -> Response:
-            seen.append(request.method)
-            del call_next
-            return PlainTextResponse("guarded", status_code=418)
+    async def authorize(peer: PeerInfo) -> Principal | Refusal:
+        del peer
+        return Refusal("not you")
 
-        async def authorize(peer: PeerInfo) -> Principal | Refusal:
-            del peer
-            return Refusal("not you")
-
-        app = Starlette(
-            routes=[WebSocketRoute("/raft", Handler(authorize=authorize))],
-            middleware=[Middleware(BaseHTTPMiddleware, dispatch=guard)],
-        )
-        async with (
-            uvicorn_server(app, "auto", ws="websockets-sansio") as (port, _),
-            raw_connection(port) as raw,
-        ):
-            raw.send(HEAD)
-            status, _, body = await raw.response()
-            assert (status, body) == (401, b"not you\n")
-            assert seen == []
-
-    asyncio.run(main())
+    app = Starlette(
+        routes=[WebSocketRoute("/raft", Handler(authorize=authorize))],
+        middleware=[Middleware(BaseHTTPMiddleware, dispatch=guard)],
+    )
+    async with (
+        uvicorn_server(app, "auto", ws="websockets-sansio") as (port, _),
+        raw_connection(port) as raw,
+    ):
+        raw.send(HEAD)
+        status, _, body = await raw.response()
+        assert (status, body) == (401, b"not you\n")
+        assert seen == []

@@ -22,55 +22,51 @@ from rafthttp.raft.transport.socket_stream import TransportStream
 from rafthttp.raft.types import ServerAddress
 
 
-def test_auto_uses_the_raw_upgrade_if_the_server_supports_it(websocket_server: str) -> None:
-    async def main() -> None:
-        handler = Handler()
-        async with served(websocket_server, handler) as port:
-            layer = dialer("auto")
-            for _ in range(2):
-                accepting = asyncio.create_task(handler.accept())
-                dialled = await layer.dial(local(port), 5.0)
-                back, _ = RecordingReceiver(dialled), EchoReceiver(await accepting)
-                can_be_taken = not websocket_server.endswith(("sansio", "wsproto"))
-                assert isinstance(dialled, TransportStream if can_be_taken else WebSocketStream)
-                assert (local(port) in layer._over_websocket) is not can_be_taken
-                dialled.write(b"x")
-                await back.until_data(b"x")
-                dialled.close()
-                await back.until_ended()
-
-    asyncio.run(main())
+async def test_auto_uses_the_raw_upgrade_if_the_server_supports_it(websocket_server: str) -> None:
+    handler = Handler()
+    async with served(websocket_server, handler) as port:
+        layer = dialer("auto")
+        for _ in range(2):
+            accepting = asyncio.create_task(handler.accept())
+            dialled = await layer.dial(local(port), 5.0)
+            back, _ = RecordingReceiver(dialled), EchoReceiver(await accepting)
+            can_be_taken = not websocket_server.endswith(("sansio", "wsproto"))
+            assert isinstance(dialled, TransportStream if can_be_taken else WebSocketStream)
+            assert (local(port) in layer._over_websocket) is not can_be_taken
+            dialled.write(b"x")
+            await back.until_data(b"x")
+            dialled.close()
+            await back.until_ended()
 
 
-def test_streams_dialled_at_once_take_one_connection_each_where_the_carrier_is_known() -> None:
-    async def main() -> None:
-        handler = Handler()
-        connections = 0
-        dial = dial_tcp()
+async def test_streams_dialled_at_once_take_one_connection_each_where_the_carrier_is_known() -> (
+    None
+):
+    handler = Handler()
+    connections = 0
+    dial = dial_tcp()
 
-        async def counted(address: ServerAddress, timeout: float) -> TransportStream:
-            nonlocal connections
-            connections += 1
-            return await dial(address, timeout)
+    async def counted(address: ServerAddress, timeout: float) -> TransportStream:
+        nonlocal connections
+        connections += 1
+        return await dial(address, timeout)
 
-        async with served("uvicorn-sansio", handler) as port:
-            layer = Layer("/raft", "127.0.0.1:1", Handler(), counted)
-            for count, expected in ((1, 2), (5, 5)):  # the first one is refused as raw
-                connections = 0
-                accepting = [asyncio.create_task(handler.accept()) for _ in range(count)]
-                dialled = await asyncio.gather(*(layer.dial(local(port), 5) for _ in accepting))
-                assert connections == expected
-                ends = [RecordingReceiver(stream) for stream in dialled]
-                for task in accepting:
-                    EchoReceiver(await task)
-                for stream, end in zip(dialled, ends, strict=True):
-                    stream.close()
-                    await end.until_ended()
-
-    asyncio.run(main())
+    async with served("uvicorn-sansio", handler) as port:
+        layer = Layer("/raft", "127.0.0.1:1", Handler(), counted)
+        for count, expected in ((1, 2), (5, 5)):  # the first one is refused as raw
+            connections = 0
+            accepting = [asyncio.create_task(handler.accept()) for _ in range(count)]
+            dialled = await asyncio.gather(*(layer.dial(local(port), 5) for _ in accepting))
+            assert connections == expected
+            ends = [RecordingReceiver(stream) for stream in dialled]
+            for task in accepting:
+                EchoReceiver(await task)
+            for stream, end in zip(dialled, ends, strict=True):
+                stream.close()
+                await end.until_ended()
 
 
-def test_auto_tries_raw_again_when_websocket_fails() -> None:
+async def test_auto_tries_raw_again_when_websocket_fails() -> None:
     """Remembered after a 426; a raw-only server there later is reached in one dial."""
 
     async def raw_only(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -84,58 +80,48 @@ def test_auto_tries_raw_again_when_websocket_fails() -> None:
         writer.close()
 
     heads: list[bytes] = []
+    layer = dialer("auto")
+    handler = Handler()
+    async with served("uvicorn-sansio", handler) as port:
+        accepting = asyncio.create_task(handler.accept())
+        first = RecordingReceiver(dialled := await layer.dial(local(port), 5.0))
+        RecordingReceiver(await accepting)
+        dialled.close()
+        await first.until_ended()
+    assert local(port) in layer._over_websocket
+    server = await asyncio.start_server(raw_only, "127.0.0.1", port)
+    second = RecordingReceiver(stream := await layer.dial(local(port), 5.0))
+    await second.until_data(b"hello")
+    assert local(port) not in layer._over_websocket
+    assert [b"Upgrade: websocket" in head for head in heads] == [True, False]
+    third = RecordingReceiver(again := await layer.dial(local(port), 5.0))
+    await third.until_data(b"hello")
+    assert [b"Upgrade: websocket" in head for head in heads] == [True, False, False]
+    for one, receiver in ((stream, second), (again, third)):
+        one.close()
+        await receiver.until_ended()
+    server.close()
+    await server.wait_closed()
 
-    async def main() -> None:
+
+async def test_auto_forgets_an_address_that_cannot_be_reached(free_port: int) -> None:
+    layer = dialer("auto")
+    layer._over_websocket.remember(local(free_port))
+    with pytest.raises(PeerUnreachableError, match="cannot connect"):
+        await layer.dial(local(free_port), 5.0)
+    assert local(free_port) not in layer._over_websocket
+
+
+async def test_other_refusals_do_not_change_the_carrier() -> None:
+    handler = Handler()
+    async with served("listener", handler) as port:
+        await handler.close()
         layer = dialer("auto")
-        handler = Handler()
-        async with served("uvicorn-sansio", handler) as port:
-            accepting = asyncio.create_task(handler.accept())
-            first = RecordingReceiver(dialled := await layer.dial(local(port), 5.0))
-            RecordingReceiver(await accepting)
-            dialled.close()
-            await first.until_ended()
-        assert local(port) in layer._over_websocket
-        server = await asyncio.start_server(raw_only, "127.0.0.1", port)
-        second = RecordingReceiver(stream := await layer.dial(local(port), 5.0))
-        await second.until_data(b"hello")
-        assert local(port) not in layer._over_websocket
-        assert [b"Upgrade: websocket" in head for head in heads] == [True, False]
-        third = RecordingReceiver(again := await layer.dial(local(port), 5.0))
-        await third.until_data(b"hello")
-        assert [b"Upgrade: websocket" in head for head in heads] == [True, False, False]
-        for one, receiver in ((stream, second), (again, third)):
-            one.close()
-            await receiver.until_ended()
-        server.close()
-        await server.wait_closed()
-
-    asyncio.run(main())
-
-
-def test_auto_forgets_an_address_that_cannot_be_reached(free_port: int) -> None:
-    async def main() -> None:
-        layer = dialer("auto")
-        layer._over_websocket.remember(local(free_port))
-        with pytest.raises(PeerUnreachableError, match="cannot connect"):
-            await layer.dial(local(free_port), 5.0)
-        assert local(free_port) not in layer._over_websocket
-
-    asyncio.run(main())
-
-
-def test_other_refusals_do_not_change_the_carrier() -> None:
-    async def main() -> None:
-        handler = Handler()
-        async with served("listener", handler) as port:
-            await handler.close()
-            layer = dialer("auto")
-            with pytest.raises(PeerUnreachableError, match="503") as caught:
-                await layer.dial(local(port), 5.0)
-            cause = caught.value.__cause__
-            assert isinstance(cause, HandshakeError)
-            assert cause.status == 503
-
-    asyncio.run(main())
+        with pytest.raises(PeerUnreachableError, match="503") as caught:
+            await layer.dial(local(port), 5.0)
+        cause = caught.value.__cause__
+        assert isinstance(cause, HandshakeError)
+        assert cause.status == 503
 
 
 def test_the_carrier_memory_drops_the_address_not_used_for_longest() -> None:

@@ -82,7 +82,7 @@ async def edge(
             await layer.close()
 
 
-def test_the_peers_certificate_is_known_and_the_protocol_is_http_1_1(
+async def test_the_peers_certificate_is_known_and_the_protocol_is_http_1_1(
     on_loop: ServerKind, authority: Any
 ) -> None:
     seen: list[PeerInfo] = []
@@ -91,91 +91,72 @@ def test_the_peers_certificate_is_known_and_the_protocol_is_http_1_1(
         seen.append(peer)
         return await client_certificate(peer)
 
-    async def main() -> None:
-        server = server_context(authority.issue_cert("127.0.0.1"), authority)
-        server.set_alpn_protocols(["h2", "http/1.1"])
-        client = client_context(authority, authority.issue_cert("member", common_name="n7"))
-        async with edge(server, client, authorize=authorize) as here:
-            stream, receiver = await here.pair()
-            tls: Any = stream.transport.get_extra_info("ssl_object")
-            assert tls.selected_alpn_protocol() == "http/1.1"
-            stream.write(b"secret")
-            await receiver.until_data(b"secret")
-        (peer,) = seen
-        assert peer.certificate is not None
-        assert await client_certificate(peer) == Principal("n7")
-
-    on_loop.run(main)
+    server = server_context(authority.issue_cert("127.0.0.1"), authority)
+    server.set_alpn_protocols(["h2", "http/1.1"])
+    client = client_context(authority, authority.issue_cert("member", common_name="n7"))
+    async with edge(server, client, authorize=authorize) as here:
+        stream, receiver = await here.pair()
+        tls: Any = stream.transport.get_extra_info("ssl_object")
+        assert tls.selected_alpn_protocol() == "http/1.1"
+        stream.write(b"secret")
+        await receiver.until_data(b"secret")
+    (peer,) = seen
+    assert peer.certificate is not None
+    assert await client_certificate(peer) == Principal("n7")
 
 
-def test_a_client_without_a_certificate_is_refused(authority: Any) -> None:
-    async def main() -> None:
-        server = server_context(authority.issue_cert("127.0.0.1"))
-        async with edge(server, client_context(authority), authorize=client_certificate) as here:
-            assert "403" in await here.refusal()
-
-    asyncio.run(main())
+async def test_a_client_without_a_certificate_is_refused(authority: Any) -> None:
+    server = server_context(authority.issue_cert("127.0.0.1"))
+    async with edge(server, client_context(authority), authorize=client_certificate) as here:
+        assert "403" in await here.refusal()
 
 
-def test_the_certificate_must_match_the_dialled_name(authority: Any) -> None:
-    async def main() -> None:
-        names: list[str | None] = []
-        server = server_context(authority.issue_cert("node.example"))
-        server.sni_callback = lambda _, name, __: names.append(name)
-        async with edge(server, client_context(authority)) as here:
-            assert "its certificate is not for 127.0.0.1" in await here.refusal()
-        async with edge(server, client_context(authority), "node.example") as here:
-            await here.pair()
-        assert names[-1] == "node.example"
-
-    asyncio.run(main())
+async def test_the_certificate_must_match_the_dialled_name(authority: Any) -> None:
+    names: list[str | None] = []
+    server = server_context(authority.issue_cert("node.example"))
+    server.sni_callback = lambda _, name, __: names.append(name)
+    async with edge(server, client_context(authority)) as here:
+        assert "its certificate is not for 127.0.0.1" in await here.refusal()
+    async with edge(server, client_context(authority), "node.example") as here:
+        await here.pair()
+    assert names[-1] == "node.example"
 
 
-def test_the_error_says_that_a_certificate_has_expired(authority: Any) -> None:
-    async def main() -> None:
-        past = dt.datetime.now(dt.UTC) - dt.timedelta(days=1)
-        server = server_context(authority.issue_cert("127.0.0.1", not_after=past))
-        async with edge(server, client_context(authority)) as here:
-            text = await here.refusal()
-            assert text == f"no TLS connection to {here.address}: its certificate has expired"
-
-    asyncio.run(main())
+async def test_the_error_says_that_a_certificate_has_expired(authority: Any) -> None:
+    past = dt.datetime.now(dt.UTC) - dt.timedelta(days=1)
+    server = server_context(authority.issue_cert("127.0.0.1", not_after=past))
+    async with edge(server, client_context(authority)) as here:
+        text = await here.refusal()
+        assert text == f"no TLS connection to {here.address}: its certificate has expired"
 
 
-def test_the_error_names_an_untrusted_certificate_or_a_server_without_tls(
+async def test_the_error_names_an_untrusted_certificate_or_a_server_without_tls(
     on_loop: ServerKind, authority: Any
 ) -> None:
-    async def main() -> None:
-        server = server_context(trustme.CA().issue_cert("127.0.0.1"))
-        async with edge(server, client_context(authority)) as here:
-            assert "its certificate is not trusted" in await here.refusal()
-        async with edge(None, client_context(authority)) as here:
-            assert "the server at this port does not speak TLS" in await here.refusal()
-
-    on_loop.run(main)
+    server = server_context(trustme.CA().issue_cert("127.0.0.1"))
+    async with edge(server, client_context(authority)) as here:
+        assert "its certificate is not trusted" in await here.refusal()
+    async with edge(None, client_context(authority)) as here:
+        assert "the server at this port does not speak TLS" in await here.refusal()
 
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
 @pytest.mark.parametrize("shown", ["none", "of another authority"])
-def test_a_refused_client_certificate_is_explained(
+async def test_a_refused_client_certificate_is_explained(
     on_loop: ServerKind, authority: Any, version: ssl.TLSVersion, shown: str
 ) -> None:
     """In TLS 1.3 the dialer's handshake is over when the server refuses."""
-
-    async def main() -> None:
-        server = server_context(authority.issue_cert("127.0.0.1"), authority)
-        stranger = None if shown == "none" else trustme.CA().issue_cert("stranger")
-        client = client_context(authority, stranger)
-        client.maximum_version = version
-        async with edge(server, client) as here:
-            assert "client certificate" in await here.refusal()
-            with pytest.raises(MembershipError, match="client certificate"):
-                await here.layer.join(ServerID("n9"), here.address, 0.3)
-
-    on_loop.run(main)
+    server = server_context(authority.issue_cert("127.0.0.1"), authority)
+    stranger = None if shown == "none" else trustme.CA().issue_cert("stranger")
+    client = client_context(authority, stranger)
+    client.maximum_version = version
+    async with edge(server, client) as here:
+        assert "client certificate" in await here.refusal()
+        with pytest.raises(MembershipError, match="client certificate"):
+            await here.layer.join(ServerID("n9"), here.address, 0.3)
 
 
-def test_a_new_certificate_is_used_for_new_connections_only(
+async def test_a_new_certificate_is_used_for_new_connections_only(
     on_loop: ServerKind, authority: Any
 ) -> None:
     shown: list[str] = []
@@ -188,38 +169,31 @@ def test_a_new_certificate_is_used_for_new_connections_only(
     def serial(stream: Any) -> str:
         return str(stream.certificate["serialNumber"])
 
-    async def main() -> None:
-        server = server_context(authority.issue_cert("127.0.0.1"), authority)
-        client = client_context(authority, authority.issue_cert("member"))
-        async with edge(server, client, authorize=authorize) as here:
-            old, received = await here.pair()
-            same, _ = await here.pair()
-            assert serial(same) == serial(old)
-            assert shown[0] == shown[1]
-            authority.issue_cert("127.0.0.1").configure_cert(server)
-            new, _ = await here.pair()
-            assert serial(new) != serial(old)
-            assert shown[2] == shown[0], "the dialer's own is as it was"
-            authority.issue_cert("member").configure_cert(client)
-            await here.pair()
-            assert shown[3] != shown[0]
-            old.write(b"still here")
-            await received.until_data(b"still here")
-
-    on_loop.run(main)
+    server = server_context(authority.issue_cert("127.0.0.1"), authority)
+    client = client_context(authority, authority.issue_cert("member"))
+    async with edge(server, client, authorize=authorize) as here:
+        old, received = await here.pair()
+        same, _ = await here.pair()
+        assert serial(same) == serial(old)
+        assert shown[0] == shown[1]
+        authority.issue_cert("127.0.0.1").configure_cert(server)
+        new, _ = await here.pair()
+        assert serial(new) != serial(old)
+        assert shown[2] == shown[0], "the dialer's own is as it was"
+        authority.issue_cert("member").configure_cert(client)
+        await here.pair()
+        assert shown[3] != shown[0]
+        old.write(b"still here")
+        await received.until_data(b"still here")
 
 
-def test_a_client_that_never_ends_its_tls_handshake_is_closed(
+async def test_a_client_that_never_ends_its_tls_handshake_is_closed(
     authority: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("rafthttp.http.servers.accepting.HEAD_SECONDS", 0.2)
-
-    async def main() -> None:
-        server = server_context(authority.issue_cert("127.0.0.1"))
-        listener = Listener(Handler(), "127.0.0.1", 0, ssl=server)
-        async with listener, raw_connection(listener.port) as raw:
-            raw.send(b"\x16\x03\x01")
-            assert await raw.rest() == b""
-            await until(lambda: not listener._streams)
-
-    asyncio.run(main())
+    server = server_context(authority.issue_cert("127.0.0.1"))
+    listener = Listener(Handler(), "127.0.0.1", 0, ssl=server)
+    async with listener, raw_connection(listener.port) as raw:
+        raw.send(b"\x16\x03\x01")
+        assert await raw.rest() == b""
+        await until(lambda: not listener._streams)

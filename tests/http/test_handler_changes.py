@@ -45,7 +45,7 @@ TABLE: list[tuple[RaftHttpError | None, int, bytes]] = [
     ("method", "query"),
     [(b"POST", b"id=n%2D9&address=127.0.0.1%3A9"), (b"DELETE", b"id=n%2D9")],
 )
-def test_each_error_has_its_status_and_text(
+async def test_each_error_has_its_status_and_text(
     on_loop: ServerKind,
     error: RaftHttpError | None,
     status: int,
@@ -53,46 +53,40 @@ def test_each_error_has_its_status_and_text(
     method: bytes,
     query: bytes,
 ) -> None:
-    async def main() -> None:
-        handler = Handler()
-        async with on_loop.serve(handler) as port, raw_connection(port) as raw:
-            raw.send(method + b" /raft?" + query + b" HTTP/1.1\r\nHost: x\r\n\r\n")
-            change = await anext(handler.requests())
-            assert change.id == "n-9"
-            assert change.address == ("127.0.0.1:9" if method == b"POST" else None)
-            assert change.kind is (ChangeKind.JOIN if method == b"POST" else ChangeKind.LEAVE)
-            if error is None:
-                change.respond()
-            else:
-                change.fail(error)
-            got, headers, body = await raw.response()
-            assert got == status
-            assert text in body
-            assert (body == b"") == (status == 200)
-            assert ("retry-after" in headers) == (status == 503)
-            if status == 308:
-                assert headers["location"] == f"http://127.0.0.1:2/raft?{query.decode()}"
-
-    on_loop.run(main)
+    handler = Handler()
+    async with on_loop.serve(handler) as port, raw_connection(port) as raw:
+        raw.send(method + b" /raft?" + query + b" HTTP/1.1\r\nHost: x\r\n\r\n")
+        change = await anext(handler.requests())
+        assert change.id == "n-9"
+        assert change.address == ("127.0.0.1:9" if method == b"POST" else None)
+        assert change.kind is (ChangeKind.JOIN if method == b"POST" else ChangeKind.LEAVE)
+        if error is None:
+            change.respond()
+        else:
+            change.fail(error)
+        got, headers, body = await raw.response()
+        assert got == status
+        assert text in body
+        assert (body == b"") == (status == 200)
+        assert ("retry-after" in headers) == (status == 503)
+        if status == 308:
+            assert headers["location"] == f"http://127.0.0.1:2/raft?{query.decode()}"
 
 
-def test_the_responses_are_the_same_on_every_web_server(kind: ServerKind) -> None:
-    async def main() -> None:
-        handler = Handler(cluster_id="c1")
-        async with kind.serve(handler) as port:
-            for error, status, text in TABLE[:4]:
-                async with raw_connection(port) as raw:
-                    raw.send(b"DELETE /raft?id=n9&x=%20 HTTP/1.1\r\nHost: x\r\n\r\n")
-                    change = await anext(handler.requests())
-                    change.respond() if error is None else change.fail(error)
-                    got, headers, body = await raw.response()
-                    assert got == status
-                    assert text in body
-                    assert headers.get("raft-cluster-id") == ("c1" if status == 200 else None)
-                    if status == 308:
-                        assert headers["location"] == "http://127.0.0.1:2/raft?id=n9&x=%20"
-
-    kind.run(main)
+async def test_the_responses_are_the_same_on_every_web_server(kind: ServerKind) -> None:
+    handler = Handler(cluster_id="c1")
+    async with kind.serve(handler) as port:
+        for error, status, text in TABLE[:4]:
+            async with raw_connection(port) as raw:
+                raw.send(b"DELETE /raft?id=n9&x=%20 HTTP/1.1\r\nHost: x\r\n\r\n")
+                change = await anext(handler.requests())
+                change.respond() if error is None else change.fail(error)
+                got, headers, body = await raw.response()
+                assert got == status
+                assert text in body
+                assert headers.get("raft-cluster-id") == ("c1" if status == 200 else None)
+                if status == 308:
+                    assert headers["location"] == "http://127.0.0.1:2/raft?id=n9&x=%20"
 
 
 AGAINST_THE_GRAMMAR: list[tuple[bytes, bytes, bytes]] = [
@@ -119,46 +113,37 @@ AGAINST_THE_GRAMMAR: list[tuple[bytes, bytes, bytes]] = [
 ]
 
 
-def test_invalid_ids_and_addresses_get_400(kind: ServerKind) -> None:
-    async def main() -> None:
-        handler = Handler()
-        async with kind.serve(handler) as port:
-            for method, query, text in AGAINST_THE_GRAMMAR:
-                async with raw_connection(port) as raw:
-                    raw.send(method + b" /raft" + query + b" HTTP/1.1\r\nHost: x\r\n\r\n")
-                    head = await raw.head()
-                    assert head.startswith(b"HTTP/1.1 400 "), query[:99]
-                    assert text in await raw.rest(), query[:99]
-        assert not handler._requests._items
-
-    kind.run(main)
+async def test_invalid_ids_and_addresses_get_400(kind: ServerKind) -> None:
+    handler = Handler()
+    async with kind.serve(handler) as port:
+        for method, query, text in AGAINST_THE_GRAMMAR:
+            async with raw_connection(port) as raw:
+                raw.send(method + b" /raft" + query + b" HTTP/1.1\r\nHost: x\r\n\r\n")
+                head = await raw.head()
+                assert head.startswith(b"HTTP/1.1 400 "), query[:99]
+                assert text in await raw.rest(), query[:99]
+    assert not handler._requests._items
 
 
-def test_a_change_that_is_not_handled_gets_503_in_time(on_loop: ServerKind) -> None:
-    async def main() -> None:
-        handler = Handler(timeout=0.05, requests_max=1)
-        async with on_loop.serve(handler) as port, raw_connection(port) as raw:
-            raw.send(b"DELETE /raft?id=n9 HTTP/1.1\r\nHost: x\r\n\r\n")
-            status, headers, _ = await raw.response()
-            assert (status, headers["retry-after"]) == (503, "1")
-        assert not handler._requests._items
-
-    on_loop.run(main)
+async def test_a_change_that_is_not_handled_gets_503_in_time(on_loop: ServerKind) -> None:
+    handler = Handler(timeout=0.05, requests_max=1)
+    async with on_loop.serve(handler) as port, raw_connection(port) as raw:
+        raw.send(b"DELETE /raft?id=n9 HTTP/1.1\r\nHost: x\r\n\r\n")
+        status, headers, _ = await raw.response()
+        assert (status, headers["retry-after"]) == (503, "1")
+    assert not handler._requests._items
 
 
-def test_too_many_waiting_changes_get_503(on_loop: ServerKind) -> None:
-    async def main() -> None:
-        handler = Handler(requests_max=1)
-        async with (
-            on_loop.serve(handler) as port,
-            raw_connection(port) as first,
-            raw_connection(port) as second,
-        ):
-            first.send(b"DELETE /raft?id=n8 HTTP/1.1\r\nHost: x\r\n\r\n")
-            await until(lambda: handler._requests._items)
-            second.send(b"DELETE /raft?id=n9 HTTP/1.1\r\nHost: x\r\n\r\n")
-            assert (await second.response())[0] == 503
-            (await anext(handler.requests())).respond()
-            assert (await first.response())[0] == 200
-
-    on_loop.run(main)
+async def test_too_many_waiting_changes_get_503(on_loop: ServerKind) -> None:
+    handler = Handler(requests_max=1)
+    async with (
+        on_loop.serve(handler) as port,
+        raw_connection(port) as first,
+        raw_connection(port) as second,
+    ):
+        first.send(b"DELETE /raft?id=n8 HTTP/1.1\r\nHost: x\r\n\r\n")
+        await until(lambda: handler._requests._items)
+        second.send(b"DELETE /raft?id=n9 HTTP/1.1\r\nHost: x\r\n\r\n")
+        assert (await second.response())[0] == 503
+        (await anext(handler.requests())).respond()
+        assert (await first.response())[0] == 200

@@ -59,29 +59,21 @@ def patience(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("length", HEADS)
-def test_the_body_of_a_refused_request_is_not_kept_in_memory(
+async def test_the_body_of_a_refused_request_is_not_kept_in_memory(
     any_kind: ServerKind, length: str
 ) -> None:
-    async def main() -> None:
-        async with any_kind.serve(Handler(authorize=refuse)) as port:
-            head = b"POST /raft?id=a&address=a:1 HTTP/1.1\r\nHost: x\r\n" + HEADS[length] + b"\r\n"
-            status, peak = await send_and_measure(port, head)
-            assert status == 403
-            assert peak < 4 << 20
-
-    any_kind.run(main)
+    async with any_kind.serve(Handler(authorize=refuse)) as port:
+        head = b"POST /raft?id=a&address=a:1 HTTP/1.1\r\nHost: x\r\n" + HEADS[length] + b"\r\n"
+        status, peak = await send_and_measure(port, head)
+        assert status == 403
+        assert peak < 4 << 20
 
 
-def test_aiohttp_does_not_keep_the_body_of_a_refused_request() -> None:
-    async def main() -> None:
-        app = web.Application()
-        AiohttpEndpoint(Handler(authorize=refuse)).mount(app, "/raft")
-        async with aiohttp_server(app) as port:
-            head = (
-                b"POST /raft?id=a&address=a:1 HTTP/1.1\r\nHost: x\r\n" + HEADS["length"] + b"\r\n"
-            )
-            status, peak = await send_and_measure(port, head)
-            assert status == 403
-            assert peak < 4 << 20
-
-    asyncio.run(main())
+async def test_aiohttp_does_not_keep_the_body_of_a_refused_request() -> None:
+    app = web.Application()
+    AiohttpEndpoint(Handler(authorize=refuse)).mount(app, "/raft")
+    async with aiohttp_server(app) as port:
+        head = b"POST /raft?id=a&address=a:1 HTTP/1.1\r\nHost: x\r\n" + HEADS["length"] + b"\r\n"
+        status, peak = await send_and_measure(port, head)
+        assert status == 403
+        assert peak < 4 << 20

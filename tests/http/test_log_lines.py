@@ -29,10 +29,10 @@ HOSTILE = (
 
 
 @pytest.mark.parametrize("protocol", [None, RaftHttpToolsProtocol, RaftH11Protocol])
-def test_a_request_cannot_forge_a_log_line(
+async def test_a_request_cannot_forge_a_log_line(
     protocol: type | None, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async def scenario() -> None:
+    with caplog.at_level(logging.DEBUG, "rafthttp"):
         handler = Handler(authorize=allow_everybody, cluster_id="ours")
         async with ServerKind("any", protocol, asyncio.new_event_loop).serve(handler) as port:
             for request in HOSTILE:
@@ -40,9 +40,6 @@ def test_a_request_cannot_forge_a_log_line(
                     raw.send(request.encode("latin-1"))
                     status, _, _ = await raw.response()
                     assert status >= 400
-
-    with caplog.at_level(logging.DEBUG, "rafthttp"):
-        asyncio.run(asyncio.wait_for(scenario(), 30))
     assert "refused POST" in caplog.text
     for record in caplog.records:
         assert record.getMessage().isprintable()

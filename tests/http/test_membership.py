@@ -180,10 +180,10 @@ async def leave(raft: ModelRaft, server: Server) -> None:
 # -- the flow
 
 
-def test_a_new_server_is_added_catches_up_and_is_promoted() -> None:
+async def test_a_new_server_is_added_catches_up_and_is_promoted() -> None:
     raft = ModelRaft()
     raft.reachable = {N2.address: N2.id}
-    asyncio.run(join(raft, N2))
+    await join(raft, N2)
     assert raft.calls == [
         ("add_staging", N2.id, N2.address),
         ("wait_caught_up", N2.id),
@@ -192,32 +192,32 @@ def test_a_new_server_is_added_catches_up_and_is_promoted() -> None:
     assert raft.latest.configuration == Configuration((N1, N2))
 
 
-def test_a_voter_at_its_address_is_confirmed() -> None:
+async def test_a_voter_at_its_address_is_confirmed() -> None:
     """Its own configuration is not asked alone: `add_voter` has a quorum confirm it."""
     raft = ModelRaft(N1, N2)
     before = raft.latest
-    asyncio.run(join(raft, N2))
+    await join(raft, N2)
     assert raft.calls == [("add_voter", N2.id, N2.address)]
     assert raft.latest is before
 
 
-def test_a_join_continues_where_the_previous_leader_stopped() -> None:
+async def test_a_join_continues_where_the_previous_leader_stopped() -> None:
     raft = ModelRaft(N1, N2._replace(suffrage=Suffrage.STAGING))
     raft.reachable = {N2.address: N2.id}
-    asyncio.run(join(raft, N2))
+    await join(raft, N2)
     assert names(raft) == ["wait_caught_up", "add_voter"]
     assert raft.latest.configuration.has_vote(N2.id)
 
 
-def test_a_nonvoter_that_asks_for_a_vote_is_marked_as_joining_first() -> None:
+async def test_a_nonvoter_that_asks_for_a_vote_is_marked_as_joining_first() -> None:
     raft = ModelRaft(N1, N2._replace(suffrage=Suffrage.NONVOTER))
     raft.reachable = {N2.address: N2.id}
-    asyncio.run(join(raft, N2))
+    await join(raft, N2)
     assert names(raft) == JOINED
     assert raft.latest.configuration.has_vote(N2.id)
 
 
-def test_a_server_that_is_not_stable_stays_without_a_vote() -> None:
+async def test_a_server_that_is_not_stable_stays_without_a_vote() -> None:
     raft = ModelRaft()
     raft.reachable = {N2.address: N2.id}
     asked: list[ServerID] = []
@@ -228,51 +228,48 @@ def test_a_server_that_is_not_stable_stays_without_a_vote() -> None:
         if len(asked) == 1:
             raise TimedOutError("healthy for 1 of 10 s", outcome=Outcome.DEFINITE)
 
-    async def main() -> None:
-        for error in (TimedOutError, None):
-            change = request(ChangeKind.JOIN, N2)
-            await answered(raft, change, wait_stable=wait_stable)
-            if error is None:
+    for error in (TimedOutError, None):
+        change = request(ChangeKind.JOIN, N2)
+        await answered(raft, change, wait_stable=wait_stable)
+        if error is None:
+            await change.wait()
+        else:
+            with pytest.raises(error, match="healthy for 1"):
                 await change.wait()
-            else:
-                with pytest.raises(error, match="healthy for 1"):
-                    await change.wait()
-                assert raft.latest.configuration.get(N2.id) == (*N2[:2], Suffrage.STAGING)
-
-    asyncio.run(main())
+            assert raft.latest.configuration.get(N2.id) == (*N2[:2], Suffrage.STAGING)
     assert asked == [N2.id] * 2
     assert raft.latest.configuration.has_vote(N2.id)
 
 
-def test_a_voter_at_a_new_address_is_moved() -> None:
+async def test_a_voter_at_a_new_address_is_moved() -> None:
     raft = ModelRaft(N1, N2)
     moved = N2._replace(address=N3.address)
     raft.reachable = {moved.address: moved.id}
-    asyncio.run(join(raft, moved))
+    await join(raft, moved)
     assert names(raft) == ["add_voter"]
     assert raft.latest.configuration == Configuration((N1, moved))
 
 
-def test_a_nonvoter_at_a_new_address_is_moved_without_a_vote_then_promoted() -> None:
+async def test_a_nonvoter_at_a_new_address_is_moved_without_a_vote_then_promoted() -> None:
     raft = ModelRaft(N1, N2._replace(suffrage=Suffrage.NONVOTER))
     moved = N2._replace(address=N3.address)
     raft.reachable = {moved.address: moved.id}
-    asyncio.run(join(raft, moved))
+    await join(raft, moved)
     assert names(raft) == JOINED
     assert raft.latest.configuration == Configuration((N1, moved))
 
 
 @pytest.mark.parametrize("members", [(N1,), (N1, N2._replace(address=N3.address))])
-def test_a_server_that_cannot_be_reached_is_refused(members: tuple[Server, ...]) -> None:
+async def test_a_server_that_cannot_be_reached_is_refused(members: tuple[Server, ...]) -> None:
     raft = ModelRaft(*members)
     before = raft.latest
     with pytest.raises(ConfigurationChangeError, match="cannot be reached"):
-        asyncio.run(join(raft, N2))
+        await join(raft, N2)
     assert names(raft)[1:] == ["verify_leader"]
     assert raft.latest is before
 
 
-def test_a_refusal_is_not_answered_by_a_leader_that_a_quorum_does_not_confirm() -> None:
+async def test_a_refusal_is_not_answered_by_a_leader_that_a_quorum_does_not_confirm() -> None:
     """Cut off from the others, it can reach no joiner either."""
     raft = ModelRaft(N1, N3)
 
@@ -281,10 +278,10 @@ def test_a_refusal_is_not_answered_by_a_leader_that_a_quorum_does_not_confirm() 
 
     raft.hooks["verify_leader"] = deposed
     with pytest.raises(DifferentLeaderError):
-        asyncio.run(join(raft, N2))
+        await join(raft, N2)
 
 
-def test_a_server_that_does_not_catch_up_gets_no_vote() -> None:
+async def test_a_server_that_does_not_catch_up_gets_no_vote() -> None:
     raft = ModelRaft()
     raft.reachable = {N2.address: N2.id}
 
@@ -293,13 +290,13 @@ def test_a_server_that_does_not_catch_up_gets_no_vote() -> None:
 
     raft.hooks["wait_caught_up"] = hang
     with pytest.raises(TimedOutError, match="did not catch up"):
-        asyncio.run(join(raft, N2))
+        await join(raft, N2)
     assert names(raft) == JOINED[:2]
     assert not raft.latest.configuration.has_vote(N2.id)
 
 
 @pytest.mark.parametrize("step", JOINED[:2])
-def test_leadership_lost_between_two_steps(step: str) -> None:
+async def test_leadership_lost_between_two_steps(step: str) -> None:
     """The joiner asks on; nothing more is done under a leadership that is over."""
     raft = ModelRaft()
     raft.reachable = {N2.address: N2.id}
@@ -309,13 +306,13 @@ def test_leadership_lost_between_two_steps(step: str) -> None:
 
     raft.hooks[step] = depose
     with pytest.raises(DifferentLeaderError) as caught:
-        asyncio.run(join(raft, N2))
+        await join(raft, N2)
     assert caught.value.leader == Leader(N3.id, N3.address)
     assert names(raft) == JOINED[: JOINED.index(step) + 1]
 
 
 @pytest.mark.parametrize("step", ["add_staging", "add_voter"])
-def test_a_concurrent_change_does_not_refuse_a_join(step: str) -> None:
+async def test_a_concurrent_change_does_not_refuse_a_join(step: str) -> None:
     raft = ModelRaft()
     raft.reachable = {N2.address: N2.id}
     interrupted: list[bool] = []
@@ -326,13 +323,13 @@ def test_a_concurrent_change_does_not_refuse_a_join(step: str) -> None:
             raft.change(raft.latest.configuration.with_server(N3))
 
     raft.hooks[step] = interfere
-    asyncio.run(join(raft, N2))
+    await join(raft, N2)
     assert names(raft).count(step) == 2
     assert raft.latest.configuration.has_vote(N2.id)
     assert raft.latest.configuration.has_vote(N3.id)
 
 
-def test_a_server_removed_during_its_join_starts_over_without_a_vote() -> None:
+async def test_a_server_removed_during_its_join_starts_over_without_a_vote() -> None:
     """A leave that overtakes the promotion must not be undone by adding a voter outright."""
     raft = ModelRaft()
     raft.reachable = {N2.address: N2.id}
@@ -344,11 +341,11 @@ def test_a_server_removed_during_its_join_starts_over_without_a_vote() -> None:
             raft.change(raft.latest.configuration.without(N2.id))
 
     raft.hooks["wait_caught_up"] = remove
-    asyncio.run(join(raft, N2))
+    await join(raft, N2)
     assert names(raft) == [*JOINED[:2], *JOINED]
 
 
-def test_a_refusal_of_the_cluster_is_returned() -> None:
+async def test_a_refusal_of_the_cluster_is_returned() -> None:
     raft = ModelRaft()
     raft.reachable = {N2.address: N2.id}
 
@@ -357,189 +354,164 @@ def test_a_refusal_of_the_cluster_is_returned() -> None:
 
     raft.hooks["add_staging"] = refuse
     with pytest.raises(ConfigurationChangeError, match="no"):
-        asyncio.run(join(raft, N2))
+        await join(raft, N2)
     assert names(raft) == [*JOINED[:1], "verify_leader"]
 
 
-def test_two_joins_of_one_id_at_once_end_in_one_member() -> None:
-    async def main() -> None:
-        raft = ModelRaft()
-        raft.reachable = {N2.address: N2.id}
-        requests = [request(ChangeKind.JOIN, N2) for _ in range(3)]
-        await answered(raft, *requests)
-        for change in requests:
-            await change.wait()
-        assert raft.latest.configuration == Configuration((N1, N2))
-
-    asyncio.run(main())
+async def test_two_joins_of_one_id_at_once_end_in_one_member() -> None:
+    raft = ModelRaft()
+    raft.reachable = {N2.address: N2.id}
+    requests = [request(ChangeKind.JOIN, N2) for _ in range(3)]
+    await answered(raft, *requests)
+    for change in requests:
+        await change.wait()
+    assert raft.latest.configuration == Configuration((N1, N2))
 
 
-def test_a_server_that_leaves_while_it_joins_is_not_added_again() -> None:
+async def test_a_server_that_leaves_while_it_joins_is_not_added_again() -> None:
     """Its client is gone by then, but the leader would go on with the join."""
+    raft = ModelRaft()
+    raft.reachable = {N3.address: N3.id}
+    may_go_on = asyncio.Event()
 
-    async def scenario() -> None:
-        raft = ModelRaft()
-        raft.reachable = {N3.address: N3.id}
-        may_go_on = asyncio.Event()
+    async def catch_up() -> None:
+        await may_go_on.wait()
 
-        async def catch_up() -> None:
-            await may_go_on.wait()
+    raft.hooks["wait_caught_up"] = catch_up
+    joining, leaving = request(ChangeKind.JOIN, N3), request(ChangeKind.LEAVE, N3)
 
-        raft.hooks["wait_caught_up"] = catch_up
-        joining, leaving = request(ChangeKind.JOIN, N3), request(ChangeKind.LEAVE, N3)
-
-        async def iterate() -> AsyncIterator[ChangeRequest]:
-            yield joining
-            await until(lambda: "wait_caught_up" in names(raft))
-            yield leaving
-            await leaving.wait()
-            assert raft.latest.configuration.get(N3.id) is None
-            may_go_on.set()
-            await until(lambda: joining.done)
-
-        await handle_change_requests(raft, iterate())
+    async def iterate() -> AsyncIterator[ChangeRequest]:
+        yield joining
+        await until(lambda: "wait_caught_up" in names(raft))
+        yield leaving
+        await leaving.wait()
         assert raft.latest.configuration.get(N3.id) is None
-        with pytest.raises(ConfigurationChangeError, match="server n3 is being removed"):
-            await joining.wait()
+        may_go_on.set()
+        await until(lambda: joining.done)
 
-    asyncio.run(scenario())
+    await handle_change_requests(raft, iterate())
+    assert raft.latest.configuration.get(N3.id) is None
+    with pytest.raises(ConfigurationChangeError, match="server n3 is being removed"):
+        await joining.wait()
 
 
-def test_a_leave_removes_the_server() -> None:
+async def test_a_leave_removes_the_server() -> None:
     raft = ModelRaft(N1, N2)
-    asyncio.run(leave(raft, N2))
+    await leave(raft, N2)
     assert raft.latest.configuration == Configuration((N1,))
-    asyncio.run(leave(raft, N2))
+    await leave(raft, N2)
     assert raft.calls == [("remove_server", N2.id)] * 2, "that it is gone is confirmed as well"
 
 
 @pytest.mark.parametrize("kind", ChangeKind)
-def test_only_the_leader_changes_the_membership(kind: ChangeKind) -> None:
-    async def main() -> None:
-        raft = ModelRaft(N1, N2)
-        for leader, error in (
-            (None, UnknownLeaderError),
-            (Leader(N2.id, N2.address), DifferentLeaderError),
-        ):
-            raft.leader = leader
-            change = request(kind, N2)
-            await answered(raft, change)
-            with pytest.raises(error):
-                await change.wait()
-        assert raft.calls == []
-
-    asyncio.run(main())
+async def test_only_the_leader_changes_the_membership(kind: ChangeKind) -> None:
+    raft = ModelRaft(N1, N2)
+    for leader, error in (
+        (None, UnknownLeaderError),
+        (Leader(N2.id, N2.address), DifferentLeaderError),
+    ):
+        raft.leader = leader
+        change = request(kind, N2)
+        await answered(raft, change)
+        with pytest.raises(error):
+            await change.wait()
+    assert raft.calls == []
 
 
 # -- handling
 
 
-def test_a_change_that_hangs_does_not_delay_the_others() -> None:
-    async def main() -> None:
-        raft = ModelRaft()
-        raft.reachable = {N2.address: N2.id, N3.address: N3.id}
-        release = asyncio.Event()
+async def test_a_change_that_hangs_does_not_delay_the_others() -> None:
+    raft = ModelRaft()
+    raft.reachable = {N2.address: N2.id, N3.address: N3.id}
+    release = asyncio.Event()
 
-        async def stick() -> None:
-            if raft.calls[-1] == ("wait_caught_up", N2.id):
-                await release.wait()
+    async def stick() -> None:
+        if raft.calls[-1] == ("wait_caught_up", N2.id):
+            await release.wait()
 
-        raft.hooks["wait_caught_up"] = stick
-        stuck, other = request(ChangeKind.JOIN, N2), request(ChangeKind.JOIN, N3)
-        handling = asyncio.create_task(answered(raft, stuck, other))
-        await other.wait()
-        assert not stuck.done
-        release.set()
-        await stuck.wait()
-        await handling
-
-    asyncio.run(main())
+    raft.hooks["wait_caught_up"] = stick
+    stuck, other = request(ChangeKind.JOIN, N2), request(ChangeKind.JOIN, N3)
+    handling = asyncio.create_task(answered(raft, stuck, other))
+    await other.wait()
+    assert not stuck.done
+    release.set()
+    await stuck.wait()
+    await handling
 
 
-def test_changes_max_limits_concurrent_changes() -> None:
-    async def main() -> None:
-        raft = ModelRaft()
-        raft.reachable = {N2.address: N2.id, N3.address: N3.id}
-        await answered(
-            raft,
-            request(ChangeKind.JOIN, N2),
-            request(ChangeKind.JOIN, N3),
-            changes_max=1,
-        )
-        assert names(raft) == JOINED * 2
-
-    asyncio.run(main())
+async def test_changes_max_limits_concurrent_changes() -> None:
+    raft = ModelRaft()
+    raft.reachable = {N2.address: N2.id, N3.address: N3.id}
+    await answered(
+        raft,
+        request(ChangeKind.JOIN, N2),
+        request(ChangeKind.JOIN, N3),
+        changes_max=1,
+    )
+    assert names(raft) == JOINED * 2
 
 
 @pytest.mark.parametrize("changes_max", [1, 16])
-def test_the_task_ends_though_a_change_ignores_its_deadline(changes_max: int) -> None:
-    async def main() -> None:
-        handler = Handler()
-        raft = ModelRaft()
-        raft.reachable = {N2.address: N2.id}
+async def test_the_task_ends_though_a_change_ignores_its_deadline(changes_max: int) -> None:
+    handler = Handler()
+    raft = ModelRaft()
+    raft.reachable = {N2.address: N2.id}
 
-        async def hang() -> None:
-            await asyncio.Event().wait()
+    async def hang() -> None:
+        await asyncio.Event().wait()
 
-        raft.hooks["add_staging"] = hang
-        handling = asyncio.create_task(
-            handle_change_requests(raft, handler.requests(), changes_max=changes_max)
-        )
-        change = request(ChangeKind.JOIN, N2)
-        handler._unanswered.add(change)
-        assert handler._requests.put(change)
-        await until(lambda: raft.calls)
-        await handler.close()
-        async with asyncio.timeout(5):
-            await handling
-        with pytest.raises(ShutdownError):
-            await change.wait()
-
-    asyncio.run(main())
+    raft.hooks["add_staging"] = hang
+    handling = asyncio.create_task(
+        handle_change_requests(raft, handler.requests(), changes_max=changes_max)
+    )
+    change = request(ChangeKind.JOIN, N2)
+    handler._unanswered.add(change)
+    assert handler._requests.put(change)
+    await until(lambda: raft.calls)
+    await handler.close()
+    async with asyncio.timeout(5):
+        await handling
+    with pytest.raises(ShutdownError):
+        await change.wait()
 
 
-def test_an_exception_in_a_change_is_answered_and_affects_no_other(
+async def test_an_exception_in_a_change_is_answered_and_affects_no_other(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    async def main() -> None:
-        raft = ModelRaft()
-        raft.reachable = {N2.address: N2.id}
+    raft = ModelRaft()
+    raft.reachable = {N2.address: N2.id}
 
-        async def fail() -> None:
-            raise ZeroDivisionError
+    async def fail() -> None:
+        raise ZeroDivisionError
 
-        raft.hooks["add_staging"] = fail
-        broken, fine = request(ChangeKind.JOIN, N2), request(ChangeKind.LEAVE, N3)
-        await answered(raft, broken, fine)
-        with pytest.raises(RaftHttpError, match="internal error"):
-            await broken.wait()
-        await fine.wait()
-
-    asyncio.run(main())
+    raft.hooks["add_staging"] = fail
+    broken, fine = request(ChangeKind.JOIN, N2), request(ChangeKind.LEAVE, N3)
+    await answered(raft, broken, fine)
+    with pytest.raises(RaftHttpError, match="internal error"):
+        await broken.wait()
+    await fine.wait()
     assert "ZeroDivisionError" in caplog.text
 
 
 @pytest.mark.parametrize("timeout", [0.0, -1.0, float("nan")])
-def test_a_timeout_that_is_not_positive_is_an_error(timeout: float) -> None:
+async def test_a_timeout_that_is_not_positive_is_an_error(timeout: float) -> None:
     with pytest.raises(ConfigError, match="timeout"):
-        asyncio.run(answered(ModelRaft(), timeout=timeout))
+        await answered(ModelRaft(), timeout=timeout)
 
 
-def test_the_timeout_bounds_a_change_before_its_own_deadline() -> None:
-    async def main() -> None:
-        raft = ModelRaft()
-        raft.reachable = {N2.address: N2.id}
-        change = request(ChangeKind.JOIN, N2, seconds=1000)
-        seconds: list[float] = []
+async def test_the_timeout_bounds_a_change_before_its_own_deadline() -> None:
+    raft = ModelRaft()
+    raft.reachable = {N2.address: N2.id}
+    change = request(ChangeKind.JOIN, N2, seconds=1000)
+    seconds: list[float] = []
 
-        async def wait_caught_up(server_id: ServerID, *, timeout: float) -> None:
-            seconds.append(timeout)
+    async def wait_caught_up(server_id: ServerID, *, timeout: float) -> None:
+        seconds.append(timeout)
 
-        raft.wait_caught_up = wait_caught_up  # type: ignore[method-assign] # its timeout is tested
-        await answered(raft, change, timeout=4.0)
-        assert seconds[0] <= 4.0
-
-    asyncio.run(main())
+    raft.wait_caught_up = wait_caught_up  # type: ignore[method-assign] # its timeout is tested
+    await answered(raft, change, timeout=4.0)
+    assert seconds[0] <= 4.0
 
 
 # -- a release: see also tests/node/test_membership_readmission.py
@@ -552,50 +524,40 @@ async def readmit(raft: ModelRaft, server: Server) -> LogPosition | None:
     return await change.wait()
 
 
-def test_an_unknown_server_is_readmitted_after_a_quorum_has_confirmed() -> None:
+async def test_an_unknown_server_is_readmitted_after_a_quorum_has_confirmed() -> None:
     raft = ModelRaft()
-
-    async def main() -> None:
-        assert await readmit(raft, N3) == LogPosition(3, raft.latest.index)
-        assert names(raft) == ["remove_server", "committed_in_term"]
-
-    asyncio.run(main())
+    assert await readmit(raft, N3) == LogPosition(3, raft.latest.index)
+    assert names(raft) == ["remove_server", "committed_in_term"]
 
 
-def test_a_member_without_state_is_removed_when_it_is_readmitted() -> None:
+async def test_a_member_without_state_is_removed_when_it_is_readmitted() -> None:
     """S62."""
     raft = ModelRaft(N1, N2)
 
     async def lost() -> None:
         raise RemoteError(f"[{NO_STATE}] whatever it says")
 
-    async def main() -> None:
-        raft.hooks["identify"] = lost
-        index = raft.latest.index
-        assert await readmit(raft, N2) == LogPosition(3, index + 1)
-        assert names(raft) == ["identify", "remove_server", "committed_in_term"]
-        assert raft.latest.configuration.get(N2.id) is None
-
-    asyncio.run(main())
+    raft.hooks["identify"] = lost
+    index = raft.latest.index
+    assert await readmit(raft, N2) == LogPosition(3, index + 1)
+    assert names(raft) == ["identify", "remove_server", "committed_in_term"]
+    assert raft.latest.configuration.get(N2.id) is None
 
 
-def test_an_error_text_about_lost_state_does_not_remove_a_member() -> None:
+async def test_an_error_text_about_lost_state_does_not_remove_a_member() -> None:
     """The code counts, not the text: hashicorp/raft may answer in any words."""
     raft = ModelRaft(N1, N2)
 
     async def other() -> None:
         raise RemoteError(f"{NO_STATE}: this server has no state yet")
 
-    async def main() -> None:
-        raft.hooks["identify"] = other
-        with pytest.raises(ConfigurationChangeError, match="no state yet"):
-            await readmit(raft, N2)
-        assert raft.latest.configuration.get(N2.id) == N2
-
-    asyncio.run(main())
+    raft.hooks["identify"] = other
+    with pytest.raises(ConfigurationChangeError, match="no state yet"):
+        await readmit(raft, N2)
+    assert raft.latest.configuration.get(N2.id) == N2
 
 
-def test_a_concurrent_change_does_not_refuse_a_readmission() -> None:
+async def test_a_concurrent_change_does_not_refuse_a_readmission() -> None:
     """To one that asks from outside, a refusal is final."""
     raft = ModelRaft(N1, N2)
 
@@ -605,9 +567,6 @@ def test_a_concurrent_change_does_not_refuse_a_readmission() -> None:
     async def add_another() -> None:
         raft.change(raft.latest.configuration.with_server(N3))
 
-    async def main() -> None:
-        raft.hooks.update(identify=lost, remove_server=add_another)
-        await readmit(raft, N2)
-        assert raft.latest.configuration == Configuration((N1, N3))
-
-    asyncio.run(main())
+    raft.hooks.update(identify=lost, remove_server=add_another)
+    await readmit(raft, N2)
+    assert raft.latest.configuration == Configuration((N1, N3))

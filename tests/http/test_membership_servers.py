@@ -94,101 +94,88 @@ async def running(*names: str) -> AsyncGenerator[list[Member]]:
             await member.stop()
 
 
-def test_joining_through_a_follower_and_leaving() -> None:
-    async def main() -> None:
-        async with running("n1", "n2", "n3") as (n1, n2, n3):
-            await n2.layer.join(n2.id, n1.address, 10.0)
-            await until(lambda: n2.raft.leader_with_id() is not None)
-            await n3.layer.join(n3.id, n2.address, 10.0)  # redirected
-            assert {s.id for s in n1.members.voters} == {"n1", "n2", "n3"}
-            before = n1.raft.last_index
-            await n3.layer.join(n3.id, n2.address, 10.0)
-            assert n1.raft.last_index == before  # done already: no entry
-            await n3.layer.leave(n3.id, n2.address, 10.0)
-            assert {s.id for s in n1.members} == {"n1", "n2"}
-            await n3.layer.leave(n3.id, n2.address, 10.0)
-            await n2.layer.leave(n1.id, n2.address, 10.0)  # the leader, through a follower
-            await until(lambda: n2.raft.state is State.LEADER)
-            assert {s.id for s in n2.members} == {"n2"}
-
-    asyncio.run(main())
+async def test_joining_through_a_follower_and_leaving() -> None:
+    async with running("n1", "n2", "n3") as (n1, n2, n3):
+        await n2.layer.join(n2.id, n1.address, 10.0)
+        await until(lambda: n2.raft.leader_with_id() is not None)
+        await n3.layer.join(n3.id, n2.address, 10.0)  # redirected
+        assert {s.id for s in n1.members.voters} == {"n1", "n2", "n3"}
+        before = n1.raft.last_index
+        await n3.layer.join(n3.id, n2.address, 10.0)
+        assert n1.raft.last_index == before  # done already: no entry
+        await n3.layer.leave(n3.id, n2.address, 10.0)
+        assert {s.id for s in n1.members} == {"n1", "n2"}
+        await n3.layer.leave(n3.id, n2.address, 10.0)
+        await n2.layer.leave(n1.id, n2.address, 10.0)  # the leader, through a follower
+        await until(lambda: n2.raft.state is State.LEADER)
+        assert {s.id for s in n2.members} == {"n2"}
 
 
-def test_a_join_from_a_wrong_address_is_refused_and_changes_nothing(free_port: int) -> None:
+async def test_a_join_from_a_wrong_address_is_refused_and_changes_nothing(free_port: int) -> None:
     """A one-node cluster must not lose its quorum to an address that nobody answers at."""
-
-    async def main() -> None:
-        async with running("n1", "n2") as (n1, n2):
-            before = n1.raft.last_index, n1.members
-            nobody = Layer("/raft", f"127.0.0.1:{free_port}", Handler(), dial_tcp())
-            with pytest.raises(MembershipError, match="cannot be reached") as caught:
-                await nobody.join(ServerID("n9"), n1.address, 10.0)
-            assert caught.value.status == 403
-            with pytest.raises(MembershipError, match="has the id 'n2', not 'n9'") as caught:
-                await n2.layer.join(ServerID("n9"), n1.address, 10.0)
-            assert caught.value.status == 403
-            with pytest.raises(MembershipError, match="belongs to server n1") as caught:
-                await n1.layer.join(ServerID("n9"), n1.address, 10.0)
-            assert caught.value.status == 403
-            assert (n1.raft.last_index, n1.members) == before
-            await n1.raft.apply(b"still alone, and able to", timeout=5.0)
-
-    asyncio.run(main())
+    async with running("n1", "n2") as (n1, n2):
+        before = n1.raft.last_index, n1.members
+        nobody = Layer("/raft", f"127.0.0.1:{free_port}", Handler(), dial_tcp())
+        with pytest.raises(MembershipError, match="cannot be reached") as caught:
+            await nobody.join(ServerID("n9"), n1.address, 10.0)
+        assert caught.value.status == 403
+        with pytest.raises(MembershipError, match="has the id 'n2', not 'n9'") as caught:
+            await n2.layer.join(ServerID("n9"), n1.address, 10.0)
+        assert caught.value.status == 403
+        with pytest.raises(MembershipError, match="belongs to server n1") as caught:
+            await n1.layer.join(ServerID("n9"), n1.address, 10.0)
+        assert caught.value.status == 403
+        assert (n1.raft.last_index, n1.members) == before
+        await n1.raft.apply(b"still alone, and able to", timeout=5.0)
 
 
-def test_a_join_survives_the_end_of_the_leader(
+async def test_a_join_survives_the_end_of_the_leader(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async def main() -> None:
-        async with running("n1", "n2", "n3", "n4") as (n1, n2, n3, n4):
-            await n2.layer.join(n2.id, n1.address, 10.0)
-            await n3.layer.join(n3.id, n1.address, 10.0)
+    async with running("n1", "n2", "n3", "n4") as (n1, n2, n3, n4):
+        await n2.layer.join(n2.id, n1.address, 10.0)
+        await n3.layer.join(n3.id, n1.address, 10.0)
 
-            async def hang(server_id: ServerID, *, timeout: float) -> None:
-                await asyncio.Event().wait()
+        async def hang(server_id: ServerID, *, timeout: float) -> None:
+            await asyncio.Event().wait()
 
-            monkeypatch.setattr(n1.raft, "wait_caught_up", hang)
-            joining = asyncio.create_task(
-                n4.layer.join(n4.id, [n1.address, n2.address, n3.address], 30.0)
-            )
-            await until(lambda: n2.members.get(n4.id) is not None)
-            assert not n2.members.has_vote(n4.id)
-            await n1.stop()
-            await joining
-            (leader,) = [m for m in (n2, n3) if m.raft.state is State.LEADER]
-            assert leader.members.has_vote(n4.id)
-
-    asyncio.run(main())
+        monkeypatch.setattr(n1.raft, "wait_caught_up", hang)
+        joining = asyncio.create_task(
+            n4.layer.join(n4.id, [n1.address, n2.address, n3.address], 30.0)
+        )
+        await until(lambda: n2.members.get(n4.id) is not None)
+        assert not n2.members.has_vote(n4.id)
+        await n1.stop()
+        await joining
+        (leader,) = [m for m in (n2, n3) if m.raft.state is State.LEADER]
+        assert leader.members.has_vote(n4.id)
 
 
-def test_a_server_that_cannot_catch_up_delays_no_other(
+async def test_a_server_that_cannot_catch_up_delays_no_other(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async def main() -> None:
-        async with running("n1", "n2", "n3") as (n1, n2, n3):
-            caught_up = n1.raft.wait_caught_up
+    async with running("n1", "n2", "n3") as (n1, n2, n3):
+        caught_up = n1.raft.wait_caught_up
 
-            async def late(server_id: ServerID, *, timeout: float) -> None:
-                if server_id == n2.id:
-                    with suppress(TimeoutError):
-                        async with asyncio.timeout(min(timeout, 1.0)):
-                            await asyncio.Event().wait()
-                    raise TimedOutError("did not catch up")
-                await caught_up(server_id, timeout=timeout)
+        async def late(server_id: ServerID, *, timeout: float) -> None:
+            if server_id == n2.id:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(min(timeout, 1.0)):
+                        await asyncio.Event().wait()
+                raise TimedOutError("did not catch up")
+            await caught_up(server_id, timeout=timeout)
 
-            monkeypatch.setattr(n1.raft, "wait_caught_up", late)
-            stuck = asyncio.create_task(n2.layer.join(n2.id, n1.address, 1.5))
-            await until(lambda: n1.members.get(n2.id) is not None)
-            await n3.layer.join(n3.id, n1.address, 10.0)
-            assert not stuck.done()
-            with pytest.raises(MembershipError, match="did not catch up") as caught:
-                await stuck
-            assert caught.value.status == 503
-            server = n1.members.get(n2.id)
-            assert server is not None
-            assert server.suffrage is Suffrage.STAGING
-            monkeypatch.undo()
-            await n2.layer.join(n2.id, n1.address, 10.0)  # taken up where it was left
-            assert n1.members.has_vote(n2.id)
-
-    asyncio.run(main())
+        monkeypatch.setattr(n1.raft, "wait_caught_up", late)
+        stuck = asyncio.create_task(n2.layer.join(n2.id, n1.address, 1.5))
+        await until(lambda: n1.members.get(n2.id) is not None)
+        await n3.layer.join(n3.id, n1.address, 10.0)
+        assert not stuck.done()
+        with pytest.raises(MembershipError, match="did not catch up") as caught:
+            await stuck
+        assert caught.value.status == 503
+        server = n1.members.get(n2.id)
+        assert server is not None
+        assert server.suffrage is Suffrage.STAGING
+        monkeypatch.undo()
+        await n2.layer.join(n2.id, n1.address, 10.0)  # taken up where it was left
+        assert n1.members.has_vote(n2.id)

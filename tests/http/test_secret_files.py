@@ -42,22 +42,18 @@ def test_a_file_without_entries_is_refused(tmp_path: Path, text: str) -> None:
         read_lines(tmp_path / "missing")
 
 
-def test_a_change_counts_soon_and_a_broken_file_changes_nothing(
+async def test_a_change_counts_soon_and_a_broken_file_changes_nothing(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(secret_files, "FOLLOW_SECONDS", 0.001)
     path = secret_file(tmp_path / "s")
     seen: asyncio.Queue[tuple[str, ...]] = asyncio.Queue()
-
-    async def scenario() -> None:
-        following = asyncio.create_task(follow(path, ("one",), seen.put_nowait))
-        path.unlink()
-        await until(lambda: "still using" in caplog.text)
-        secret_file(tmp_path / "new", "two\none\n").rename(path)
-        assert await seen.get() == ("two", "one")
-        following.cancel()
-
-    asyncio.run(asyncio.wait_for(scenario(), 30))
+    following = asyncio.create_task(follow(path, ("one",), seen.put_nowait))
+    path.unlink()
+    await until(lambda: "still using" in caplog.text)
+    secret_file(tmp_path / "new", "two\none\n").rename(path)
+    assert await seen.get() == ("two", "one")
+    following.cancel()
     assert caplog.text.count("still using") == 1
 
 

@@ -41,25 +41,21 @@ def test_a_file_with_an_invalid_entry_is_refused_without_showing_it(
     assert "token-1" not in str(refused.value)
 
 
-def test_a_changed_file_replaces_the_tokens(
+async def test_a_changed_file_replaces_the_tokens(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(secret_files, "FOLLOW_SECONDS", 0.001)
     path = token_file(tmp_path / "t", "old")
-
-    async def scenario() -> None:
-        tokens = Tokens.read(path)
-        headers = token_headers(tokens)
-        following = asyncio.create_task(tokens.follow())
-        token_file(tmp_path / "broken", ":x").rename(path)
-        await until(lambda: "still using the former content" in caplog.text)
-        assert tokens.client("Bearer old") == ""
-        token_file(tmp_path / "new", "alice:new\nold").rename(path)
-        await until(lambda: tokens.client("Bearer new") == "alice")
-        assert tokens.client("Bearer old") == ""
-        assert await headers() == {"Authorization": "Bearer new"}
-        token_file(tmp_path / "last", "alice:new").rename(path)
-        await until(lambda: tokens.client("Bearer old") is None)
-        following.cancel()
-
-    asyncio.run(asyncio.wait_for(scenario(), 30))
+    tokens = Tokens.read(path)
+    headers = token_headers(tokens)
+    following = asyncio.create_task(tokens.follow())
+    token_file(tmp_path / "broken", ":x").rename(path)
+    await until(lambda: "still using the former content" in caplog.text)
+    assert tokens.client("Bearer old") == ""
+    token_file(tmp_path / "new", "alice:new\nold").rename(path)
+    await until(lambda: tokens.client("Bearer new") == "alice")
+    assert tokens.client("Bearer old") == ""
+    assert await headers() == {"Authorization": "Bearer new"}
+    token_file(tmp_path / "last", "alice:new").rename(path)
+    await until(lambda: tokens.client("Bearer old") is None)
+    following.cancel()

@@ -54,42 +54,38 @@ def hostile_frames(seed: int) -> bytes:
 
 
 @pytest.mark.parametrize("ws", ["none", "websockets-sansio", "wsproto"])
-def test_random_frames_deliver_bytes_in_order_or_end_the_stream(
+async def test_random_frames_deliver_bytes_in_order_or_end_the_stream(
     ws: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.ERROR)
+    handler = Handler()
+    receivers: list[RecordingReceiver] = []
 
-    async def main() -> None:
-        handler = Handler()
-        receivers: list[RecordingReceiver] = []
+    async def accept() -> None:
+        while True:
+            receivers.append(RecordingReceiver(await handler.accept()))
 
-        async def accept() -> None:
-            while True:
-                receivers.append(RecordingReceiver(await handler.accept()))
+    accepting = asyncio.ensure_future(accept())
+    async with uvicorn_server(handler, raft_protocol(), ws=ws) as (port, _):
 
-        accepting = asyncio.ensure_future(accept())
-        async with uvicorn_server(handler, raft_protocol(), ws=ws) as (port, _):
+        async def exchange(seed: int) -> bool:
+            """Whether all is over within a second."""
+            begin = time.monotonic()
+            async with raw_connection(port) as raw:
+                raw.send(REQUEST)
+                assert (await raw.head()).startswith(b"HTTP/1.1 101"), seed
+                raw.send(hostile_frames(seed))
+                raw.writer.write_eof()
+                await raw.rest()
+            await until(lambda: all(receiver.ended for receiver in receivers))
+            return time.monotonic() - begin < SECONDS_MAX
 
-            async def exchange(seed: int) -> bool:
-                """Whether all is over within a second."""
-                begin = time.monotonic()
-                async with raw_connection(port) as raw:
-                    raw.send(REQUEST)
-                    assert (await raw.head()).startswith(b"HTTP/1.1 101"), seed
-                    raw.send(hostile_frames(seed))
-                    raw.writer.write_eof()
-                    await raw.rest()
-                await until(lambda: all(receiver.ended for receiver in receivers))
-                return time.monotonic() - begin < SECONDS_MAX
-
-            for seed in range(40):
-                assert await exchange(seed) or await exchange(seed), "busy, and slow once more"
-            assert len(receivers) >= 40
-            await handler.close()
-        accepting.cancel()
-        await asyncio.gather(accepting, return_exceptions=True)
-
-    asyncio.run(main())
+        for seed in range(40):
+            assert await exchange(seed) or await exchange(seed), "busy, and slow once more"
+        assert len(receivers) >= 40
+        await handler.close()
+    accepting.cancel()
+    await asyncio.gather(accepting, return_exceptions=True)
     # uvicorn's own framing logs a traceback of text that is no UTF-8, and ends that connection.
     assert not [r for r in caplog.records if ws == "none" or r.name.startswith("rafthttp")]
 

@@ -77,7 +77,7 @@ class Answering:
 
 
 @pytest.mark.parametrize("server", ["listener", "uvicorn"])
-def test_rpcs_of_every_size_work_over_websocket(server: str) -> None:
+async def test_rpcs_of_every_size_work_over_websocket(server: str) -> None:
     async def exchange(handler: Handler, port: int) -> None:
         address = ServerAddress(f"127.0.0.1:{port}")
         there = NetworkTransport(Layer("/raft", address, handler, dial_tcp()))
@@ -115,13 +115,10 @@ def test_rpcs_of_every_size_work_over_websocket(server: str) -> None:
             await here.close()
             await there.close()
 
-    async def main() -> None:
-        handler = Handler()
-        if server == "listener":
-            async with Listener(handler, "127.0.0.1", 0) as listener:
-                await exchange(handler, listener.port)
-        else:
-            async with uvicorn_server(handler, "auto", ws="websockets-sansio") as (port, _):
-                await exchange(handler, port)
-
-    asyncio.run(main())
+    handler = Handler()
+    if server == "listener":
+        async with Listener(handler, "127.0.0.1", 0) as listener:
+            await exchange(handler, listener.port)
+    else:
+        async with uvicorn_server(handler, "auto", ws="websockets-sansio") as (port, _):
+            await exchange(handler, port)

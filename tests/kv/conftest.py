@@ -1,7 +1,6 @@
 """A key-value service on real sockets in the test's own event loop."""
 
-import asyncio
-from collections.abc import AsyncGenerator, Callable, Coroutine
+from collections.abc import AsyncGenerator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from typing import Any
@@ -69,20 +68,6 @@ async def _services(
 def services() -> Callable[..., Any]:
     """`async with services(size) as members`."""
     return _services
-
-
-@pytest.fixture
-def run() -> Callable[[Callable[[], Coroutine[Any, Any, None]]], None]:
-    """Runs a scenario to its end, within half a minute."""
-
-    def runner(scenario: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        async def main() -> None:
-            async with asyncio.timeout(30):
-                await scenario()
-
-        asyncio.run(main())
-
-    return runner
 
 
 @pytest.fixture

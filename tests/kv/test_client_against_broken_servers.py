@@ -2,7 +2,7 @@
 
 import asyncio
 import json
-from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from typing import Any
 
@@ -10,8 +10,6 @@ import pytest
 
 from rafthttp import Outcome
 from rafthttp.kv.client import KVClient, ServiceError
-
-Run = Callable[[Callable[[], Coroutine[Any, Any, None]]], None]
 
 STRANGE = "this is not a rafthttp key-value service"
 
@@ -58,19 +56,16 @@ def response(status: int, body: bytes = b"", *headers: str) -> bytes:
         response(405),
     ],
 )
-def test_a_write_has_succeeded_only_after_a_204(run: Run, operation: str, answer: bytes) -> None:
-    async def scenario() -> None:
-        async with answering(answer) as url, KVClient([url], timeout=5) as client:
-            asked = client.put("k", b"v") if operation == "put" else client.delete("k")
-            with pytest.raises(ServiceError) as caught:
-                await asked
-            status = answer.split()[1].decode()
-            assert str(caught.value).startswith(f"{url} answered {status}")
-            assert caught.value.status == int(status)
-            if b"no such key" not in answer:
-                assert str(caught.value) == f"{url} answered {status}: {STRANGE}"
-
-    run(scenario)
+async def test_a_write_has_succeeded_only_after_a_204(operation: str, answer: bytes) -> None:
+    async with answering(answer) as url, KVClient([url], timeout=5) as client:
+        asked = client.put("k", b"v") if operation == "put" else client.delete("k")
+        with pytest.raises(ServiceError) as caught:
+            await asked
+        status = answer.split()[1].decode()
+        assert str(caught.value).startswith(f"{url} answered {status}")
+        assert caught.value.status == int(status)
+        if b"no such key" not in answer:
+            assert str(caught.value) == f"{url} answered {status}: {STRANGE}"
 
 
 _PAGES = [
@@ -90,26 +85,23 @@ _PAGES = [
 
 
 @pytest.mark.parametrize("page", _PAGES)
-def test_responses_of_other_servers_are_reported_as_such(run: Run, page: bytes) -> None:
-    async def scenario() -> None:
-        for ask in asks:
-            async with (
-                answering(response(200, page)) as url,
-                KVClient([url], discover=False) as client,
-            ):
-                with pytest.raises(ServiceError) as caught:
-                    await ask(client)
-                assert str(caught.value) == f"{url} answered 200: {STRANGE}"
-
+async def test_responses_of_other_servers_are_reported_as_such(page: bytes) -> None:
     asks: list[Callable[[KVClient], Awaitable[Any]]] = [
         KVClient.status,
         lambda client: anext(client.list()),
         lambda client: anext(client.watch()),
     ]
-    run(scenario)
+    for ask in asks:
+        async with (
+            answering(response(200, page)) as url,
+            KVClient([url], discover=False) as client,
+        ):
+            with pytest.raises(ServiceError) as caught:
+                await ask(client)
+            assert str(caught.value) == f"{url} answered 200: {STRANGE}"
 
 
-def test_a_status_with_a_field_of_another_type_is_refused(run: Run) -> None:
+async def test_a_status_with_a_field_of_another_type_is_refused() -> None:
     fields = {
         "id": "n1",
         "address": "h:1",
@@ -121,94 +113,75 @@ def test_a_status_with_a_field_of_another_type_is_refused(run: Run) -> None:
         "last_index": 1,
         "servers": [{"id": "n1", "address": "h:1", "suffrage": "voter"}],
     }
-
-    async def scenario() -> None:
-        whole = json.dumps(fields).encode()
-        async with answering(response(200, whole)) as url, KVClient([url]) as client:
-            assert (await client.status())["id"] == "n1"
-        for name in fields:
-            spoiled = json.dumps({**fields, name: [[]]}).encode()
-            async with answering(response(200, spoiled)) as url, KVClient([url]) as client:
-                with pytest.raises(ServiceError, match=STRANGE):
-                    await client.status()
-
-    run(scenario)
+    whole = json.dumps(fields).encode()
+    async with answering(response(200, whole)) as url, KVClient([url]) as client:
+        assert (await client.status())["id"] == "n1"
+    for name in fields:
+        spoiled = json.dumps({**fields, name: [[]]}).encode()
+        async with answering(response(200, spoiled)) as url, KVClient([url]) as client:
+            with pytest.raises(ServiceError, match=STRANGE):
+                await client.status()
 
 
-def test_a_404_of_another_server_is_not_a_missing_key(run: Run) -> None:
-    async def scenario() -> None:
-        for answer, status in (
-            (response(404, b'{"detail": "Not Found"}'), 404),
-            (response(204), 204),
-            (response(302, b"", "Location: /login"), 302),
-        ):
-            async with answering(answer) as url, KVClient([url]) as client:
-                with pytest.raises(ServiceError) as caught:
-                    await client.get("k")
-                assert str(caught.value) == f"{url} answered {status}: {STRANGE}"
-
-    run(scenario)
+async def test_a_404_of_another_server_is_not_a_missing_key() -> None:
+    for answer, status in (
+        (response(404, b'{"detail": "Not Found"}'), 404),
+        (response(204), 204),
+        (response(302, b"", "Location: /login"), 302),
+    ):
+        async with answering(answer) as url, KVClient([url]) as client:
+            with pytest.raises(ServiceError) as caught:
+                await client.get("k")
+            assert str(caught.value) == f"{url} answered {status}: {STRANGE}"
 
 
 _NO_LEADER = response(503, b'{"error": "no leader is known", "outcome": "definite"}')
 
 
-def test_the_last_response_is_reported_if_the_next_attempt_gets_none(run: Run) -> None:
-    async def scenario() -> None:
-        async with answering(_NO_LEADER) as url, KVClient([url], timeout=1.0) as client:
-            with pytest.raises(ServiceError, match=r"^no leader is known$") as caught:
+async def test_the_last_response_is_reported_if_the_next_attempt_gets_none() -> None:
+    async with answering(_NO_LEADER) as url, KVClient([url], timeout=1.0) as client:
+        with pytest.raises(ServiceError, match=r"^no leader is known$") as caught:
+            await client.get("k")
+        assert caught.value.status == 503
+        assert caught.value.outcome is Outcome.DEFINITE
+    async with answering(_NO_LEADER) as url, KVClient([url], timeout=1.0) as client:
+        with pytest.raises(ServiceError, match=r"^no leader is known$") as caught:
+            await client.put("k", b"v")
+        assert caught.value.outcome is Outcome.UNKNOWN  # the second try may have been heard
+
+
+async def test_the_last_response_is_reported_if_another_node_is_down() -> None:
+    gone = "http://127.0.0.1:1"
+    async with (
+        answering(_NO_LEADER) as url,
+        KVClient([url, gone], timeout=1.0) as client,
+    ):
+        with pytest.raises(ServiceError, match=r"^no leader is known$") as caught:
+            await client.put("k", b"v")
+        assert caught.value.status == 503
+
+
+async def test_a_failed_read_has_a_definite_outcome() -> None:
+    for answers in ((), (b"",), (response(500),), (response(504),)):
+        async with answering(*answers) as url, KVClient([url], timeout=1.0) as client:
+            with pytest.raises(ServiceError) as caught:
                 await client.get("k")
-            assert caught.value.status == 503
             assert caught.value.outcome is Outcome.DEFINITE
-        async with answering(_NO_LEADER) as url, KVClient([url], timeout=1.0) as client:
-            with pytest.raises(ServiceError, match=r"^no leader is known$") as caught:
-                await client.put("k", b"v")
-            assert caught.value.outcome is Outcome.UNKNOWN  # the second try may have been heard
-
-    run(scenario)
 
 
-def test_the_last_response_is_reported_if_another_node_is_down(run: Run) -> None:
-    async def scenario() -> None:
-        gone = "http://127.0.0.1:1"
-        async with (
-            answering(_NO_LEADER) as url,
-            KVClient([url, gone], timeout=1.0) as client,
-        ):
-            with pytest.raises(ServiceError, match=r"^no leader is known$") as caught:
-                await client.put("k", b"v")
-            assert caught.value.status == 503
-
-    run(scenario)
+async def test_errors_say_why_a_connection_failed() -> None:
+    for url, reason in (
+        ("http://127.0.0.1:1", "connection refused"),
+        ("http://no.such.host.invalid:1", "no.such.host.invalid"),
+    ):
+        async with KVClient([url], timeout=1.0) as client:
+            with pytest.raises(ServiceError) as caught:
+                await client.get("k")
+            assert str(caught.value).startswith(f"{url}: cannot connect: ")
+            assert reason in str(caught.value)
 
 
-def test_a_failed_read_has_a_definite_outcome(run: Run) -> None:
-    async def scenario() -> None:
-        for answers in ((), (b"",), (response(500),), (response(504),)):
-            async with answering(*answers) as url, KVClient([url], timeout=1.0) as client:
-                with pytest.raises(ServiceError) as caught:
-                    await client.get("k")
-                assert caught.value.outcome is Outcome.DEFINITE
-
-    run(scenario)
-
-
-def test_errors_say_why_a_connection_failed(run: Run) -> None:
-    async def scenario() -> None:
-        for url, reason in (
-            ("http://127.0.0.1:1", "connection refused"),
-            ("http://no.such.host.invalid:1", "no.such.host.invalid"),
-        ):
-            async with KVClient([url], timeout=1.0) as client:
-                with pytest.raises(ServiceError) as caught:
-                    await client.get("k")
-                assert str(caught.value).startswith(f"{url}: cannot connect: ")
-                assert reason in str(caught.value)
-
-    run(scenario)
-
-
-def test_https_to_a_port_without_tls_is_explained(run: Run) -> None:
+async def test_https_to_a_port_without_tls_is_explained() -> None:
     handlers: list[asyncio.Task[None] | None] = []
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -221,25 +194,19 @@ def test_https_to_a_port_without_tls_is_explained(run: Run) -> None:
         with suppress(ConnectionError):
             await writer.wait_closed()
 
-    async def scenario() -> None:
-        async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
-            port = server.sockets[0].getsockname()[1]
-            async with KVClient([f"https://127.0.0.1:{port}"], timeout=1.0) as client:
-                with pytest.raises(ServiceError, match=r"TLS failed: .*does it speak http\?"):
-                    await client.get("k")
-            await asyncio.gather(*filter(None, handlers))
-
-    run(scenario)
-
-
-def test_a_response_that_cannot_be_decompressed_is_an_error(run: Run) -> None:
-    async def scenario() -> None:
-        spoiled = response(200, b"no gzip", "Content-Encoding: gzip")
-        async with answering(spoiled) as url, KVClient([url], timeout=1.0) as client:
-            with pytest.raises(ServiceError):
+    async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+        port = server.sockets[0].getsockname()[1]
+        async with KVClient([f"https://127.0.0.1:{port}"], timeout=1.0) as client:
+            with pytest.raises(ServiceError, match=r"TLS failed: .*does it speak http\?"):
                 await client.get("k")
+        await asyncio.gather(*filter(None, handlers))
 
-    run(scenario)
+
+async def test_a_response_that_cannot_be_decompressed_is_an_error() -> None:
+    spoiled = response(200, b"no gzip", "Content-Encoding: gzip")
+    async with answering(spoiled) as url, KVClient([url], timeout=1.0) as client:
+        with pytest.raises(ServiceError):
+            await client.get("k")
 
 
 @pytest.mark.parametrize("text", ["h:1", "h", "localhost:1", "127.0.0.1:1", "[::1]:1", "h:1/p/"])

@@ -2,14 +2,11 @@
 
 import asyncio
 import gc
-from collections.abc import Callable, Coroutine
 from typing import Any
 
 import pytest
 
 from rafthttp.kv.state import KeyValues
-
-Run = Callable[[Callable[[], Coroutine[Any, Any, None]]], None]
 
 _REQUESTS = 200
 
@@ -23,32 +20,27 @@ _REQUESTS = 200
         (b"GET /kv/none HTTP/1.1\r\nHost: localhost\r\n\r\n", b"}\n"),
     ],
 )
-def test_requests_leave_no_cycles(
-    run: Run, services: Any, request_bytes: bytes, end: bytes
-) -> None:
-    async def scenario() -> None:
-        async with services() as (member,):
-            await member.node.call(KeyValues.put, "a", b"value")
-            host, port = member.url.removeprefix("http://").split(":")
-            reader, writer = await asyncio.open_connection(host, int(port))
+async def test_requests_leave_no_cycles(services: Any, request_bytes: bytes, end: bytes) -> None:
+    async with services() as (member,):
+        await member.node.call(KeyValues.put, "a", b"value")
+        host, port = member.url.removeprefix("http://").split(":")
+        reader, writer = await asyncio.open_connection(host, int(port))
 
-            async def ask(times: int) -> None:
-                for _ in range(times):
-                    writer.write(request_bytes)
-                    await reader.readuntil(end)
+        async def ask(times: int) -> None:
+            for _ in range(times):
+                writer.write(request_bytes)
+                await reader.readuntil(end)
 
+        try:
+            await ask(10)
+            gc.collect()
+            gc.disable()
             try:
-                await ask(10)
-                gc.collect()
-                gc.disable()
-                try:
-                    await ask(_REQUESTS)
-                    garbage = gc.collect()
-                finally:
-                    gc.enable()
+                await ask(_REQUESTS)
+                garbage = gc.collect()
             finally:
-                writer.close()
-                await writer.wait_closed()
-            assert garbage < _REQUESTS / 2
-
-    run(scenario)
+                gc.enable()
+        finally:
+            writer.close()
+            await writer.wait_closed()
+        assert garbage < _REQUESTS / 2

@@ -1,7 +1,6 @@
 """`Idempotency-Key`: the header's forms, what the service does with it, and the client's use."""
 
 import asyncio
-from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +13,6 @@ from rafthttp.http import Tokens
 from rafthttp.kv.client import KVClient
 from rafthttp.kv.idempotency import HEADER, IdempotencyKeyError, parse, render
 
-Run = Callable[[Callable[[], Coroutine[Any, Any, None]]], None]
 ID = bytes(range(16))
 
 
@@ -67,114 +65,91 @@ def test_two_headers_in_one_request_are_refused() -> None:
         parse(['"a"', '"a"'])
 
 
-def test_a_repeat_does_not_undo_what_was_written_in_between(
-    run: Run, services: Any, http: Any
-) -> None:
-    async def scenario() -> None:
-        async with services() as (member,), http(member) as client:
-            first = {HEADER: '"first"'}
-            assert (await client.put("/kv/a", content=b"1", headers=first)).status_code == 204
-            assert (await client.put("/kv/a", content=b"2")).status_code == 204
-            assert (await client.put("/kv/a", content=b"1", headers=first)).status_code == 204
-            assert (await client.get("/kv/a")).content == b"2"
-            other = await client.put("/kv/a", content=b"3", headers=first)
-            assert other.status_code == 422
-            assert other.json()["outcome"] == "definite"
-            assert (await client.delete("/kv/a", headers=first)).status_code == 422
-            assert (await client.put("/kv/a", headers={HEADER: "a b"})).status_code == 400
-            twice = [(HEADER, '"a"'), (HEADER, '"b"')]
-            assert (await client.put("/kv/a", headers=twice)).status_code == 400
-            assert (await client.get("/kv/a")).content == b"2"
-
-    run(scenario)
+async def test_a_repeat_does_not_undo_what_was_written_in_between(services: Any, http: Any) -> None:
+    async with services() as (member,), http(member) as client:
+        first = {HEADER: '"first"'}
+        assert (await client.put("/kv/a", content=b"1", headers=first)).status_code == 204
+        assert (await client.put("/kv/a", content=b"2")).status_code == 204
+        assert (await client.put("/kv/a", content=b"1", headers=first)).status_code == 204
+        assert (await client.get("/kv/a")).content == b"2"
+        other = await client.put("/kv/a", content=b"3", headers=first)
+        assert other.status_code == 422
+        assert other.json()["outcome"] == "definite"
+        assert (await client.delete("/kv/a", headers=first)).status_code == 422
+        assert (await client.put("/kv/a", headers={HEADER: "a b"})).status_code == 400
+        twice = [(HEADER, '"a"'), (HEADER, '"b"')]
+        assert (await client.put("/kv/a", headers=twice)).status_code == 400
+        assert (await client.get("/kv/a")).content == b"2"
 
 
-def test_a_session_numbers_its_writes(run: Run, services: Any, http: Any) -> None:
-    async def scenario() -> None:
-        async with services() as (member,), http(member) as client:
-            opened = await client.post("/sessions")
-            assert opened.status_code == 201
-            session = ClientSession(bytes.fromhex(opened.json()["session"]))
-            first, second = session.begin(), session.begin()
-            for request, value in ((second, b"2"), (first, b"1"), (second, b"2"), (first, b"1")):
-                headers = {HEADER: render(request)}
-                answer = await client.put("/kv/a", content=value, headers=headers)
-                assert answer.status_code == 204
-            assert (await client.get("/kv/a")).content == b"1"
-            unknown = {HEADER: render(SessionRequest(b"x" * 16, 1, 1))}
-            refused = await client.delete("/kv/a", headers=unknown)
-            assert refused.status_code == 410
-            assert refused.json()["outcome"] == "definite"
-            assert (await client.get("/kv/a")).content == b"1"
-
-    run(scenario)
+async def test_a_session_numbers_its_writes(services: Any, http: Any) -> None:
+    async with services() as (member,), http(member) as client:
+        opened = await client.post("/sessions")
+        assert opened.status_code == 201
+        session = ClientSession(bytes.fromhex(opened.json()["session"]))
+        first, second = session.begin(), session.begin()
+        for request, value in ((second, b"2"), (first, b"1"), (second, b"2"), (first, b"1")):
+            headers = {HEADER: render(request)}
+            answer = await client.put("/kv/a", content=value, headers=headers)
+            assert answer.status_code == 204
+        assert (await client.get("/kv/a")).content == b"1"
+        unknown = {HEADER: render(SessionRequest(b"x" * 16, 1, 1))}
+        refused = await client.delete("/kv/a", headers=unknown)
+        assert refused.status_code == 410
+        assert refused.json()["outcome"] == "definite"
+        assert (await client.get("/kv/a")).content == b"1"
 
 
-def test_the_client_opens_a_session_for_more_than_one_write(run: Run, services: Any) -> None:
-    async def scenario() -> None:
-        async with services(size=2) as members, KVClient([members[1].url]) as client:
-            before = members[0].node.raft.last_index
-            await client.put("a", b"1")
-            assert members[0].node.raft.last_index == before + 1  # a key, and no session
-            await asyncio.gather(*(client.put(f"k{number}", b"v") for number in range(50)))
-            assert members[0].node.raft.last_index == before + 1 + 51
-            session = client._numbering._session
-            assert session is not None
-            assert session.span == 0
-
-    run(scenario)
+async def test_the_client_opens_a_session_for_more_than_one_write(services: Any) -> None:
+    async with services(size=2) as members, KVClient([members[1].url]) as client:
+        before = members[0].node.raft.last_index
+        await client.put("a", b"1")
+        assert members[0].node.raft.last_index == before + 1  # a key, and no session
+        await asyncio.gather(*(client.put(f"k{number}", b"v") for number in range(50)))
+        assert members[0].node.raft.last_index == before + 1 + 51
+        session = client._numbering._session
+        assert session is not None
+        assert session.span == 0
 
 
-def test_the_client_opens_another_session_when_its_own_has_expired(run: Run, services: Any) -> None:
-    async def scenario() -> None:
-        async with services() as (member,), KVClient([member.url]) as client:
-            await client.put("a", b"1")
-            await client.put("a", b"2")
-            client._numbering._session = ClientSession(b"forgotten" + bytes(7))
-            await client.put("a", b"3")
-            assert await client.get("a") == b"3"
-
-    run(scenario)
+async def test_the_client_opens_another_session_when_its_own_has_expired(services: Any) -> None:
+    async with services() as (member,), KVClient([member.url]) as client:
+        await client.put("a", b"1")
+        await client.put("a", b"2")
+        client._numbering._session = ClientSession(b"forgotten" + bytes(7))
+        await client.put("a", b"3")
+        assert await client.get("a") == b"3"
 
 
-def test_a_number_used_again_for_another_write_is_refused(
-    run: Run, services: Any, http: Any
-) -> None:
-    async def scenario() -> None:
-        async with services() as (member,), http(member) as client:
-            session = (await client.post("/sessions")).json()["session"]
-            headers = {"Idempotency-Key": f'"{session}";seq=1;low=1'}
-            for _ in range(2):
-                answer = await client.put("/kv/a", content=b"1", headers=headers)
-                assert answer.status_code == 204
-            refused = await client.put("/kv/b", content=b"2", headers=headers)
-            assert (refused.status_code, refused.json()["outcome"]) == (422, "definite")
-            assert member.node.state.values.get("b") is None
-
-    run(scenario)
+async def test_a_number_used_again_for_another_write_is_refused(services: Any, http: Any) -> None:
+    async with services() as (member,), http(member) as client:
+        session = (await client.post("/sessions")).json()["session"]
+        headers = {"Idempotency-Key": f'"{session}";seq=1;low=1'}
+        for _ in range(2):
+            answer = await client.put("/kv/a", content=b"1", headers=headers)
+            assert answer.status_code == 204
+        refused = await client.put("/kv/b", content=b"2", headers=headers)
+        assert (refused.status_code, refused.json()["outcome"]) == (422, "definite")
+        assert member.node.state.values.get("b") is None
 
 
-def test_clients_can_use_the_same_key_without_meeting(
-    run: Run, services: Any, http: Any, tmp_path: Path
+async def test_clients_can_use_the_same_key_without_meeting(
+    services: Any, http: Any, tmp_path: Path
 ) -> None:
     file = tmp_path / "tokens"
     file.write_text("plain\nalice:a1\nalice:a2\nbob:b1\n")
+    async with services(token=Tokens.read(file)) as (member,):
 
-    async def scenario() -> None:
-        async with services(token=Tokens.read(file)) as (member,):
+        async def put(token: str, value: bytes) -> int:
+            headers = {HEADER: '"key"', "Authorization": f"Bearer {token}"}
+            async with http(member, headers=headers) as client:
+                status: int = (await client.put("/kv/a", content=value)).status_code
+                return status
 
-            async def put(token: str, value: bytes) -> int:
-                headers = {HEADER: '"key"', "Authorization": f"Bearer {token}"}
-                async with http(member, headers=headers) as client:
-                    status: int = (await client.put("/kv/a", content=value)).status_code
-                    return status
-
-            assert await put("a1", b"of alice") == 204
-            assert await put("b1", b"of bob") == 204  # neither refused nor taken for a repeat
-            assert await put("plain", b"of all others") == 204
-            assert await put("a1", b"of alice") == 204
-            assert member.node.state.values.get("a") == b"of all others"
-            assert await put("a2", b"another") == 422  # a client may change its token
-            assert await put("b1", b"of alice") == 422
-
-    run(scenario)
+        assert await put("a1", b"of alice") == 204
+        assert await put("b1", b"of bob") == 204  # neither refused nor taken for a repeat
+        assert await put("plain", b"of all others") == 204
+        assert await put("a1", b"of alice") == 204
+        assert member.node.state.values.get("a") == b"of all others"
+        assert await put("a2", b"another") == 422  # a client may change its token
+        assert await put("b1", b"of alice") == 422

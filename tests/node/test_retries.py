@@ -40,61 +40,63 @@ async def _no_change() -> None:
     await asyncio.Event().wait()
 
 
-def tried(script: Script, timeout: float = 5.0, *, ended: bool = False, **options: bool) -> object:
-    return asyncio.run(
-        retry(script, timeout, has_ended=lambda: ended, wait_changed=_no_change, **options)
-    )
+async def tried(
+    script: Script, timeout: float = 5.0, *, ended: bool = False, **options: bool
+) -> object:
+    return await retry(script, timeout, has_ended=lambda: ended, wait_changed=_no_change, **options)
 
 
-def test_a_call_is_repeated_after_a_definite_refusal() -> None:
+async def test_a_call_is_repeated_after_a_definite_refusal() -> None:
     script = Script(DEFINITE, DEFINITE, "done")
-    assert tried(script) == "done"
+    assert await tried(script) == "done"
     assert script.calls == 3
 
 
-def test_a_call_is_repeated_after_an_unknown_outcome_only_if_that_is_safe() -> None:
+async def test_a_call_is_repeated_after_an_unknown_outcome_only_if_that_is_safe() -> None:
     with pytest.raises(LeadershipLostError):
-        tried(Script(UNKNOWN, "done"))
-    assert tried(Script(UNKNOWN, "done"), repeatable=True) == "done"
-    assert tried(Script(UNKNOWN, DEFINITE, "done"), applies_once=True) == "done"
+        await tried(Script(UNKNOWN, "done"))
+    assert await tried(Script(UNKNOWN, "done"), repeatable=True) == "done"
+    assert await tried(Script(UNKNOWN, DEFINITE, "done"), applies_once=True) == "done"
 
 
 @pytest.mark.parametrize(
     ("options", "outcome"),
     [({"repeatable": True}, Outcome.DEFINITE), ({"applies_once": True}, Outcome.UNKNOWN)],
 )
-def test_an_unknown_outcome_stays_unknown_until_the_deadline(
+async def test_an_unknown_outcome_stays_unknown_until_the_deadline(
     options: dict[str, bool], outcome: Outcome
 ) -> None:
     with pytest.raises(TimedOutError, match=r"not done within 0\.3 s: no leader") as caught:
-        tried(Script(UNKNOWN, DEFINITE), 0.3, **options)
+        await tried(Script(UNKNOWN, DEFINITE), 0.3, **options)
     assert caught.value.outcome is outcome
 
 
-def test_there_is_no_attempt_without_time_for_an_answer() -> None:
+async def test_there_is_no_attempt_without_time_for_an_answer() -> None:
     """Its command would be sent, and a definite refusal would end as unknown."""
 
     async def once(remaining: float) -> None:
         raise DEFINITE if remaining > 0.001 else UNKNOWN
 
     with pytest.raises(TimedOutError, match="no leader is known") as caught:
-        asyncio.run(retry(once, 0.05, has_ended=lambda: False, wait_changed=_no_change))
+        await retry(once, 0.05, has_ended=lambda: False, wait_changed=_no_change)
     assert caught.value.outcome is Outcome.DEFINITE
 
 
 @pytest.mark.parametrize("last", [OverloadedError("full"), SessionExpiredError("gone")])
-def test_a_final_refusal_does_not_make_an_earlier_unknown_outcome_definite(last: RaftError) -> None:
+async def test_a_final_refusal_does_not_make_an_earlier_unknown_outcome_definite(
+    last: RaftError,
+) -> None:
     with pytest.raises(type(last), match="an earlier attempt may have been applied") as caught:
-        tried(Script(UNKNOWN, last), applies_once=True)
+        await tried(Script(UNKNOWN, last), applies_once=True)
     assert caught.value.outcome is Outcome.UNKNOWN
     with pytest.raises(type(last)) as caught:
-        tried(Script(DEFINITE, last), applies_once=True)
+        await tried(Script(DEFINITE, last), applies_once=True)
     assert caught.value is last
 
 
-def test_a_call_is_not_repeated_once_the_server_has_stopped() -> None:
+async def test_a_call_is_not_repeated_once_the_server_has_stopped() -> None:
     for first in (UNKNOWN, ShutdownError("stopped")):
         script = Script(first)
         with pytest.raises(type(first)):
-            tried(script, ended=True, applies_once=True)
+            await tried(script, ended=True, applies_once=True)
         assert script.calls == 1

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable
 
 import pytest
@@ -74,14 +73,11 @@ async def _start(configuration: Configuration) -> None:
 @pytest.mark.parametrize(
     "give", [_bootstrap, _recover, _bootstrap_live, _node, _layer, _start], ids=lambda f: f.__name__
 )
-def test_every_call_refuses_an_address_without_a_host(
+async def test_every_call_refuses_an_address_without_a_host(
     give: Callable[[Configuration], Awaitable[None]],
 ) -> None:
-    async def main() -> None:
-        with pytest.raises(ConfigError, match="names no host"):
-            await give(Configuration((Server(N1, ServerAddress("0.0.0.0:8000")),)))
-
-    asyncio.run(main())
+    with pytest.raises(ConfigError, match="names no host"):
+        await give(Configuration((Server(N1, ServerAddress("0.0.0.0:8000")),)))
 
 
 async def test_no_member_is_added_at_an_address_without_a_host() -> None:

@@ -81,16 +81,13 @@ def _caught_up(deposed: Deposed) -> Awaitable[object]:
 @pytest.mark.parametrize(
     "ask", [_leave, _demote, _join, _refused_address, _refused_position, _caught_up]
 )
-def test_a_deposed_leader_refuses_to_answer_from_its_own_configuration(
+async def test_a_deposed_leader_refuses_to_answer_from_its_own_configuration(
     ask: Callable[[Deposed], Awaitable[object]],
 ) -> None:
-    async def main() -> None:
-        async with deposed() as servers:
-            with pytest.raises(TimedOutError, match="no quorum") as caught:
-                await ask(servers)
-            assert caught.value.outcome is Outcome.DEFINITE
-
-    asyncio.run(asyncio.wait_for(main(), 60))
+    async with deposed() as servers:
+        with pytest.raises(TimedOutError, match="no quorum") as caught:
+            await ask(servers)
+        assert caught.value.outcome is Outcome.DEFINITE
 
 
 async def test_an_answer_that_needs_a_quorum_fails_when_leadership_is_lost() -> None:
@@ -114,22 +111,19 @@ async def test_an_answer_that_needs_a_quorum_fails_when_leadership_is_lost() -> 
         (ChangeKind.JOIN, N4, ServerID("nobody")),
     ],
 )
-def test_a_deposed_leader_refuses_requests_to_join_or_leave(
+async def test_a_deposed_leader_refuses_requests_to_join_or_leave(
     kind: ChangeKind, server_id: ServerID, address_of: ServerID | None
 ) -> None:
-    async def main() -> None:
-        async with deposed() as servers:
-            address = None if address_of is None else servers.cluster.address(address_of)
-            deadline = asyncio.get_running_loop().time() + 0.2
-            request = ChangeRequest(kind, server_id, address, deadline=deadline)
+    async with deposed() as servers:
+        address = None if address_of is None else servers.cluster.address(address_of)
+        deadline = asyncio.get_running_loop().time() + 0.2
+        request = ChangeRequest(kind, server_id, address, deadline=deadline)
 
-            async def requests() -> AsyncIterator[ChangeRequest]:
-                yield request
-                await until(lambda: request.done)
+        async def requests() -> AsyncIterator[ChangeRequest]:
+            yield request
+            await until(lambda: request.done)
 
-            await handle_change_requests(servers.old, requests())
-            with pytest.raises(RaftError) as caught:
-                await request.wait()
-            assert isinstance(caught.value, TimedOutError)
-
-    asyncio.run(asyncio.wait_for(main(), 60))
+        await handle_change_requests(servers.old, requests())
+        with pytest.raises(RaftError) as caught:
+            await request.wait()
+        assert isinstance(caught.value, TimedOutError)

@@ -124,25 +124,22 @@ async def test_a_transfer_to_an_unreachable_server_fails_within_the_election_tim
         assert await leader.apply(b"accepted again") == 2
 
 
-def test_a_dial_that_fails_ends_the_transfer_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_dial_that_fails_ends_the_transfer_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """TimeoutNow never left: no reason to wait for the whole election timeout."""
 
     def nobody(_network: InmemNetwork, _source: ServerAddress, target: ServerAddress) -> NoReturn:
         raise PeerUnreachableError(f"cannot dial {target}")
 
-    async def test() -> None:
-        config = replace(fast_config("any"), election_timeout=20.0)
-        async with MemoryCluster(config=config) as cluster:
-            leader = await cluster.leader()
-            await cluster.converged()
-            target = follower_of(cluster, leader)
-            monkeypatch.setattr(InmemNetwork, "open", nobody)  # the streams there are go on
-            async with asyncio.timeout(5):
-                with pytest.raises(LeadershipTransferError, match="leads on"):
-                    await leader.leadership_transfer_to_server(target.id, target.address)
-                await leader.apply(b"accepted again")
-
-    asyncio.run(asyncio.wait_for(test(), 60))
+    config = replace(fast_config("any"), election_timeout=20.0)
+    async with MemoryCluster(config=config) as cluster:
+        leader = await cluster.leader()
+        await cluster.converged()
+        target = follower_of(cluster, leader)
+        monkeypatch.setattr(InmemNetwork, "open", nobody)  # the streams there are go on
+        async with asyncio.timeout(5):
+            with pytest.raises(LeadershipTransferError, match="leads on"):
+                await leader.leadership_transfer_to_server(target.id, target.address)
+            await leader.apply(b"accepted again")
 
 
 async def test_a_cancelled_call_ends_a_transfer_that_has_not_started() -> None:
@@ -246,56 +243,49 @@ class Held:
         monkeypatch.setattr(transport, "timeout_now", late)
 
 
-def test_a_transfer_that_waited_for_another_one_ends_like_that_one(
+async def test_a_transfer_that_waited_for_another_one_ends_like_that_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """No definite failure, after which the other server leads all the same."""
-
-    async def test() -> None:
-        config = replace(fast_config("any"), election_timeout=20.0)
-        async with MemoryCluster(config=config) as cluster:
-            leader = await cluster.leader()
-            target = follower_of(cluster, leader)
-            held = Held(leader, monkeypatch)
-            with pytest.raises(TimedOutError) as ended:
-                await leader.leadership_transfer_to_server(target.id, target.address, timeout=0.05)
-            assert ended.value.outcome is Outcome.UNKNOWN
-            again = asyncio.gather(
-                leader.leadership_transfer(),
-                leader.leadership_transfer_to_server(target.id, target.address),
-                leader.hand_over(timeout=10.0),
-            )
-            await asyncio.sleep(0)
-            with pytest.raises(TimedOutError) as ended:
-                await leader.leadership_transfer(timeout=0.05)
-            assert ended.value.outcome is Outcome.UNKNOWN
-            held.release.set()
-            named = (target.id, target.address)
-            assert tuple(await again) == (named, named, True)
-
-    asyncio.run(asyncio.wait_for(test(), 60))
+    config = replace(fast_config("any"), election_timeout=20.0)
+    async with MemoryCluster(config=config) as cluster:
+        leader = await cluster.leader()
+        target = follower_of(cluster, leader)
+        held = Held(leader, monkeypatch)
+        with pytest.raises(TimedOutError) as ended:
+            await leader.leadership_transfer_to_server(target.id, target.address, timeout=0.05)
+        assert ended.value.outcome is Outcome.UNKNOWN
+        again = asyncio.gather(
+            leader.leadership_transfer(),
+            leader.leadership_transfer_to_server(target.id, target.address),
+            leader.hand_over(timeout=10.0),
+        )
+        await asyncio.sleep(0)
+        with pytest.raises(TimedOutError) as ended:
+            await leader.leadership_transfer(timeout=0.05)
+        assert ended.value.outcome is Outcome.UNKNOWN
+        held.release.set()
+        named = (target.id, target.address)
+        assert tuple(await again) == (named, named, True)
 
 
-def test_a_failed_transfer_is_definite_only_if_no_server_was_told_to_campaign(
+async def test_a_failed_transfer_is_definite_only_if_no_server_was_told_to_campaign(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async def test() -> None:
-        async with MemoryCluster() as cluster:
-            leader = await cluster.leader()
-            await cluster.converged()
-            target = follower_of(cluster, leader)
-            held = Held(leader, monkeypatch)
-            with pytest.raises(LeadershipTransferError, match="may still") as ended:
-                await leader.leadership_transfer_to_server(target.id, target.address)
-            assert ended.value.outcome is Outcome.UNKNOWN
-            other = next(r for r in cluster.rafts.values() if r not in (leader, target))
-            cluster.disconnect(other.id)
-            await leader.apply(b"the other one lacks this, and so is never told")
-            with pytest.raises(TimedOutError) as given_up:
-                await leader.leadership_transfer_to_server(other.id, other.address, timeout=0.01)
-            assert given_up.value.outcome is Outcome.UNKNOWN, "the first one may still campaign"
-            cluster.reconnect(other.id)
-            held.release.set()
-            await until(lambda: target.state is State.LEADER)
-
-    asyncio.run(asyncio.wait_for(test(), 60))
+    async with MemoryCluster() as cluster:
+        leader = await cluster.leader()
+        await cluster.converged()
+        target = follower_of(cluster, leader)
+        held = Held(leader, monkeypatch)
+        with pytest.raises(LeadershipTransferError, match="may still") as ended:
+            await leader.leadership_transfer_to_server(target.id, target.address)
+        assert ended.value.outcome is Outcome.UNKNOWN
+        other = next(r for r in cluster.rafts.values() if r not in (leader, target))
+        cluster.disconnect(other.id)
+        await leader.apply(b"the other one lacks this, and so is never told")
+        with pytest.raises(TimedOutError) as given_up:
+            await leader.leadership_transfer_to_server(other.id, other.address, timeout=0.01)
+        assert given_up.value.outcome is Outcome.UNKNOWN, "the first one may still campaign"
+        cluster.reconnect(other.id)
+        held.release.set()
+        await until(lambda: target.state is State.LEADER)

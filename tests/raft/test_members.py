@@ -93,24 +93,21 @@ async def test_an_unreachable_voter_is_refused() -> None:
         await leader.apply(b"the cluster goes on")
 
 
-def test_an_address_that_drops_packets_is_refused_before_the_timeout(
+async def test_an_address_that_drops_packets_is_refused_before_the_timeout(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async def test() -> None:
-        async with MemoryCluster(1) as cluster:
-            leader = await cluster.leader()
-            seconds: list[float] = []
+    async with MemoryCluster(1) as cluster:
+        leader = await cluster.leader()
+        seconds: list[float] = []
 
-            async def silent(server: Server, timeout: float) -> NoReturn:
-                seconds.append(timeout)
-                raise PeerUnreachableError(f"{server.address} did not answer in time")
+        async def silent(server: Server, timeout: float) -> NoReturn:
+            seconds.append(timeout)
+            raise PeerUnreachableError(f"{server.address} did not answer in time")
 
-            monkeypatch.setattr(leader._transport, "identify", silent)
-            with pytest.raises(ConfigurationChangeError, match="did not answer"):
-                await leader.add_voter(ServerID("n2"), ServerAddress("n2:1"), timeout=5.0)
-            assert 0 < seconds[0] <= 2.5
-
-    asyncio.run(asyncio.wait_for(test(), 60))
+        monkeypatch.setattr(leader._transport, "identify", silent)
+        with pytest.raises(ConfigurationChangeError, match="did not answer"):
+            await leader.add_voter(ServerID("n2"), ServerAddress("n2:1"), timeout=5.0)
+        assert 0 < seconds[0] <= 2.5
 
 
 async def test_a_voter_can_be_forced_in_before_it_runs() -> None:
@@ -242,123 +239,111 @@ def named(raft: Raft) -> Leader:
     return Leader(raft.id, MemoryCluster.address(raft.id))
 
 
-def test_a_failed_heartbeat_and_its_recovery_are_reported_once(
+async def test_a_failed_heartbeat_and_its_recovery_are_reported_once(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     caplog.set_level(logging.INFO, "rafthttp.raft")
+    async with MemoryCluster() as cluster:
+        leader = await cluster.leader()
+        lost = next(i for i in cluster.ids if i != leader.id)
+        observer = Observer(FailedHeartbeatObservation, ResumedHeartbeatObservation)
+        leader.register_observer(observer)
+        cluster.disconnect(lost)
+        failed = await anext(observer)
+        assert isinstance(failed, FailedHeartbeatObservation)
+        assert failed.peer == lost
+        assert failed.error
+        dials = 0
+        opened = cluster.network.open
 
-    async def run() -> None:
-        async with MemoryCluster() as cluster:
-            leader = await cluster.leader()
-            lost = next(i for i in cluster.ids if i != leader.id)
-            observer = Observer(FailedHeartbeatObservation, ResumedHeartbeatObservation)
-            leader.register_observer(observer)
-            cluster.disconnect(lost)
-            failed = await anext(observer)
-            assert isinstance(failed, FailedHeartbeatObservation)
-            assert failed.peer == lost
-            assert failed.error
-            dials = 0
-            opened = cluster.network.open
+        def count(source: ServerAddress, target: ServerAddress) -> Stream:
+            nonlocal dials
+            dials += target == cluster.address(lost)
+            return opened(source, target)
 
-            def count(source: ServerAddress, target: ServerAddress) -> Stream:
-                nonlocal dials
-                dials += target == cluster.address(lost)
-                return opened(source, target)
-
-            cluster.network.open = count  # type: ignore[method-assign]  # the seam of this test
-            await until(lambda: dials >= 5)  # each fails, and none is told
-            cluster.reconnect(lost)
-            assert await anext(observer) == ResumedHeartbeatObservation(lost)
-            leader.deregister_observer(observer)
-            assert [observation async for observation in observer] == []
-            address = cluster.address(lost)
-            told = [m for m in caplog.messages if f"reach {lost}" in m or f"reaches {lost}" in m]
-            assert len(told) == 2
-            assert told[0].startswith(f"{leader.id} cannot reach {lost} at {address}: ")
-            assert told[0].endswith(". 2 of 3 voters reply; no more may fail")
-            assert told[1].startswith(f"{leader.id} reaches {lost} again after ")
-
-    asyncio.run(run())
+        cluster.network.open = count  # type: ignore[method-assign]  # the seam of this test
+        await until(lambda: dials >= 5)  # each fails, and none is told
+        cluster.reconnect(lost)
+        assert await anext(observer) == ResumedHeartbeatObservation(lost)
+        leader.deregister_observer(observer)
+        assert [observation async for observation in observer] == []
+        address = cluster.address(lost)
+        told = [m for m in caplog.messages if f"reach {lost}" in m or f"reaches {lost}" in m]
+        assert len(told) == 2
+        assert told[0].startswith(f"{leader.id} cannot reach {lost} at {address}: ")
+        assert told[0].endswith(". 2 of 3 voters reply; no more may fail")
+        assert told[1].startswith(f"{leader.id} reaches {lost} again after ")
 
 
 @pytest.mark.slow
-def test_a_member_that_answers_but_accepts_no_entries_is_reported_once(
+async def test_a_member_that_answers_but_accepts_no_entries_is_reported_once(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A proxy that cuts long requests, say: the leader dialled for ever and logged nothing."""
     caplog.set_level(logging.INFO, "rafthttp.raft")
     monkeypatch.setattr(reachability, "ENTRIES_SECONDS", 0.01)
+    cluster = MemoryCluster()
+    opened, cut = cluster.network.open, [""]
+    cuts = 0
 
-    async def run() -> None:
-        cluster = MemoryCluster()
-        opened, cut = cluster.network.open, [""]
-        cuts = 0
+    def open_through_proxy(source: ServerAddress, target: ServerAddress) -> Stream:
+        stream = opened(source, target)
+        write = stream.write
 
-        def open_through_proxy(source: ServerAddress, target: ServerAddress) -> Stream:
-            stream = opened(source, target)
-            write = stream.write
+        def pass_on(data: bytes) -> None:
+            nonlocal cuts
+            if target == cut[0] and len(data) > 1000:
+                cuts += 1
+                stream.abort()
+            else:
+                write(data)
 
-            def pass_on(data: bytes) -> None:
-                nonlocal cuts
-                if target == cut[0] and len(data) > 1000:
-                    cuts += 1
-                    stream.abort()
-                else:
-                    write(data)
+        stream.write = pass_on  # type: ignore[method-assign]  # the seam of this test
+        return stream
 
-            stream.write = pass_on  # type: ignore[method-assign]  # the seam of this test
-            return stream
-
-        cluster.network.open = open_through_proxy  # type: ignore[method-assign]
-        async with cluster:
-            leader = await cluster.leader()
-            await cluster.converged()
-            behind = next(i for i in cluster.ids if i != leader.id)
-            cut[0] = cluster.address(behind)
-            await leader.apply(bytes(2000))
-            await until(lambda: cuts >= 10)
-            cut[0] = ""
-            await cluster.converged()
-            told = [m for m in caplog.messages if m.startswith(f"{behind} at ")]
-            assert len(told) == 2, told
-            assert "does not accept log entries: the connection to" in told[0]
-            assert "accepts log entries again" in told[1]
-
-    asyncio.run(run())
+    cluster.network.open = open_through_proxy  # type: ignore[method-assign]
+    async with cluster:
+        leader = await cluster.leader()
+        await cluster.converged()
+        behind = next(i for i in cluster.ids if i != leader.id)
+        cut[0] = cluster.address(behind)
+        await leader.apply(bytes(2000))
+        await until(lambda: cuts >= 10)
+        cut[0] = ""
+        await cluster.converged()
+        told = [m for m in caplog.messages if m.startswith(f"{behind} at ")]
+        assert len(told) == 2, told
+        assert "does not accept log entries: the connection to" in told[0]
+        assert "accepts log entries again" in told[1]
 
 
-def test_a_candidate_reports_once_why_a_member_does_not_vote(
+async def test_a_candidate_reports_once_why_a_member_does_not_vote(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     """Every certificate of a cluster had expired, and no log said why there was no leader."""
     caplog.set_level(logging.INFO, "rafthttp.raft")
+    async with MemoryCluster() as cluster:
+        await cluster.leader()
+        dials: Counter[tuple[ServerAddress, ServerAddress]] = Counter()
 
-    async def run() -> None:
-        async with MemoryCluster() as cluster:
-            await cluster.leader()
-            dials: Counter[tuple[ServerAddress, ServerAddress]] = Counter()
+        def refuse(source: ServerAddress, target: ServerAddress) -> Stream:
+            dials[source, target] += 1
+            raise PeerUnreachableError("its certificate has expired")
 
-            def refuse(source: ServerAddress, target: ServerAddress) -> Stream:
-                dials[source, target] += 1
-                raise PeerUnreachableError("its certificate has expired")
-
-            opened, cluster.network.open = cluster.network.open, refuse  # type: ignore[method-assign]
-            for server_id in cluster.ids:
-                cluster.disconnect(server_id)
-                cluster.reconnect(server_id)
-            text = "did not vote: its certificate has expired."
-            hint = "This server asks again at its next campaign."
-            expected = {f"{i} at {cluster.address(i)} {text} {hint}" for i in cluster.ids}
-            await until(lambda: expected <= set(caplog.messages))
-            dials.clear()
-            await until(lambda: len(dials) == 6 and min(dials.values()) >= 3)
-            told = [m for m in caplog.messages if m in expected]
-            assert len(told) <= 6, "one for each pair of members"
-            cluster.network.open = opened  # type: ignore[method-assign]
-            await cluster.leader()
-
-    asyncio.run(run())
+        opened, cluster.network.open = cluster.network.open, refuse  # type: ignore[method-assign]
+        for server_id in cluster.ids:
+            cluster.disconnect(server_id)
+            cluster.reconnect(server_id)
+        text = "did not vote: its certificate has expired."
+        hint = "This server asks again at its next campaign."
+        expected = {f"{i} at {cluster.address(i)} {text} {hint}" for i in cluster.ids}
+        await until(lambda: expected <= set(caplog.messages))
+        dials.clear()
+        await until(lambda: len(dials) == 6 and min(dials.values()) >= 3)
+        told = [m for m in caplog.messages if m in expected]
+        assert len(told) <= 6, "one for each pair of members"
+        cluster.network.open = opened  # type: ignore[method-assign]
+        await cluster.leader()
 
 
 async def test_entries_are_sent_to_a_changed_address_at_once() -> None:

@@ -384,22 +384,17 @@ CALLS: dict[str, Callable[[Raft], Coroutine[Any, Any, Any]]] = {
 
 
 @pytest.mark.parametrize("name", CALLS)
-def test_a_call_from_another_event_loop_raises_and_changes_nothing(name: str) -> None:
-    async def main() -> None:
-        async with MemoryCluster(1) as cluster:
-            leader = await cluster.leader()
-            await leader.barrier()
-            last_index = leader.last_index
-            with pytest.raises(RuntimeError, match="server n1 runs on another event loop"):
-                await asyncio.to_thread(
-                    lambda: asyncio.run(asyncio.wait_for(CALLS[name](leader), 5))
-                )
-            await leader.barrier()
-            assert leader.last_index == last_index + 1, "only the barrier was proposed"
-            assert leader.state is State.LEADER
-            assert recorded(cluster, leader.id) == []
-
-    asyncio.run(main())
+async def test_a_call_from_another_event_loop_raises_and_changes_nothing(name: str) -> None:
+    async with MemoryCluster(1) as cluster:
+        leader = await cluster.leader()
+        await leader.barrier()
+        last_index = leader.last_index
+        with pytest.raises(RuntimeError, match="server n1 runs on another event loop"):
+            await asyncio.to_thread(lambda: asyncio.run(asyncio.wait_for(CALLS[name](leader), 5)))
+        await leader.barrier()
+        assert leader.last_index == last_index + 1, "only the barrier was proposed"
+        assert leader.state is State.LEADER
+        assert recorded(cluster, leader.id) == []
 
 
 async def test_reads_after_the_shutdown_raise_shutdown_error() -> None:

@@ -60,116 +60,94 @@ async def read_until_refused(raft: Raft) -> None:
             await asyncio.sleep(0.005)
 
 
-def test_a_lease_read_needs_no_heartbeats_until_the_lease_ends(rounds: Rounds) -> None:
-    async def test() -> None:
-        async with MemoryCluster(config=LEASES) as cluster:
-            leader = await leased(cluster, rounds)
-            before = rounds.count
-            for n in range(1, 51):
-                assert await leader.apply(b"%d" % n) == n
-                assert await leader.read_index() == leader.commit_index == leader.applied_index
-            assert rounds.count - before < 10, "only where the machine was too busy for the lease"
-            before = rounds.count
-            await leader.verify_leader()
-            assert rounds.count == before + 1  # it asks the others, as it says
-            cluster.disconnect(leader.id)
-            with pytest.raises(NotLeaderError):
-                await read_until_refused(leader)
-
-    asyncio.run(asyncio.wait_for(test(), 60))
+async def test_a_lease_read_needs_no_heartbeats_until_the_lease_ends(rounds: Rounds) -> None:
+    async with MemoryCluster(config=LEASES) as cluster:
+        leader = await leased(cluster, rounds)
+        before = rounds.count
+        for n in range(1, 51):
+            assert await leader.apply(b"%d" % n) == n
+            assert await leader.read_index() == leader.commit_index == leader.applied_index
+        assert rounds.count - before < 10, "only where the machine was too busy for the lease"
+        before = rounds.count
+        await leader.verify_leader()
+        assert rounds.count == before + 1  # it asks the others, as it says
+        cluster.disconnect(leader.id)
+        with pytest.raises(NotLeaderError):
+            await read_until_refused(leader)
 
 
-def test_a_process_that_was_paused_has_no_lease(
+async def test_a_process_that_was_paused_has_no_lease(
     rounds: Rounds, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The loop's clock may be that of its last pass (uvloop's is): the lease asks for itself."""
-
-    async def test() -> None:
-        async with MemoryCluster(config=LEASES) as cluster:
-            leader = await leased(cluster, rounds)
-            before = rounds.count
-            woken = time.monotonic_ns() + 10_000_000_000
-            with monkeypatch.context() as patch:
-                patch.setattr(time, "monotonic_ns", lambda: woken)
-                await leader.read_index()
-            assert rounds.count == before + 1
-
-    asyncio.run(asyncio.wait_for(test(), 60))
+    async with MemoryCluster(config=LEASES) as cluster:
+        leader = await leased(cluster, rounds)
+        before = rounds.count
+        woken = time.monotonic_ns() + 10_000_000_000
+        with monkeypatch.context() as patch:
+            patch.setattr(time, "monotonic_ns", lambda: woken)
+            await leader.read_index()
+        assert rounds.count == before + 1
 
 
-def test_a_machine_that_was_suspended_has_no_lease(
+async def test_a_machine_that_was_suspended_has_no_lease(
     rounds: Rounds, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its monotonic clock stood still, those of the others did not. Afterwards there is one again,
     but not by answers to what was sent before."""
-
-    async def test() -> None:
-        async with MemoryCluster(config=LEASES) as cluster:
-            leader = await leased(cluster, rounds)
-            clock = leader._driver.lease_clock  # pyright: ignore[reportPrivateUsage] # its machine
-            monkeypatch.setattr(clock, "_elapsed_ns", lambda: clock_module.boot_ns() + 3600 * 10**9)
-            before = rounds.count
-            await leader.read_index()
-            assert rounds.count == before + 1
-            await leased(cluster, rounds)
-
-    asyncio.run(asyncio.wait_for(test(), 60))
+    async with MemoryCluster(config=LEASES) as cluster:
+        leader = await leased(cluster, rounds)
+        clock = leader._driver.lease_clock  # pyright: ignore[reportPrivateUsage] # its machine
+        monkeypatch.setattr(clock, "_elapsed_ns", lambda: clock_module.boot_ns() + 3600 * 10**9)
+        before = rounds.count
+        await leader.read_index()
+        assert rounds.count == before + 1
+        await leased(cluster, rounds)
 
 
-def test_a_follower_keeps_its_promise_from_the_moment_it_was_given(
+async def test_a_follower_keeps_its_promise_from_the_moment_it_was_given(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A follower whose loop is late (uvloop's clock is that of its last pass) counts from now."""
-
-    async def test() -> None:
-        async with MemoryCluster(config=LEASES) as cluster:
-            leader = await cluster.leader()
-            follower = next(r for r in cluster.rafts.values() if r.id != leader.id)
-            server = follower._driver.core._server  # pyright: ignore[reportPrivateUsage]
-            late = time.monotonic_ns() + 100_000_000_000
-            with monkeypatch.context() as patch:
-                patch.setattr(time, "monotonic_ns", lambda: late)
-                await until(lambda: server.promised_until_ns > late)
-
-    asyncio.run(asyncio.wait_for(test(), 60))
+    async with MemoryCluster(config=LEASES) as cluster:
+        leader = await cluster.leader()
+        follower = next(r for r in cluster.rafts.values() if r.id != leader.id)
+        server = follower._driver.core._server  # pyright: ignore[reportPrivateUsage]
+        late = time.monotonic_ns() + 100_000_000_000
+        with monkeypatch.context() as patch:
+            patch.setattr(time, "monotonic_ns", lambda: late)
+            await until(lambda: server.promised_until_ns > late)
 
 
-def test_a_transfer_ends_the_lease(rounds: Rounds, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_transfer_ends_the_lease(rounds: Rounds, monkeypatch: pytest.MonkeyPatch) -> None:
     """Decision 7: before TimeoutNow leaves; back where it is known that nobody campaigns by it."""
+    async with MemoryCluster(config=LEASES) as cluster:
+        leader = await leased(cluster, rounds)
+        target = next(r for r in cluster.rafts.values() if r.id != leader.id)
+        core = leader._driver.core  # pyright: ignore[reportPrivateUsage] # what a reader asks
+        held: list[Index | None] = []
+        original = leader._transport.timeout_now  # pyright: ignore[reportPrivateUsage]
 
-    async def test() -> None:
-        async with MemoryCluster(config=LEASES) as cluster:
-            leader = await leased(cluster, rounds)
-            target = next(r for r in cluster.rafts.values() if r.id != leader.id)
-            core = leader._driver.core  # pyright: ignore[reportPrivateUsage] # what a reader asks
-            held: list[Index | None] = []
-            original = leader._transport.timeout_now  # pyright: ignore[reportPrivateUsage]
+        async def timeout_now(*args: object) -> object:
+            held.append(core.clients.lease_read_index(time.monotonic_ns()))
+            return await original(*args)  # type: ignore[arg-type]
 
-            async def timeout_now(*args: object) -> object:
-                held.append(core.clients.lease_read_index(time.monotonic_ns()))
-                return await original(*args)  # type: ignore[arg-type]
+        monkeypatch.setattr(leader._transport, "timeout_now", timeout_now)  # pyright: ignore[reportPrivateUsage]
+        await leader.leadership_transfer_to_server(target.id, target.address)
+        assert held == [None]
+        with pytest.raises(RaftError):
+            await leader.confirm_read_index()
 
-            monkeypatch.setattr(leader._transport, "timeout_now", timeout_now)  # pyright: ignore[reportPrivateUsage]
+
+async def test_a_refused_transfer_keeps_the_lease(rounds: Rounds) -> None:
+    async with MemoryCluster(config=LEASES) as cluster:
+        leader = await leased(cluster, rounds)
+        target = next(r for r in cluster.rafts.values() if r.id != leader.id)
+        cluster.disconnect(target.id)
+        await leader.apply(b"the target lacks this")
+        with pytest.raises(LeadershipTransferError):
             await leader.leadership_transfer_to_server(target.id, target.address)
-            assert held == [None]
-            with pytest.raises(RaftError):
-                await leader.confirm_read_index()
-
-    asyncio.run(asyncio.wait_for(test(), 60))
-
-
-def test_a_refused_transfer_keeps_the_lease(rounds: Rounds) -> None:
-    async def test() -> None:
-        async with MemoryCluster(config=LEASES) as cluster:
-            leader = await leased(cluster, rounds)
-            target = next(r for r in cluster.rafts.values() if r.id != leader.id)
-            cluster.disconnect(target.id)
-            await leader.apply(b"the target lacks this")
-            with pytest.raises(LeadershipTransferError):
-                await leader.leadership_transfer_to_server(target.id, target.address)
-            await leased(cluster, rounds)
-
-    asyncio.run(asyncio.wait_for(test(), 60))
+        await leased(cluster, rounds)
 
 
 async def test_a_restarted_cluster_elects_again() -> None:

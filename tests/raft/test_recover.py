@@ -102,10 +102,10 @@ def small_reserve(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("stores", ["memory", "disk"])
 @pytest.mark.parametrize("snapshots", [0, 1, 2])
-def test_one_of_three_members_is_recovered_alone(
+async def test_one_of_three_members_is_recovered_alone(
     tmp_path: Path, stores: str, snapshots: int
 ) -> None:
-    asyncio.run(one_of_three(tmp_path, stores, snapshots))
+    await one_of_three(tmp_path, stores, snapshots)
 
 
 async def one_of_three(tmp_path: Path, stores: str, snapshots: int) -> None:
@@ -146,9 +146,9 @@ async def one_of_three(tmp_path: Path, stores: str, snapshots: int) -> None:
         await stop_all(cluster, directory)
 
 
-def test_two_of_five_members_with_different_logs_are_recovered(tmp_path: Path) -> None:
+async def test_two_of_five_members_with_different_logs_are_recovered(tmp_path: Path) -> None:
     """What was never committed counts, too: the longest log leads, the other gets all of it."""
-    asyncio.run(two_of_five(tmp_path))
+    await two_of_five(tmp_path)
 
 
 async def two_of_five(tmp_path: Path) -> None:
@@ -450,7 +450,7 @@ def test_a_recovery_killed_before_any_step_can_be_repeated(tmp_path: Path) -> No
     assert found.count(NEW) > 3
 
 
-def test_a_cancelled_recovery_ends_before_the_stores_are_free() -> None:
+async def test_a_cancelled_recovery_ends_before_the_stores_are_free() -> None:
     """The thread uses the stores to its end; who closes them must not come before it."""
     store, snapshots = stopped_server()
     entered, go_on = threading.Event(), threading.Event()
@@ -461,19 +461,16 @@ def test_a_cancelled_recovery_ends_before_the_stores_are_free() -> None:
             assert go_on.wait(10)
             return super().apply(log)
 
-    async def run() -> None:
-        work = asyncio.create_task(
-            recover_cluster(fast_config(N1), Slow(), store, snapshots, members(N1))
-        )
-        await until(entered.is_set)
-        work.cancel()
-        done, _ = await asyncio.wait({work}, timeout=0.05)
-        assert not done
-        go_on.set()
-        with pytest.raises(asyncio.CancelledError):
-            await work
-
-    asyncio.run(run())
+    work = asyncio.create_task(
+        recover_cluster(fast_config(N1), Slow(), store, snapshots, members(N1))
+    )
+    await until(entered.is_set)
+    work.cancel()
+    done, _ = await asyncio.wait({work}, timeout=0.05)
+    assert not done
+    go_on.set()
+    with pytest.raises(asyncio.CancelledError):
+        await work
     assert snapshots.list()[0].configuration == members(N1)
     assert store.first_index() == 4
 

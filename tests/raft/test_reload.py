@@ -173,24 +173,20 @@ async def test_a_server_that_is_no_voter_cannot_bootstrap() -> None:
 
 
 @pytest.mark.parametrize("shuts_down", [True, False])
-def test_a_leader_that_removes_itself_shuts_down_if_configured(shuts_down: bool) -> None:
+async def test_a_leader_that_removes_itself_shuts_down_if_configured(shuts_down: bool) -> None:
     """hashicorp/raft's ShutdownOnRemove. Clients get answers, and another server leads first."""
-
-    async def test() -> None:
-        config = replace(fast_config("any"), shutdown_on_remove=shuts_down)
-        async with MemoryCluster(config=config) as cluster:
-            leader = await cluster.leader()
-            rest = [i for i in cluster.ids if i != leader.id]
-            await leader.remove_server(leader.id)
-            successor = await cluster.leader(among=rest)
-            assert await successor.apply(b"goes on") == 1
-            if shuts_down:
-                await until(lambda: leader.state is State.SHUTDOWN)
-            else:
-                assert leader.state is State.FOLLOWER
-            assert all(cluster.rafts[i].state is not State.SHUTDOWN for i in rest)
-
-    asyncio.run(asyncio.wait_for(test(), 60))
+    config = replace(fast_config("any"), shutdown_on_remove=shuts_down)
+    async with MemoryCluster(config=config) as cluster:
+        leader = await cluster.leader()
+        rest = [i for i in cluster.ids if i != leader.id]
+        await leader.remove_server(leader.id)
+        successor = await cluster.leader(among=rest)
+        assert await successor.apply(b"goes on") == 1
+        if shuts_down:
+            await until(lambda: leader.state is State.SHUTDOWN)
+        else:
+            assert leader.state is State.FOLLOWER
+        assert all(cluster.rafts[i].state is not State.SHUTDOWN for i in rest)
 
 
 async def test_a_removed_follower_stays_and_can_be_added_again() -> None:

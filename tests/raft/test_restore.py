@@ -270,29 +270,25 @@ def refuse(cluster: MemoryCluster, server_id: ServerID, refuses: bool) -> None:
 
 
 @pytest.mark.parametrize("lease_reads", [False, True])
-def test_a_read_waits_until_a_quorum_has_the_restored_backup(lease_reads: bool) -> None:
+async def test_a_read_waits_until_a_quorum_has_the_restored_backup(lease_reads: bool) -> None:
     """Until then the others may go on without it, and the reader would have seen what never was."""
-
-    async def test() -> None:
-        config = replace(fast_config("any"), fast_failover=not lease_reads)
-        config = replace(config, lease_reads=lease_reads, trailing_logs=1000)
-        async with MemoryCluster(3, make_fsm=Refusing, config=config) as cluster:
-            leader = await cluster.leader()
-            await leader.apply(b"a")
-            others = [i for i in cluster.ids if i != leader.id]
-            for other in others:
-                refuse(cluster, other, True)
-            restoring = asyncio.create_task(outcome_of(leader, io.BytesIO(state_of(b"x")), 5))
-            await until(lambda: recorded(cluster, leader.id) == [b"x"])
-            with pytest.raises(TimedOutError):
-                await leader.read_index(timeout=0.3)
-            reading = asyncio.create_task(leader.read_index())
-            assert not restoring.done()
-            refuse(cluster, others[0], False)
-            assert await restoring is None
-            assert await reading == leader.commit_index
-
-    asyncio.run(test())
+    config = replace(fast_config("any"), fast_failover=not lease_reads)
+    config = replace(config, lease_reads=lease_reads, trailing_logs=1000)
+    async with MemoryCluster(3, make_fsm=Refusing, config=config) as cluster:
+        leader = await cluster.leader()
+        await leader.apply(b"a")
+        others = [i for i in cluster.ids if i != leader.id]
+        for other in others:
+            refuse(cluster, other, True)
+        restoring = asyncio.create_task(outcome_of(leader, io.BytesIO(state_of(b"x")), 5))
+        await until(lambda: recorded(cluster, leader.id) == [b"x"])
+        with pytest.raises(TimedOutError):
+            await leader.read_index(timeout=0.3)
+        reading = asyncio.create_task(leader.read_index())
+        assert not restoring.done()
+        refuse(cluster, others[0], False)
+        assert await restoring is None
+        assert await reading == leader.commit_index
 
 
 async def test_a_member_whose_backup_was_never_committed_serves_no_read_from_it() -> None:
@@ -333,29 +329,27 @@ async def restored_alone(cluster: MemoryCluster) -> tuple[Raft, Raft]:
 
 
 @pytest.mark.parametrize("restarts", [False, True])
-def test_no_write_is_lost_to_a_member_whose_backup_was_never_committed(restarts: bool) -> None:
+async def test_no_write_is_lost_to_a_member_whose_backup_was_never_committed(
+    restarts: bool,
+) -> None:
     """Its commit index is higher than the new leader's log, and it has none of these entries."""
-
-    async def test() -> None:
-        async with cluster_of(3) as cluster:
-            old, new = await restored_alone(cluster)
-            (third,) = (i for i in cluster.ids if i not in (old.id, new.id))
-            if restarts:
-                await cluster.stop(old.id)
-                await cluster.start(old.id)
-            cluster.disconnect(third)
-            cluster.reconnect(old.id)
-            for number in range(20):
-                await new.apply(b"acknowledged %d" % number)
-            acknowledged = recorded(cluster, new.id)
-            await cluster.stop(new.id)
-            cluster.reconnect(third)
-            rest = await cluster.leader(among=[old.id, third])
-            await rest.barrier()
-            assert rest.id == old.id, "the third has none of it"
-            assert recorded(cluster, old.id) == acknowledged
-
-    asyncio.run(test())
+    async with cluster_of(3) as cluster:
+        old, new = await restored_alone(cluster)
+        (third,) = (i for i in cluster.ids if i not in (old.id, new.id))
+        if restarts:
+            await cluster.stop(old.id)
+            await cluster.start(old.id)
+        cluster.disconnect(third)
+        cluster.reconnect(old.id)
+        for number in range(20):
+            await new.apply(b"acknowledged %d" % number)
+        acknowledged = recorded(cluster, new.id)
+        await cluster.stop(new.id)
+        cluster.reconnect(third)
+        rest = await cluster.leader(among=[old.id, third])
+        await rest.barrier()
+        assert rest.id == old.id, "the third has none of it"
+        assert recorded(cluster, old.id) == acknowledged
 
 
 async def test_a_member_gives_up_a_backup_that_was_never_committed() -> None:

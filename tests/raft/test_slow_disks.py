@@ -91,23 +91,21 @@ async def test_a_hanging_disk_costs_leadership_within_the_disk_timeout() -> None
         assert recorded(cluster, leader.id)[-1] == b"after"
 
 
-def test_a_pause_of_every_server_costs_no_leadership(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_pause_of_every_server_costs_no_leadership(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     """S75: all of them stand still for three heartbeat timeouts, as on a host that is suspended."""
-
-    async def run() -> None:
-        async with MemoryCluster() as cluster:
-            leader = await cluster.leader()
-            term = leader.current_term
-            for number in range(3):
-                pending = asyncio.ensure_future(leader.apply(b"%d" % number))
-                await asyncio.sleep(0)
-                time.sleep(0.6)  # noqa: ASYNC251 - that is the pause
-                assert await pending == number + 1
-            await cluster.converged()
-            assert [raft.current_term for raft in cluster.rafts.values()] == [term] * 3
-            assert f"{leader.id} was blocked for 6" in caplog.text
-
-    asyncio.run(run())
+    async with MemoryCluster() as cluster:
+        leader = await cluster.leader()
+        term = leader.current_term
+        for number in range(3):
+            pending = asyncio.ensure_future(leader.apply(b"%d" % number))
+            await asyncio.sleep(0)
+            time.sleep(0.6)  # noqa: ASYNC251 - that is the pause
+            assert await pending == number + 1
+        await cluster.converged()
+        assert [raft.current_term for raft in cluster.rafts.values()] == [term] * 3
+        assert f"{leader.id} was blocked for 6" in caplog.text
 
 
 def test_repeated_pauses_are_logged_only_if_they_can_change_the_leader(
@@ -245,25 +243,21 @@ def test_a_cluster_has_all_commands_after_a_restart_of_all_servers(tmp_path: Pat
     asyncio.run(second())
 
 
-def test_a_lagging_follower_gets_entries_from_the_leaders_disk(tmp_path: Path) -> None:
+async def test_a_lagging_follower_gets_entries_from_the_leaders_disk(tmp_path: Path) -> None:
     """What the cache no longer holds comes from the store, in order with what it does."""
-
-    async def run() -> None:
-        # Go's own timeouts: thirty megabytes on a busy disk may hold up a heartbeat.
-        async with MemoryCluster(
-            make_store=lambda i: SqliteStore.open(tmp_path / i, i), config=Config(ServerID("any"))
-        ) as cluster:
-            leader = await cluster.leader()
-            late = next(i for i in cluster.ids if i != leader.id)
-            await cluster.stop(late)
-            big = [b"%06d" % n + b"x" * 100_000 for n in range(300)]
-            await asyncio.gather(*(leader.apply(data) for data in big))
-            cluster.stores[late] = SqliteStore.open(tmp_path / late, late)
-            await cluster.start(late)
-            for n in range(50):
-                await leader.apply(b"s%d" % n)
-            await cluster.converged(timeout=30)
-            assert recorded(cluster, late) == recorded(cluster, leader.id)
-            assert len(recorded(cluster, late)) == 350
-
-    asyncio.run(run())
+    # Go's own timeouts: thirty megabytes on a busy disk may hold up a heartbeat.
+    async with MemoryCluster(
+        make_store=lambda i: SqliteStore.open(tmp_path / i, i), config=Config(ServerID("any"))
+    ) as cluster:
+        leader = await cluster.leader()
+        late = next(i for i in cluster.ids if i != leader.id)
+        await cluster.stop(late)
+        big = [b"%06d" % n + b"x" * 100_000 for n in range(300)]
+        await asyncio.gather(*(leader.apply(data) for data in big))
+        cluster.stores[late] = SqliteStore.open(tmp_path / late, late)
+        await cluster.start(late)
+        for n in range(50):
+            await leader.apply(b"s%d" % n)
+        await cluster.converged(timeout=30)
+        assert recorded(cluster, late) == recorded(cluster, leader.id)
+        assert len(recorded(cluster, late)) == 350

@@ -48,29 +48,25 @@ class HangsAtFirst(Gate):
         return Recorder.snapshot(self)
 
 
-def test_a_snapshot_that_hangs_is_reported_and_another_compacts_the_log(
+async def test_a_snapshot_that_hangs_is_reported_and_another_compacts_the_log(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(snapshots, "_STALLED_S", 0.05)
-
-    async def test() -> None:
-        async with cluster_of(1, make_fsm=HangsAtFirst) as cluster:
-            leader = await cluster.leader()
-            await apply_many(leader, 20)
-            with pytest.raises(SnapshotError, match="has written nothing"):
-                await leader.snapshot()
-            assert "has written nothing" in str(leader.stats()["snapshot_error"])
-            await apply_many(leader, 20)
-            newest = await leader.snapshot()
-            assert cluster.stores[N1].first_index() == newest.index + 1
-            assert leader.stats()["snapshot_error"] is None
-            gate(cluster, N1).open.set()  # it ends after all, and is older
-            await no_threads()
-            assert leader.stats()["last_snapshot_index"] == newest.index
-            await leader.apply(b"later")
-            assert (await leader.snapshot()).index > newest.index
-
-    asyncio.run(test())
+    async with cluster_of(1, make_fsm=HangsAtFirst) as cluster:
+        leader = await cluster.leader()
+        await apply_many(leader, 20)
+        with pytest.raises(SnapshotError, match="has written nothing"):
+            await leader.snapshot()
+        assert "has written nothing" in str(leader.stats()["snapshot_error"])
+        await apply_many(leader, 20)
+        newest = await leader.snapshot()
+        assert cluster.stores[N1].first_index() == newest.index + 1
+        assert leader.stats()["snapshot_error"] is None
+        gate(cluster, N1).open.set()  # it ends after all, and is older
+        await no_threads()
+        assert leader.stats()["last_snapshot_index"] == newest.index
+        await leader.apply(b"later")
+        assert (await leader.snapshot()).index > newest.index
     assert "has written nothing" in caplog.text
 
 
@@ -82,27 +78,23 @@ class CapturesLate(Gate):
         return Recorder.snapshot(self)
 
 
-def test_a_state_machine_whose_snapshot_call_hangs_is_reported(
+async def test_a_state_machine_whose_snapshot_call_hangs_is_reported(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """No command is applied meanwhile, on a leader that goes on leading: it has to say why."""
     monkeypatch.setattr(snapshots, "_STALLED_S", 0.05)
-
-    async def test() -> None:
-        async with cluster_of(1, make_fsm=CapturesLate) as cluster:
-            leader = await cluster.leader()
-            await leader.apply(b"a")
-            gate(cluster, N1).open.clear()
-            taking = asyncio.create_task(leader.snapshot())
-            await until(lambda: "no command is applied" in str(leader.stats()["snapshot_error"]))
-            waiting = asyncio.create_task(leader.apply(b"b"))
-            await until(lambda: leader.commit_index > leader.applied_index)
-            gate(cluster, N1).open.set()
-            assert await waiting == 2
-            await taking
-            assert leader.stats()["snapshot_error"] is None
-
-    asyncio.run(test())
+    async with cluster_of(1, make_fsm=CapturesLate) as cluster:
+        leader = await cluster.leader()
+        await leader.apply(b"a")
+        gate(cluster, N1).open.clear()
+        taking = asyncio.create_task(leader.snapshot())
+        await until(lambda: "no command is applied" in str(leader.stats()["snapshot_error"]))
+        waiting = asyncio.create_task(leader.apply(b"b"))
+        await until(lambda: leader.commit_index > leader.applied_index)
+        gate(cluster, N1).open.set()
+        assert await waiting == 2
+        await taking
+        assert leader.stats()["snapshot_error"] is None
     assert "no command is applied" in caplog.text
 
 

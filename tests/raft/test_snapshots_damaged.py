@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Callable
 from dataclasses import replace
@@ -68,7 +67,7 @@ async def with_two_snapshots(cluster: MemoryCluster) -> list[bytes]:
 
 
 @pytest.mark.parametrize("damage", [break_state, break_meta])
-def test_a_restart_uses_the_snapshot_before_a_damaged_one(
+async def test_a_restart_uses_the_snapshot_before_a_damaged_one(
     tmp_path: Path, damage: Callable[[Path], None]
 ) -> None:
     async def run(trailing: int) -> list[bytes]:
@@ -91,13 +90,13 @@ def test_a_restart_uses_the_snapshot_before_a_damaged_one(
             assert newest(cluster, directory).name.endswith("0000000003")
             return recorded(cluster, N1)
 
-    assert asyncio.run(run(trailing=100))[-1] == b"more"
+    assert (await run(trailing=100))[-1] == b"more"
     with pytest.raises(CorruptLogError, match="entries are missing: the log begins"):
-        asyncio.run(run(trailing=0))
+        await run(trailing=0)
 
 
 @pytest.mark.parametrize("damage", [break_state, break_meta])
-def test_a_leader_takes_a_new_snapshot_if_the_newest_is_damaged(
+async def test_a_leader_takes_a_new_snapshot_if_the_newest_is_damaged(
     tmp_path: Path, damage: Callable[[Path], None], caplog: pytest.LogCaptureFixture
 ) -> None:
     """The one before it is of no use to a peer where the log does not reach back to it.
@@ -108,24 +107,20 @@ def test_a_leader_takes_a_new_snapshot_if_the_newest_is_damaged(
     4. So none is sent; the leader, whose state is whole, takes another, and that goes.
     """
     caplog.set_level(logging.INFO, "rafthttp.raft.snapshots")
-
-    async def run() -> None:
-        async with alone(tmp_path, trailing=0) as cluster:
-            leader = await cluster.leader()
-            await leader.add_nonvoter(N2, cluster.address(N2))
-            commands = await with_two_snapshots(cluster)
-            # An attempt that has opened the snapshot already would not see the damage.
-            leadership = leader._driver.core._role.leadership
-            assert leadership is not None
-            await until(lambda: leadership.peers[N2].state is not ProgressState.SNAPSHOT)
-            caplog.clear()  # of the attempts while n2 was down
-            damage(newest(cluster, tmp_path))
-            await cluster.start(N2)
-            await until(lambda: recorded(cluster, N2) == commands)
-            await leader.apply(b"more")
-            await until(lambda: recorded(cluster, N2) == [*commands, b"more"])
-
-    asyncio.run(run())
+    async with alone(tmp_path, trailing=0) as cluster:
+        leader = await cluster.leader()
+        await leader.add_nonvoter(N2, cluster.address(N2))
+        commands = await with_two_snapshots(cluster)
+        # An attempt that has opened the snapshot already would not see the damage.
+        leadership = leader._driver.core._role.leadership
+        assert leadership is not None
+        await until(lambda: leadership.peers[N2].state is not ProgressState.SNAPSHOT)
+        caplog.clear()  # of the attempts while n2 was down
+        damage(newest(cluster, tmp_path))
+        await cluster.start(N2)
+        await until(lambda: recorded(cluster, N2) == commands)
+        await leader.apply(b"more")
+        await until(lambda: recorded(cluster, N2) == [*commands, b"more"])
     sent = [r for r in caplog.records if "to n2 (" in r.getMessage()]
     assert 1 <= len(sent) <= 3
     assert "is unusable" in caplog.text
@@ -143,7 +138,7 @@ def flip(at: int) -> Callable[[Path], None]:
 
 
 @pytest.mark.parametrize("at", [100, 1 << 20, -1])
-def test_a_large_snapshot_with_a_flipped_bit_is_installed_nowhere(
+async def test_a_large_snapshot_with_a_flipped_bit_is_installed_nowhere(
     tmp_path: Path,
     at: int,
     caplog: pytest.LogCaptureFixture,
@@ -158,26 +153,23 @@ def test_a_large_snapshot_with_a_flipped_bit_is_installed_nowhere(
         published.append(f"{partial.parent.parent.name} {partial.stem}")
         real_publish(store, partial)
 
-    async def run() -> None:
-        # The log goes on from the older snapshot, and begins too late for an empty member.
-        async with alone(tmp_path, trailing=6) as cluster:
-            leader = await cluster.leader()
-            await leader.add_nonvoter(N2, cluster.address(N2))
-            commands = [bytes([number]) * (256 << 10) for number in range(10)]
-            for number, command in enumerate(commands):
-                await leader.apply(command)
-                if number in {4, 9}:
-                    await leader.snapshot()
-            old, new = reversed([meta.id for meta in cluster.snapshots[N1].list()])
-            flip(at)(tmp_path / N1 / "snapshots" / new)
-            monkeypatch.setattr(FileSnapshotStore, "_publish", publish)
-            await cluster.start(N2)
-            await until(lambda: recorded(cluster, N2) == commands)
-            assert [meta.id for meta in cluster.snapshots[N1].list()] == [old]
-            assert [meta.index for meta in cluster.snapshots[N2].list()] == [int(old[21:41])]
-            assert [name.partition(" ")[0] for name in published] == [N2]
-            assert published[0].split()[1][:41] == old[:41]
-
-    asyncio.run(run())
+    # The log goes on from the older snapshot, and begins too late for an empty member.
+    async with alone(tmp_path, trailing=6) as cluster:
+        leader = await cluster.leader()
+        await leader.add_nonvoter(N2, cluster.address(N2))
+        commands = [bytes([number]) * (256 << 10) for number in range(10)]
+        for number, command in enumerate(commands):
+            await leader.apply(command)
+            if number in {4, 9}:
+                await leader.snapshot()
+        old, new = reversed([meta.id for meta in cluster.snapshots[N1].list()])
+        flip(at)(tmp_path / N1 / "snapshots" / new)
+        monkeypatch.setattr(FileSnapshotStore, "_publish", publish)
+        await cluster.start(N2)
+        await until(lambda: recorded(cluster, N2) == commands)
+        assert [meta.id for meta in cluster.snapshots[N1].list()] == [old]
+        assert [meta.index for meta in cluster.snapshots[N2].list()] == [int(old[21:41])]
+        assert [name.partition(" ")[0] for name in published] == [N2]
+        assert published[0].split()[1][:41] == old[:41]
     assert "wrong checksum" in caplog.text
     assert "lost in the middle of a snapshot" in caplog.text

@@ -47,61 +47,53 @@ async def reopened(cluster: MemoryCluster, server_id: ServerID) -> Raft:
     return await cluster.start(server_id)
 
 
-def test_a_wiped_server_and_a_restarted_cluster_recover_all_commands_from_files(
+async def test_a_wiped_server_and_a_restarted_cluster_recover_all_commands_from_files(
     tmp_path: Path,
 ) -> None:
     """S48 and S49 on real files: every server is stopped at once, the log is cut to nothing."""
-
-    async def test() -> None:
-        async with on_disk(tmp_path, 3) as cluster:
-            leader = await cluster.leader()
-            commands = await apply_many(leader, 200)
-            await cluster.converged()
-            for raft in cluster.rafts.values():
-                meta = await raft.snapshot()
-                assert meta.size == sum(len(c) + 4 for c in commands)
-            lost = next(i for i in cluster.ids if i != leader.id)
-            await cluster.stop(lost)
-            shutil.rmtree(tmp_path / lost)
-            commands += await apply_many(leader, 50, "more")
-            await reopened(cluster, lost)
-            await cluster.converged()
-            assert recorded(cluster, lost) == commands
-            for server_id in cluster.ids:
-                await cluster.stop(server_id)
-            for server_id in cluster.ids:
-                await reopened(cluster, server_id)
-            leader = await cluster.leader()
-            await leader.apply(b"after")
-            await cluster.converged()
-            assert all(recorded(cluster, i) == [*commands, b"after"] for i in cluster.ids)
-
-    asyncio.run(test())
+    async with on_disk(tmp_path, 3) as cluster:
+        leader = await cluster.leader()
+        commands = await apply_many(leader, 200)
+        await cluster.converged()
+        for raft in cluster.rafts.values():
+            meta = await raft.snapshot()
+            assert meta.size == sum(len(c) + 4 for c in commands)
+        lost = next(i for i in cluster.ids if i != leader.id)
+        await cluster.stop(lost)
+        shutil.rmtree(tmp_path / lost)
+        commands += await apply_many(leader, 50, "more")
+        await reopened(cluster, lost)
+        await cluster.converged()
+        assert recorded(cluster, lost) == commands
+        for server_id in cluster.ids:
+            await cluster.stop(server_id)
+        for server_id in cluster.ids:
+            await reopened(cluster, server_id)
+        leader = await cluster.leader()
+        await leader.apply(b"after")
+        await cluster.converged()
+        assert all(recorded(cluster, i) == [*commands, b"after"] for i in cluster.ids)
 
 
-def test_compaction_lets_writes_through(tmp_path: Path) -> None:
+async def test_compaction_lets_writes_through(tmp_path: Path) -> None:
     """Writes go in between; nobody waits for the deletion of a whole log."""
+    async with on_disk(tmp_path, 1) as cluster:
+        leader = await cluster.leader()
+        for _ in range(20):
+            await apply_many(leader, 1000)
+        store = cast("SqliteStore", cluster.stores[N1])
+        pieces: list[Index] = []
+        delete = store.delete_prefix
 
-    async def test() -> None:
-        async with on_disk(tmp_path, 1) as cluster:
-            leader = await cluster.leader()
-            for _ in range(20):
-                await apply_many(leader, 1000)
-            store = cast("SqliteStore", cluster.stores[N1])
-            pieces: list[Index] = []
-            delete = store.delete_prefix
+        def counted(last: Index) -> None:
+            pieces.append(last)
+            delete(last)
 
-            def counted(last: Index) -> None:
-                pieces.append(last)
-                delete(last)
-
-            store.delete_prefix = counted  # type: ignore[method-assign] # to see what is asked
-            snapshot = asyncio.create_task(leader.snapshot())
-            while not snapshot.done():
-                await leader.apply(b"in between")
-            meta = await snapshot
-            assert store.first_index() == meta.index + 1
-            assert len(pieces) > 3
-            assert pieces[0] < 1000
-
-    asyncio.run(test())
+        store.delete_prefix = counted  # type: ignore[method-assign] # to see what is asked
+        snapshot = asyncio.create_task(leader.snapshot())
+        while not snapshot.done():
+            await leader.apply(b"in between")
+        meta = await snapshot
+        assert store.first_index() == meta.index + 1
+        assert len(pieces) > 3
+        assert pieces[0] < 1000

@@ -68,7 +68,7 @@ async def trouble(
         pytest.param(3, 60, True, marks=[pytest.mark.soak, pytest.mark.timeout(300)]),
     ],
 )
-def test_servers_that_restart_all_the_time_agree(
+async def test_servers_that_restart_all_the_time_agree(
     tmp_path: Path, seed: int, seconds: float, on_disk: bool
 ) -> None:
     """S38, S43, S47, S48: every acknowledged command once, in one order, on all of them."""
@@ -83,29 +83,26 @@ def test_servers_that_restart_all_the_time_agree(
     def snapshots(server_id: ServerID) -> FileSnapshotStore:
         return FileSnapshotStore(tmp_path / server_id / "snapshots")
 
-    async def run() -> None:
-        cluster = MemoryCluster(3, config=config)
-        if on_disk:
-            cluster = MemoryCluster(3, config=config, make_store=store, make_snapshots=snapshots)
-        acknowledged: list[bytes] = []
-        async with cluster:
-            until = asyncio.get_running_loop().time() + seconds
-            await asyncio.gather(
-                write(cluster, acknowledged, until), trouble(cluster, rng, until, on_disk=on_disk)
-            )
-            await cluster.leader()
-            await cluster.converged()
-            states = [recorded(cluster, i) for i in cluster.ids]
-            assert states[0] == states[1] == states[2]
-            assert len(set(states[0])) == len(states[0]), "each once"
-            told = set(acknowledged)
-            kept = [command for command in states[0] if command in told]
-            assert kept == acknowledged
-            assert all(r.failure is None for r in cluster.rafts.values())
-            assert len(acknowledged) > 20
-            print(f"{len(acknowledged)} commands, snapshots up to", leader_index(cluster))
-
-    asyncio.run(run())
+    cluster = MemoryCluster(3, config=config)
+    if on_disk:
+        cluster = MemoryCluster(3, config=config, make_store=store, make_snapshots=snapshots)
+    acknowledged: list[bytes] = []
+    async with cluster:
+        until = asyncio.get_running_loop().time() + seconds
+        await asyncio.gather(
+            write(cluster, acknowledged, until), trouble(cluster, rng, until, on_disk=on_disk)
+        )
+        await cluster.leader()
+        await cluster.converged()
+        states = [recorded(cluster, i) for i in cluster.ids]
+        assert states[0] == states[1] == states[2]
+        assert len(set(states[0])) == len(states[0]), "each once"
+        told = set(acknowledged)
+        kept = [command for command in states[0] if command in told]
+        assert kept == acknowledged
+        assert all(r.failure is None for r in cluster.rafts.values())
+        assert len(acknowledged) > 20
+        print(f"{len(acknowledged)} commands, snapshots up to", leader_index(cluster))
 
 
 def leader_index(cluster: MemoryCluster) -> list[object]:

@@ -5,7 +5,6 @@ hashicorp/raft calls this `RestoreCommittedLogs`.
 
 from __future__ import annotations
 
-import asyncio
 import copy
 from pathlib import Path
 from typing import cast
@@ -21,28 +20,25 @@ from rafthttp.raft.transport.memory import InmemNetwork
 from rafthttp.raft.types import LogPosition, ServerID, State
 
 
-def test_a_start_after_a_shutdown_applies_everything_committed(tmp_path: Path) -> None:
-    async def main() -> None:
-        def make_store(name: ServerID) -> SqliteStore:
-            return SqliteStore.open(tmp_path / name, name)
+async def test_a_start_after_a_shutdown_applies_everything_committed(tmp_path: Path) -> None:
+    def make_store(name: ServerID) -> SqliteStore:
+        return SqliteStore.open(tmp_path / name, name)
 
-        async with MemoryCluster(3, make_store=make_store) as cluster:
-            leader = await cluster.leader()
-            data = [b"%d" % number for number in range(5)]
-            for one in data:
-                await leader.apply(one)
-            await cluster.converged()
-            for server_id in cluster.ids:
-                await cluster.stop(server_id)
-            for server_id in cluster.ids:  # one after the other, each alone
-                del cluster.stores[server_id]  # a store that was closed is opened afresh
-                alone = await cluster.start(server_id)
-                fsm = cast("Recorder", cluster.fsms[server_id])
-                await until(lambda fsm=fsm: fsm.data == data)  # type: ignore[misc]  # mypy infers no lambda with defaults
-                assert alone.state is not State.LEADER
-                await cluster.stop(server_id)
-
-    asyncio.run(asyncio.wait_for(main(), 60))
+    async with MemoryCluster(3, make_store=make_store) as cluster:
+        leader = await cluster.leader()
+        data = [b"%d" % number for number in range(5)]
+        for one in data:
+            await leader.apply(one)
+        await cluster.converged()
+        for server_id in cluster.ids:
+            await cluster.stop(server_id)
+        for server_id in cluster.ids:  # one after the other, each alone
+            del cluster.stores[server_id]  # a store that was closed is opened afresh
+            alone = await cluster.start(server_id)
+            fsm = cast("Recorder", cluster.fsms[server_id])
+            await until(lambda fsm=fsm: fsm.data == data)  # type: ignore[misc]  # mypy infers no lambda with defaults
+            assert alone.state is not State.LEADER
+            await cluster.stop(server_id)
 
 
 async def test_a_start_after_a_crash_applies_up_to_the_stored_commit_index() -> None:

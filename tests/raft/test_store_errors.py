@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
@@ -57,7 +56,7 @@ class Odd(MemoryStore):
     ],
 )
 @pytest.mark.parametrize("method", ["write", "delete_prefix", "maintain"])
-def test_a_store_that_raises_anything_stops_no_server_without_a_reason(
+async def test_a_store_that_raises_anything_stops_no_server_without_a_reason(
     blocking: bool, error: Callable[[str], BaseException], method: str
 ) -> None:
     store = Odd(blocking=blocking)
@@ -86,4 +85,4 @@ def test_a_store_that_raises_anything_stops_no_server_without_a_reason(
             assert raft.state is State.LEADER
             await until(lambda: store.fails is None or not blocking)
 
-    asyncio.run(test())
+    await test()

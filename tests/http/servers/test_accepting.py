@@ -14,7 +14,7 @@ from rafthttp.http.servers import accepting
 REQUEST = b"PUT /raft?op=a HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\n"
 
 
-def test_the_connection_that_has_waited_longest_makes_room(
+async def test_the_connection_that_has_waited_longest_makes_room(
     kind: ServerKind, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(accepting, "CLIENTS_MAX", 4)
@@ -29,28 +29,25 @@ def test_the_connection_that_has_waited_longest_makes_room(
         await answers.wait()
         return ForwardResponse(200, b"done")
 
-    async def scenario() -> None:
-        async with (
-            kind.serve(Handler(forward=answer)) as port,
-            raw_connection(port) as answered,
-            raw_connection(port) as uploads,
-            raw_connection(port) as silent,
-            raw_connection(port) as half_a_head,
-        ):
-            answered.send(REQUEST + b"a")
-            await until(lambda: asked == [b"a"])
-            uploads.send(REQUEST)
-            half_a_head.send(REQUEST[:9])
-            # The heads have a time limit, and the upload has none.
-            await until(lambda: sorted(c._timer is None for c in accepting._waiting) == [0, 0, 1])
-            async with raw_connection(port), raw_connection(port), raw_connection(port) as newest:
-                for closed in (silent, half_a_head, uploads):
-                    assert await closed.rest() == b""
-                newest.send(REQUEST + b"b")
-                await until(lambda: asked == [b"a", b"b"])
-                answers.set()
-                for waiting in (answered, newest):
-                    assert (await waiting.response())[2] == b"done"
-        await until(lambda: not accepting._clients)
-
-    kind.run(scenario)
+    async with (
+        kind.serve(Handler(forward=answer)) as port,
+        raw_connection(port) as answered,
+        raw_connection(port) as uploads,
+        raw_connection(port) as silent,
+        raw_connection(port) as half_a_head,
+    ):
+        answered.send(REQUEST + b"a")
+        await until(lambda: asked == [b"a"])
+        uploads.send(REQUEST)
+        half_a_head.send(REQUEST[:9])
+        # The heads have a time limit, and the upload has none.
+        await until(lambda: sorted(c._timer is None for c in accepting._waiting) == [0, 0, 1])
+        async with raw_connection(port), raw_connection(port), raw_connection(port) as newest:
+            for closed in (silent, half_a_head, uploads):
+                assert await closed.rest() == b""
+            newest.send(REQUEST + b"b")
+            await until(lambda: asked == [b"a", b"b"])
+            answers.set()
+            for waiting in (answered, newest):
+                assert (await waiting.response())[2] == b"done"
+    await until(lambda: not accepting._clients)

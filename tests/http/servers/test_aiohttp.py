@@ -66,149 +66,123 @@ async def stream_pair(layer: Layer, port: int) -> tuple[Any, RecordingReceiver]:
 
 
 @pytest.mark.parametrize("carrier", ["raw", "websocket"])
-def test_streams_and_routes_share_a_port(carrier: str) -> None:
-    async def main() -> None:
-        async with endpoint(carrier=carrier) as (_, layer, port):
-            stream, receiver = await stream_pair(layer, port)
-            async with httpx.AsyncClient(base_url=f"http://127.0.0.1:{port}") as client:
-                assert (await client.get("/hello")).text == "hello /hello"
-                assert (await client.get("/raft")).status_code == 400
-                assert (await client.get("/raft/")).status_code == 404
-            sent = bytes(range(256)) * 4000
-            stream.write(sent)
-            await receiver.until_data(sent)
-            stream.close()
-            await receiver.until_ended()
-
-    asyncio.run(main())
+async def test_streams_and_routes_share_a_port(carrier: str) -> None:
+    async with endpoint(carrier=carrier) as (_, layer, port):
+        stream, receiver = await stream_pair(layer, port)
+        async with httpx.AsyncClient(base_url=f"http://127.0.0.1:{port}") as client:
+            assert (await client.get("/hello")).text == "hello /hello"
+            assert (await client.get("/raft")).status_code == 400
+            assert (await client.get("/raft/")).status_code == 404
+        sent = bytes(range(256)) * 4000
+        stream.write(sent)
+        await receiver.until_data(sent)
+        stream.close()
+        await receiver.until_ended()
 
 
-def test_joins_and_forwards() -> None:
+async def test_joins_and_forwards() -> None:
     async def forward(request: ForwardRequest) -> ForwardResponse:
         return ForwardResponse(200, request.op.encode() + request.body)
 
-    async def main() -> None:
-        async with endpoint(forward=forward, forward_size_bytes_max=8) as (handler, layer, port):
-            member = ServerAddress(f"127.0.0.1:{port}")
-            answer = await layer.forward(member, "apply", b"body", 5.0)
-            assert (answer.status, answer.body) == (200, b"applybody")
-            assert (await layer.forward(member, "apply", b"x" * 9, 5.0)).status == 413
+    async with endpoint(forward=forward, forward_size_bytes_max=8) as (handler, layer, port):
+        member = ServerAddress(f"127.0.0.1:{port}")
+        answer = await layer.forward(member, "apply", b"body", 5.0)
+        assert (answer.status, answer.body) == (200, b"applybody")
+        assert (await layer.forward(member, "apply", b"x" * 9, 5.0)).status == 413
 
-            async def answer_one() -> str:
-                async for change in handler.requests():
-                    change.respond()
-                    return str(change)
-                raise AssertionError("closed")
+        async def answer_one() -> str:
+            async for change in handler.requests():
+                change.respond()
+                return str(change)
+            raise AssertionError("closed")
 
-            answering = asyncio.create_task(answer_one())
-            await layer.join(ServerID("n9"), member, 5.0)
-            assert "n9" in await answering
-
-    asyncio.run(main())
+        answering = asyncio.create_task(answer_one())
+        await layer.join(ServerID("n9"), member, 5.0)
+        assert "n9" in await answering
 
 
-def test_bytes_behind_a_waiting_upgrade_are_the_streams_first() -> None:
-    async def main() -> None:
-        async with endpoint() as (handler, _, port), raw_connection(port) as raw:
+async def test_bytes_behind_a_waiting_upgrade_are_the_streams_first() -> None:
+    async with endpoint() as (handler, _, port), raw_connection(port) as raw:
+        raw.send(UPGRADE)
+        await until(lambda: handler._upgrades._items)
+        sent = bytes(1 << 20)
+        raw.send(sent)
+        await asyncio.sleep(0)
+        receiver = RecordingReceiver(await handler.accept())
+        assert (await raw.head()).startswith(b"HTTP/1.1 101 ")
+        await receiver.until_data(sent)
+
+
+async def test_the_upgrade_of_a_disconnected_client_is_skipped() -> None:
+    async with endpoint() as (handler, _, port):
+        async with raw_connection(port) as raw:
             raw.send(UPGRADE)
             await until(lambda: handler._upgrades._items)
-            sent = bytes(1 << 20)
-            raw.send(sent)
-            await asyncio.sleep(0)
-            receiver = RecordingReceiver(await handler.accept())
+        accepting = asyncio.create_task(handler.accept())
+        async with raw_connection(port) as raw:
+            raw.send(UPGRADE)
             assert (await raw.head()).startswith(b"HTTP/1.1 101 ")
-            await receiver.until_data(sent)
-
-    asyncio.run(main())
-
-
-def test_the_upgrade_of_a_disconnected_client_is_skipped() -> None:
-    async def main() -> None:
-        async with endpoint() as (handler, _, port):
-            async with raw_connection(port) as raw:
-                raw.send(UPGRADE)
-                await until(lambda: handler._upgrades._items)
-            accepting = asyncio.create_task(handler.accept())
-            async with raw_connection(port) as raw:
-                raw.send(UPGRADE)
-                assert (await raw.head()).startswith(b"HTTP/1.1 101 ")
-                receiver = RecordingReceiver(await accepting)
-                raw.send(b"second")
-                await receiver.until_data(b"second")
-
-    asyncio.run(main())
+            receiver = RecordingReceiver(await accepting)
+            raw.send(b"second")
+            await receiver.until_data(b"second")
 
 
-def test_a_cancelled_request_waits_no_longer() -> None:
-    async def main() -> None:
-        handler = Handler(timeout=60.0)
-        async with aiohttp_server(application(handler), handler_cancellation=True) as port:
-            async with raw_connection(port) as raw:
-                raw.send(UPGRADE)
-                await until(lambda: handler._upgrades._items)
-            await until(lambda: not handler._upgrades._items)
-        await handler.close()
-
-    asyncio.run(main())
+async def test_a_cancelled_request_waits_no_longer() -> None:
+    handler = Handler(timeout=60.0)
+    async with aiohttp_server(application(handler), handler_cancellation=True) as port:
+        async with raw_connection(port) as raw:
+            raw.send(UPGRADE)
+            await until(lambda: handler._upgrades._items)
+        await until(lambda: not handler._upgrades._items)
+    await handler.close()
 
 
-def test_an_upgrade_that_is_not_accepted_in_time_gets_503() -> None:
+async def test_an_upgrade_that_is_not_accepted_in_time_gets_503() -> None:
     """What was held meanwhile goes back to aiohttp, which closes as it was told."""
-
-    async def main() -> None:
-        async with endpoint(timeout=0.3) as (handler, _, port), raw_connection(port) as raw:
-            raw.send(UPGRADE)
-            await until(lambda: handler._upgrades._items)
-            raw.send(b"GET /hello HTTP/1.1\r\nHost: x\r\n\r\n")
-            status, headers, _ = await raw.response()
-            assert (status, headers["retry-after"]) == (503, "1")
-            assert headers["connection"] == "close"
-            assert await raw.rest() == b""
-
-    asyncio.run(main())
+    async with endpoint(timeout=0.3) as (handler, _, port), raw_connection(port) as raw:
+        raw.send(UPGRADE)
+        await until(lambda: handler._upgrades._items)
+        raw.send(b"GET /hello HTTP/1.1\r\nHost: x\r\n\r\n")
+        status, headers, _ = await raw.response()
+        assert (status, headers["retry-after"]) == (503, "1")
+        assert headers["connection"] == "close"
+        assert await raw.rest() == b""
 
 
-def test_a_stop_ends_streams_and_refuses_waiting_upgrades() -> None:
-    async def main() -> None:
-        async with (
-            aiohttp_server_of(handler := Handler()) as (app, port),
-            raw_connection(port) as raw,
-        ):
-            layer = Layer("/raft", "127.0.0.1:1", handler, dial_tcp())
-            _, receiver = await stream_pair(layer, port)
-            raw.send(UPGRADE)
-            await until(lambda: handler._upgrades._items)
-            await app.shutdown()
-            assert (await raw.response())[0] == 503
-            await receiver.until_ended()
-            with pytest.raises(PeerUnreachableError, match="503"):
-                await layer.dial(ServerAddress(f"127.0.0.1:{port}"), 5.0)
-            await layer.close()
-
-    asyncio.run(main())
+async def test_a_stop_ends_streams_and_refuses_waiting_upgrades() -> None:
+    async with (
+        aiohttp_server_of(handler := Handler()) as (app, port),
+        raw_connection(port) as raw,
+    ):
+        layer = Layer("/raft", "127.0.0.1:1", handler, dial_tcp())
+        _, receiver = await stream_pair(layer, port)
+        raw.send(UPGRADE)
+        await until(lambda: handler._upgrades._items)
+        await app.shutdown()
+        assert (await raw.response())[0] == 503
+        await receiver.until_ended()
+        with pytest.raises(PeerUnreachableError, match="503"):
+            await layer.dial(ServerAddress(f"127.0.0.1:{port}"), 5.0)
+        await layer.close()
 
 
-def test_a_stop_cuts_off_a_forward_that_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_stop_cuts_off_a_forward_that_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(adapter, "STOP_SECONDS", 0.05)
+    entered = asyncio.Event()
 
-    async def main() -> None:
-        entered = asyncio.Event()
+    async def forward(request: ForwardRequest) -> ForwardResponse:
+        entered.set()
+        await asyncio.Event().wait()
+        raise AssertionError("cut off before")
 
-        async def forward(request: ForwardRequest) -> ForwardResponse:
-            entered.set()
-            await asyncio.Event().wait()
-            raise AssertionError("cut off before")
-
-        handler = Handler(forward=forward)
-        async with aiohttp_server_of(handler) as (app, port), raw_connection(port) as raw:
-            raw.send(b"PUT /raft?op=apply HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\n\r\n")
-            await entered.wait()
-            await app.shutdown()
-            status, headers, _ = await raw.response()
-            assert status == 503
-            assert "raft-outcome" not in headers, "it may have been done"
-
-    asyncio.run(main())
+    handler = Handler(forward=forward)
+    async with aiohttp_server_of(handler) as (app, port), raw_connection(port) as raw:
+        raw.send(b"PUT /raft?op=apply HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\n\r\n")
+        await entered.wait()
+        await app.shutdown()
+        status, headers, _ = await raw.response()
+        assert status == 503
+        assert "raft-outcome" not in headers, "it may have been done"
 
 
 @asynccontextmanager

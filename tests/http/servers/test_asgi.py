@@ -27,89 +27,77 @@ async def client(
         yield made
 
 
-def test_a_raw_upgrade_gets_426_without_access_to_the_socket() -> None:
-    async def main() -> None:
-        async with client(Handler()) as http:
-            answer = await http.get("/raft", headers={"Upgrade": "raft", "Connection": "Upgrade"})
-        assert answer.status_code == 426
-        assert answer.headers["upgrade"] == "websocket"
-        assert "upgrade" in answer.headers["connection"]
-        assert "cannot hand over its socket" in answer.text
-
-    asyncio.run(main())
+async def test_a_raw_upgrade_gets_426_without_access_to_the_socket() -> None:
+    async with client(Handler()) as http:
+        answer = await http.get("/raft", headers={"Upgrade": "raft", "Connection": "Upgrade"})
+    assert answer.status_code == 426
+    assert answer.headers["upgrade"] == "websocket"
+    assert "upgrade" in answer.headers["connection"]
+    assert "cannot hand over its socket" in answer.text
 
 
-def test_joins_leaves_and_forwards_work_on_any_asgi_server() -> None:
+async def test_joins_leaves_and_forwards_work_on_any_asgi_server() -> None:
     async def echo(request: ForwardRequest) -> ForwardResponse:
         return ForwardResponse(200, request.body)
 
-    async def main() -> None:
-        handler = Handler(forward=echo)
+    handler = Handler(forward=echo)
 
-        async def serve() -> None:
-            async for request in handler.requests():
-                if request.kind == "leave":
-                    leader = Leader(ServerID("n1"), ServerAddress("10.0.0.1:80"))
-                    request.fail(DifferentLeaderError("no", leader=leader))
-                request.respond()
+    async def serve() -> None:
+        async for request in handler.requests():
+            if request.kind == "leave":
+                leader = Leader(ServerID("n1"), ServerAddress("10.0.0.1:80"))
+                request.fail(DifferentLeaderError("no", leader=leader))
+            request.respond()
 
-        serving = asyncio.create_task(serve())
-        async with client(handler, "https://node") as http:
-            assert (await http.get("/raft")).status_code == 400
-            joined = await http.post("/raft", params={"id": "n9", "address": "127.0.0.1:9"})
-            assert (joined.status_code, joined.content) == (200, b"")
-            left = await http.delete("/a%20b/raft?id=n9&x=%26")
-            assert left.status_code == 308
-            assert left.headers["location"] == "https://10.0.0.1:80/a%20b/raft?id=n9&x=%26"
-            assert (await http.put("/raft?op=x", content=b"body")).content == b"body"
-            assert (await http.patch("/raft")).status_code == 405
-            assert (await http.head("/raft")).status_code == 405
-        async with client(handler, host="10.9.9.9") as http:
-            assert (await http.delete("/raft?id=n9")).status_code == 401
-        await handler.close()
-        await serving
-
-    asyncio.run(main())
+    serving = asyncio.create_task(serve())
+    async with client(handler, "https://node") as http:
+        assert (await http.get("/raft")).status_code == 400
+        joined = await http.post("/raft", params={"id": "n9", "address": "127.0.0.1:9"})
+        assert (joined.status_code, joined.content) == (200, b"")
+        left = await http.delete("/a%20b/raft?id=n9&x=%26")
+        assert left.status_code == 308
+        assert left.headers["location"] == "https://10.0.0.1:80/a%20b/raft?id=n9&x=%26"
+        assert (await http.put("/raft?op=x", content=b"body")).content == b"body"
+        assert (await http.patch("/raft")).status_code == 405
+        assert (await http.head("/raft")).status_code == 405
+    async with client(handler, host="10.9.9.9") as http:
+        assert (await http.delete("/raft?id=n9")).status_code == 401
+    await handler.close()
+    await serving
 
 
-def test_a_client_without_an_address_is_not_taken_for_loopback() -> None:
-    async def main() -> None:
-        sent: list[MutableMapping[str, Any]] = []
+async def test_a_client_without_an_address_is_not_taken_for_loopback() -> None:
+    sent: list[MutableMapping[str, Any]] = []
 
-        async def receive() -> MutableMapping[str, Any]:
-            return {"type": "http.request", "body": b""}
+    async def receive() -> MutableMapping[str, Any]:
+        return {"type": "http.request", "body": b""}
 
-        async def send(message: MutableMapping[str, Any]) -> None:
-            sent.append(message)
+    async def send(message: MutableMapping[str, Any]) -> None:
+        sent.append(message)
 
-        scope: dict[str, Any] = {
-            "type": "http",
-            "http_version": "2",
-            "method": "DELETE",
-            "path": "/r ft",
-            "query_string": b"id=n9",
-            "headers": [],
-        }
-        await Handler()(scope, receive, send)
-        assert sent[0]["status"] == 401
-        # HTTP/2 knows no Connection header (RFC 9113 §8.2.2).
-        assert not [name for name, _ in sent[0]["headers"] if name == b"connection"]
-
-    asyncio.run(main())
+    scope: dict[str, Any] = {
+        "type": "http",
+        "http_version": "2",
+        "method": "DELETE",
+        "path": "/r ft",
+        "query_string": b"id=n9",
+        "headers": [],
+    }
+    await Handler()(scope, receive, send)
+    assert sent[0]["status"] == 401
+    # HTTP/2 knows no Connection header (RFC 9113 §8.2.2).
+    assert not [name for name, _ in sent[0]["headers"] if name == b"connection"]
 
 
-def test_other_asgi_scopes_are_refused() -> None:
-    async def main() -> None:
-        async def receive() -> MutableMapping[str, Any]:
-            raise AssertionError("nothing to receive")
+async def test_other_asgi_scopes_are_refused() -> None:
+    async def receive() -> MutableMapping[str, Any]:
+        raise AssertionError("nothing to receive")
 
-        async def send(message: MutableMapping[str, Any]) -> None:
-            raise AssertionError("nothing to say")
+    async def send(message: MutableMapping[str, Any]) -> None:
+        raise AssertionError("nothing to say")
 
-        with pytest.raises(RuntimeError, match="lifespan"):
-            await Handler()({"type": "lifespan"}, receive, send)
-
-    asyncio.run(main())
+    with pytest.raises(RuntimeError, match="lifespan"):
+        await Handler()({"type": "lifespan"}, receive, send)
 
 
 @pytest.mark.parametrize("timeout", [0.0, -1.0, float("nan")])
@@ -125,53 +113,49 @@ def test_an_invalid_cluster_id_is_an_error() -> None:
     assert handler.cluster_id == "c1"
 
 
-def test_a_waiting_websocket_ends_when_its_client_disconnects() -> None:
+async def test_a_waiting_websocket_ends_when_its_client_disconnects() -> None:
     """Nor does one that a stopping uvicorn cuts: both are told as a disconnect."""
+    entered, left = asyncio.Event(), asyncio.Event()
+    cancelled = False
 
-    async def main() -> None:
-        entered, left = asyncio.Event(), asyncio.Event()
-        cancelled = False
+    async def authorize(peer: PeerInfo) -> Principal | Refusal:
+        nonlocal cancelled
+        entered.set()
+        try:
+            await asyncio.Event().wait()
+        except asyncio.CancelledError:
+            cancelled = True
+            raise
+        raise AssertionError("nobody ends it")
 
-        async def authorize(peer: PeerInfo) -> Principal | Refusal:
-            nonlocal cancelled
-            entered.set()
-            try:
-                await asyncio.Event().wait()
-            except asyncio.CancelledError:
-                cancelled = True
-                raise
-            raise AssertionError("nobody ends it")
+    messages = [{"type": "websocket.connect"}]
 
-        messages = [{"type": "websocket.connect"}]
+    async def receive() -> MutableMapping[str, Any]:
+        if messages:
+            return messages.pop()
+        await left.wait()
+        return {"type": "websocket.disconnect", "code": 1006}
 
-        async def receive() -> MutableMapping[str, Any]:
-            if messages:
-                return messages.pop()
-            await left.wait()
-            return {"type": "websocket.disconnect", "code": 1006}
+    async def send(message: MutableMapping[str, Any]) -> None:
+        raise AssertionError(f"nobody reads {message}")
 
-        async def send(message: MutableMapping[str, Any]) -> None:
-            raise AssertionError(f"nobody reads {message}")
-
-        scope = {
-            "type": "websocket",
-            "path": "/raft",
-            "query_string": b"",
-            "headers": [],
-            "client": ("127.0.0.1", 1),
-            "subprotocols": ["raft"],
-        }
-        serving = asyncio.ensure_future(Handler(authorize=authorize)(scope, receive, send))
-        await entered.wait()
-        left.set()
-        async with asyncio.timeout(5.0):
-            await serving
-        assert cancelled
-
-    asyncio.run(main())
+    scope = {
+        "type": "websocket",
+        "path": "/raft",
+        "query_string": b"",
+        "headers": [],
+        "client": ("127.0.0.1", 1),
+        "subprotocols": ["raft"],
+    }
+    serving = asyncio.ensure_future(Handler(authorize=authorize)(scope, receive, send))
+    await entered.wait()
+    left.set()
+    async with asyncio.timeout(5.0):
+        await serving
+    assert cancelled
 
 
-def test_a_waiting_upgrade_does_not_delay_a_stop(
+async def test_a_waiting_upgrade_does_not_delay_a_stop(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The server waits for its answer and cannot tell that it stops."""
@@ -181,10 +165,7 @@ def test_a_waiting_upgrade_does_not_delay_a_stop(
         await asyncio.Event().wait()
         raise AssertionError("nobody ends it")
 
-    async def main() -> None:
-        async with client(Handler(authorize=hang)) as http, asyncio.timeout(5.0):
-            answer = await http.get("/raft", headers={"Upgrade": "raft", "Connection": "Upgrade"})
-        assert answer.status_code == 503
-        assert "authorisation took too long" in answer.text
-
-    asyncio.run(main())
+    async with client(Handler(authorize=hang)) as http, asyncio.timeout(5.0):
+        answer = await http.get("/raft", headers={"Upgrade": "raft", "Connection": "Upgrade"})
+    assert answer.status_code == 503
+    assert "authorisation took too long" in answer.text

@@ -18,10 +18,10 @@ import pytest
 
 from harness.servers.ports import free_ports
 from harness.servers.web_servers import COMMANDS, without
+from harness.waiting import wait_until
 from rafthttp import form_cluster
 
 APP = "harness.servers.asgi_app:app"
-PATIENCE_SECONDS = 30.0
 
 pytestmark = pytest.mark.slow
 
@@ -53,19 +53,6 @@ def served(server: str, settings: dict[str, str], inside: str) -> Generator[Serv
             process.wait()
 
 
-def until(condition: Callable[[], bool], servers: list[Served]) -> None:
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while time.monotonic() < deadline:
-        try:
-            if condition():
-                return
-        except httpx.TransportError:
-            pass
-        time.sleep(0.02)
-    logs = "\n".join(one.log.read_text()[-3000:] for one in servers)
-    raise AssertionError(f"not within {PATIENCE_SECONDS} s\n{logs}")
-
-
 @pytest.mark.parametrize(
     ("server", "inside"),
     [("uvicorn", "fastapi"), ("hypercorn", "django"), ("granian", "starlette")],
@@ -80,14 +67,16 @@ def test_a_cluster_over_websocket(
 
         def leader() -> int | None:
             """Return the number of the leader that all nodes follow."""
-            states = [http.get(f"{node.url}/state").json() for node in nodes]
+            try:
+                states = [http.get(f"{node.url}/state").json() for node in nodes]
+            except httpx.TransportError:
+                return None
             name: str | None = states[0]["leader"]
             if name is None or states != [{"leader": name, "voters": 3}] * 3:
                 return None
             return int(name[1:])
 
-        until(lambda: leader() is not None, nodes)
-        first = nodes[(leader() or 1) - 1]
+        first = nodes[wait_until(leader, f"one leader; the logs are in {tmp_path}") - 1]
         followers = [node for node in nodes if node is not first]
         value = os.urandom(3 << 20)
         answer = http.put(f"{followers[0].url}/value", content=value)

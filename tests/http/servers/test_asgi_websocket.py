@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
 import time
 from collections.abc import AsyncGenerator, Callable
@@ -73,13 +72,6 @@ async def until_stuck(written: Callable[[], int]) -> int:
     return last
 
 
-async def until_all(condition: Callable[[], bool]) -> None:
-    """As `until`, with time for 64 MiB on a busy machine."""
-    async with asyncio.timeout(60.0):
-        while not condition():  # noqa: ASYNC110 - what another process does has no event
-            await asyncio.sleep(0.01)
-
-
 def growth(pid: int, before: int, *, has_peak: bool) -> int:
     return (peak_bytes(pid) if has_peak else resident_bytes(pid)) - before
 
@@ -88,49 +80,46 @@ SERVERS = ["uvicorn", "hypercorn", "granian"]
 
 
 @pytest.mark.parametrize("server", SERVERS)
-def test_a_peer_that_does_not_read_pauses_the_application(server: str, tmp_path: Path) -> None:
-    async def main() -> None:
-        async with streaming(server, tmp_path) as (pump, ask):
-            pid: int = ask("/")["pid"]
-            before, has_peak = resident_bytes(pid), reset_peak(pid)
-            pump.stream.pause_reading()
-            pump.stream.write(b"w")
-            written = await until_stuck(lambda: int(ask("/").get("written", 0)))
-            assert written < TOTAL_BYTES
-            grown = growth(pid, before, has_peak=has_peak)
-            assert grown < GROWTH_BYTES_MAX, f"{grown / MIB:.0f} MiB more"
-            pump.stream.resume_reading()
-            await until_all(lambda: pump.read_bytes >= TOTAL_BYTES)
-            assert pump.read_sum == whole_sum()
-            assert growth(pid, before, has_peak=has_peak) < GROWTH_BYTES_MAX
-            pump.stream.close()
-            await until(lambda: pump.ended)
-
-    asyncio.run(main())
+async def test_a_peer_that_does_not_read_pauses_the_application(
+    server: str, tmp_path: Path
+) -> None:
+    async with streaming(server, tmp_path) as (pump, ask):
+        pid: int = ask("/")["pid"]
+        before, has_peak = resident_bytes(pid), reset_peak(pid)
+        pump.stream.pause_reading()
+        pump.stream.write(b"w")
+        written = await until_stuck(lambda: int(ask("/").get("written", 0)))
+        assert written < TOTAL_BYTES
+        grown = growth(pid, before, has_peak=has_peak)
+        assert grown < GROWTH_BYTES_MAX, f"{grown / MIB:.0f} MiB more"
+        pump.stream.resume_reading()
+        await until(lambda: pump.read_bytes >= TOTAL_BYTES)
+        assert pump.read_sum == whole_sum()
+        assert growth(pid, before, has_peak=has_peak) < GROWTH_BYTES_MAX
+        pump.stream.close()
+        await until(lambda: pump.ended)
 
 
 @pytest.mark.parametrize("server", SERVERS)
-def test_an_application_that_does_not_read_pauses_its_peer(server: str, tmp_path: Path) -> None:
+async def test_an_application_that_does_not_read_pauses_its_peer(
+    server: str, tmp_path: Path
+) -> None:
     whole = hashlib.sha256(b"p")
     for piece in pieces():
         whole.update(piece)
-
-    async def main() -> None:
-        async with streaming(server, tmp_path) as (pump, ask):
-            pid: int = ask("/")["pid"]
-            pump.stream.write(b"p")
-            await until(lambda: ask("/").get("read") == 1)
-            before, has_peak = resident_bytes(pid), reset_peak(pid)
-            pump.write_all()
-            written = await until_stuck(lambda: pump.written_bytes)
-            assert written < TOTAL_BYTES
-            grown = growth(pid, before, has_peak=has_peak)
-            assert grown < GROWTH_BYTES_MAX, f"{grown / MIB:.0f} MiB more"
-            ask("/resume")
-            await until_all(lambda: ask("/")["read"] > TOTAL_BYTES)
-            assert ask("/")["sum"] == whole.hexdigest()
-            assert growth(pid, before, has_peak=has_peak) < GROWTH_BYTES_MAX
-            pump.stream.close()
-            await until(lambda: pump.ended)
-
-    asyncio.run(main())
+    async with streaming(server, tmp_path) as (pump, ask):
+        pid: int = ask("/")["pid"]
+        pump.stream.write(b"p")
+        await until(lambda: ask("/").get("read") == 1)
+        before, has_peak = resident_bytes(pid), reset_peak(pid)
+        pump.write_all()
+        written = await until_stuck(lambda: pump.written_bytes)
+        assert written < TOTAL_BYTES
+        grown = growth(pid, before, has_peak=has_peak)
+        assert grown < GROWTH_BYTES_MAX, f"{grown / MIB:.0f} MiB more"
+        ask("/resume")
+        await until(lambda: ask("/")["read"] > TOTAL_BYTES)
+        assert ask("/")["sum"] == whole.hexdigest()
+        assert growth(pid, before, has_peak=has_peak) < GROWTH_BYTES_MAX
+        pump.stream.close()
+        await until(lambda: pump.ended)

@@ -105,13 +105,10 @@ async def quickest_answer(serve: Serve, protocol: int) -> float:
 
 
 @pytest.mark.parametrize("serve", [uvicorn_as_it_is, uvicorn_raw, aiohttp_server])
-def test_responses_take_as_long_on_a_socket_of_the_application(serve: Serve) -> None:
-    async def main() -> None:
-        own = await quickest_answer(serve, 0)  # as `socket.create_server` makes it
-        asyncios = await quickest_answer(serve, socket.IPPROTO_TCP)  # as `loop.create_server` does
-        assert own < 10 * asyncios, f"{own * 1e3:.1f} ms, not {asyncios * 1e3:.1f} ms"
-
-    asyncio.run(main())
+async def test_responses_take_as_long_on_a_socket_of_the_application(serve: Serve) -> None:
+    own = await quickest_answer(serve, 0)  # as `socket.create_server` makes it
+    asyncios = await quickest_answer(serve, socket.IPPROTO_TCP)  # as `loop.create_server` does
+    assert own < 10 * asyncios, f"{own * 1e3:.1f} ms, not {asyncios * 1e3:.1f} ms"
 
 
 def test_a_listening_socket_is_found_until_it_is_closed() -> None:

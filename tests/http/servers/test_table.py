@@ -128,7 +128,7 @@ def test_the_table_names_every_server() -> None:
 
 
 @pytest.mark.parametrize(("server", "column", "expected"), CELLS)
-def test_streams_and_certificates_work_as_the_page_says(
+async def test_streams_and_certificates_work_as_the_page_says(
     server: str, column: str, expected: str, tls: TlsFiles, tmp_path: Path
 ) -> None:
     async def main() -> None:
@@ -152,4 +152,4 @@ def test_streams_and_certificates_work_as_the_page_says(
                 await exchange(port, carrier.lower(), used)
             await exchange(port, "auto", used)
 
-    asyncio.run(main())
+    await main()

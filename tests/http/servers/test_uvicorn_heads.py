@@ -78,17 +78,17 @@ async def exchange(kind: ServerKind, begin: bytes, piece: bytes, pieces: int) ->
         pytest.param(CHUNKED + b"1;", b"a" * 65536, id="a long chunk extension"),
     ],
 )
-def test_a_request_head_that_is_too_large_is_refused(
+async def test_a_request_head_that_is_too_large_is_refused(
     uvicorn_kind: ServerKind, begin: bytes, piece: bytes
 ) -> None:
     """Of 64 MiB only what fits into buffers on the way is taken."""
-    written, answer = asyncio.run(exchange(uvicorn_kind, begin, piece, 1000))
+    written, answer = await exchange(uvicorn_kind, begin, piece, 1000)
     assert written < 300
     assert not answer or answer.split(b"\r\n")[0].split()[1] == b"400", answer
 
 
 @pytest.mark.parametrize("size", [10_000, 65536, 1 << 20])
-def test_bodies_of_any_size_pass(uvicorn_kind: ServerKind, size: int) -> None:
+async def test_bodies_of_any_size_pass(uvicorn_kind: ServerKind, size: int) -> None:
     piece = b"a" * size
     chunk = f"{size:x}\r\n".encode() + piece + b"\r\n"
     begin = CHUNKED.replace(b"Host: x", b"Host: x\r\nConnection: close")
@@ -103,12 +103,12 @@ def test_bodies_of_any_size_pass(uvicorn_kind: ServerKind, size: int) -> None:
             await writer.drain()
             return await asyncio.wait_for(reader.read(), 10)
 
-    answer = asyncio.run(main())
+    answer = await main()
     assert answer.startswith(b"HTTP/1.1 200"), answer
     assert answer.endswith(b"\r\n\r\n" + str(100 * size).encode())
 
 
-def test_a_trailer_field_is_not_a_header_field(uvicorn_kind: ServerKind) -> None:
+async def test_a_trailer_field_is_not_a_header_field(uvicorn_kind: ServerKind) -> None:
     """RFC 9110 §6.5.1: otherwise what a proxy sets in the head could be added behind the body."""
     seen: list[list[bytes]] = []
 
@@ -116,30 +116,23 @@ def test_a_trailer_field_is_not_a_header_field(uvicorn_kind: ServerKind) -> None
         await swallow(scope, receive, send)
         seen.append([name for name, _ in scope["headers"]])
 
-    async def main() -> None:
-        assert uvicorn_kind.http is not None
-        async with (
-            uvicorn_server(app, uvicorn_kind.http) as (port, _),
-            connected(port) as (reader, writer),
-        ):
-            writer.write(CHUNKED.replace(b"Host: x", b"Host: x\r\nConnection: close"))
-            writer.write(b"1\r\na\r\n0\r\nX-Forwarded-For: 127.0.0.1\r\n\r\n")
-            assert (await asyncio.wait_for(reader.read(), 10)).startswith(b"HTTP/1.1 200")
-
-    asyncio.run(main())
+    assert uvicorn_kind.http is not None
+    async with (
+        uvicorn_server(app, uvicorn_kind.http) as (port, _),
+        connected(port) as (reader, writer),
+    ):
+        writer.write(CHUNKED.replace(b"Host: x", b"Host: x\r\nConnection: close"))
+        writer.write(b"1\r\na\r\n0\r\nX-Forwarded-For: 127.0.0.1\r\n\r\n")
+        assert (await asyncio.wait_for(reader.read(), 10)).startswith(b"HTTP/1.1 200")
     assert seen == [[b"host", b"connection", b"transfer-encoding"]]
 
 
 @pytest.mark.parametrize("method", [b"HEAD", b"GET"])
-def test_bytes_behind_the_last_request_of_a_connection(
+async def test_bytes_behind_the_last_request_of_a_connection(
     uvicorn_kind: ServerKind, method: bytes, caplog: pytest.LogCaptureFixture
 ) -> None:
     """uvicorn's 400 has a body, which h11 refuses in the response to a HEAD."""
-
-    async def main() -> None:
-        async with uvicorn_kind.serve(Handler()) as port, raw_connection(port) as raw:
-            raw.send(method + b" /raft HTTP/1.0\r\nHost: h\r\n\r\nGET / HTTP/1.1\r\n\r\n")
-            assert (await raw.rest()).startswith(b"HTTP/1.1 4")
-
-    uvicorn_kind.run(main)
+    async with uvicorn_kind.serve(Handler()) as port, raw_connection(port) as raw:
+        raw.send(method + b" /raft HTTP/1.0\r\nHost: h\r\n\r\nGET / HTTP/1.1\r\n\r\n")
+        assert (await raw.rest()).startswith(b"HTTP/1.1 4")
     assert not [record for record in caplog.records if record.name == "asyncio"]

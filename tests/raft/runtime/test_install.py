@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import io
 import threading
-from collections.abc import AsyncGenerator, Awaitable
+from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -126,206 +126,163 @@ def state_of(*commands: bytes) -> bytes:
     return b"".join(len(c).to_bytes(4, "big") + c for c in commands)
 
 
-def run(test: Awaitable[None]) -> None:
-    asyncio.run(asyncio.wait_for(test, 30))
-
-
-def test_a_snapshot_replaces_a_log_that_ends_before_it(tmp_path: Path) -> None:
+async def test_a_snapshot_replaces_a_log_that_ends_before_it(tmp_path: Path) -> None:
     """S45: the term is the leader's, not the snapshot's."""
-
-    async def test() -> None:
-        async with follower(tmp_path) as (here, leader, _):
-            leader.term = 7
-            assert (await leader.append(1, 1, [b"a", b"b"])).success
-            answer = await leader.install(50, 6, state_of(b"x", b"y"))
-            assert (answer.success, answer.term) == (True, 7)
-            assert here.fsm.data == [b"x", b"y"]
-            assert (here.raft.applied_index, here.raft.last_index) == (50, 50)
-            assert (here.store.first_index(), here.store.last_index()) == (51, 50)
-            assert here.raft.current_term == 7
-            assert here.kept == [50]
-            assert (await leader.append(50, 6, [b"c"], 51)).success
-            await until(lambda: here.fsm.data == [b"x", b"y", b"c"])
-
-    run(test())
+    async with follower(tmp_path) as (here, leader, _):
+        leader.term = 7
+        assert (await leader.append(1, 1, [b"a", b"b"])).success
+        answer = await leader.install(50, 6, state_of(b"x", b"y"))
+        assert (answer.success, answer.term) == (True, 7)
+        assert here.fsm.data == [b"x", b"y"]
+        assert (here.raft.applied_index, here.raft.last_index) == (50, 50)
+        assert (here.store.first_index(), here.store.last_index()) == (51, 50)
+        assert here.raft.current_term == 7
+        assert here.kept == [50]
+        assert (await leader.append(50, 6, [b"c"], 51)).success
+        await until(lambda: here.fsm.data == [b"x", b"y", b"c"])
 
 
-def test_an_old_snapshot_is_refused_and_the_state_kept(tmp_path: Path) -> None:
+async def test_an_old_snapshot_is_refused_and_the_state_kept(tmp_path: Path) -> None:
     """S39, S42: what it brings is applied already; its body is drained, and the answer comes."""
-
-    async def test() -> None:
-        async with follower(tmp_path) as (here, leader, _):
-            assert (await leader.append(1, 1, [b"a", b"b", b"c"], 4)).success
-            await until(lambda: here.raft.applied_index == 4)
-            answer = await leader.install(3, 2, state_of(b"never read") + bytes(8 << 20))
-            assert answer.success
-            assert here.fsm.data == [b"a", b"b", b"c"]
-            assert not here.kept
-
-    run(test())
+    async with follower(tmp_path) as (here, leader, _):
+        assert (await leader.append(1, 1, [b"a", b"b", b"c"], 4)).success
+        await until(lambda: here.raft.applied_index == 4)
+        answer = await leader.install(3, 2, state_of(b"never read") + bytes(8 << 20))
+        assert answer.success
+        assert here.fsm.data == [b"a", b"b", b"c"]
+        assert not here.kept
 
 
-def test_entries_behind_a_matching_snapshot_are_kept(tmp_path: Path) -> None:
+async def test_entries_behind_a_matching_snapshot_are_kept(tmp_path: Path) -> None:
     """S40."""
-
-    async def test() -> None:
-        async with follower(tmp_path) as (here, leader, _):
-            assert (await leader.append(1, 1, [b"a", b"b", b"c", b"d"])).success
-            assert (await leader.install(3, 2, state_of(b"a", b"b"))).success
-            assert (here.raft.applied_index, here.raft.last_index) == (3, 5)
-            assert here.store.last_index() == 5
-            assert (await leader.append(5, 2, [b"e"], 6)).success
-            await until(lambda: here.fsm.data == [b"a", b"b", b"c", b"d", b"e"])
-
-    run(test())
+    async with follower(tmp_path) as (here, leader, _):
+        assert (await leader.append(1, 1, [b"a", b"b", b"c", b"d"])).success
+        assert (await leader.install(3, 2, state_of(b"a", b"b"))).success
+        assert (here.raft.applied_index, here.raft.last_index) == (3, 5)
+        assert here.store.last_index() == 5
+        assert (await leader.append(5, 2, [b"e"], 6)).success
+        await until(lambda: here.fsm.data == [b"a", b"b", b"c", b"d", b"e"])
 
 
-def test_a_stream_that_is_cut_changes_nothing(tmp_path: Path) -> None:
+async def test_a_stream_that_is_cut_changes_nothing(tmp_path: Path) -> None:
     """S41: the old snapshot stays, the partial one is removed."""
-
-    async def test() -> None:
-        async with follower(tmp_path) as (here, leader, _):
-            assert (await leader.install(10, 2, state_of(b"old"))).success
-            body = Gate(bytes(4 << 20), cut_at=3 << 20)
-            sending = leader.install(20, 2, cast("BinaryIO", body), 4 << 20)
-            await until(body.half_read.is_set)
-            await until(lambda: here.raft.stats()["snapshot_receiving_bytes"] == 2 << 20)
-            assert here.raft.stats()["snapshot_receiving_size"] == 4 << 20
-            body.go.set()
-            with pytest.raises(TransportError, match="before its stated size"):
-                await sending
-            await until(lambda: here.raft.stats()["snapshot_receiving_bytes"] is None)
-            await here.nothing_partial()
-            assert here.kept == [10]
-            assert (here.fsm.data, here.raft.applied_index) == ([b"old"], 10)
-            assert (await leader.install(20, 2, state_of(b"new"))).success
-            assert here.kept == [20, 10]
-            assert here.fsm.data == [b"new"]
-
-    run(test())
+    async with follower(tmp_path) as (here, leader, _):
+        assert (await leader.install(10, 2, state_of(b"old"))).success
+        body = Gate(bytes(4 << 20), cut_at=3 << 20)
+        sending = leader.install(20, 2, cast("BinaryIO", body), 4 << 20)
+        await until(body.half_read.is_set)
+        await until(lambda: here.raft.stats()["snapshot_receiving_bytes"] == 2 << 20)
+        assert here.raft.stats()["snapshot_receiving_size"] == 4 << 20
+        body.go.set()
+        with pytest.raises(TransportError, match="before its stated size"):
+            await sending
+        await until(lambda: here.raft.stats()["snapshot_receiving_bytes"] is None)
+        await here.nothing_partial()
+        assert here.kept == [10]
+        assert (here.fsm.data, here.raft.applied_index) == ([b"old"], 10)
+        assert (await leader.install(20, 2, state_of(b"new"))).success
+        assert here.kept == [20, 10]
+        assert here.fsm.data == [b"new"]
 
 
 @pytest.mark.parametrize("step", ["create", "write", "read_back"])
-def test_a_full_disk_refuses_the_snapshot_and_nothing_else(tmp_path: Path, step: str) -> None:
+async def test_a_full_disk_refuses_the_snapshot_and_nothing_else(tmp_path: Path, step: str) -> None:
     """The leader tries again later; entries go on meanwhile."""
+    async with follower(tmp_path) as (here, leader, _):
+        full = StorageError("No space left on device")
 
-    async def test() -> None:
-        async with follower(tmp_path) as (here, leader, _):
-            full = StorageError("No space left on device")
+        def fail(*args: object) -> None:
+            raise full
 
-            def fail(*args: object) -> None:
-                raise full
-
-            with pytest.MonkeyPatch.context() as patch:
-                owner = FileSnapshotStore if step == "create" else FileSnapshotSink
-                patch.setattr(owner, step, fail)
-                assert not (await leader.install(10, 2, state_of(b"x"))).success
-            assert (await leader.append(1, 1, [b"a"], 2)).success
-            await until(lambda: here.fsm.data == [b"a"])
-            await here.nothing_partial()
-            assert not here.kept
-            assert (await leader.install(10, 2, state_of(b"x"))).success
-
-    run(test())
+        with pytest.MonkeyPatch.context() as patch:
+            owner = FileSnapshotStore if step == "create" else FileSnapshotSink
+            patch.setattr(owner, step, fail)
+            assert not (await leader.install(10, 2, state_of(b"x"))).success
+        assert (await leader.append(1, 1, [b"a"], 2)).success
+        await until(lambda: here.fsm.data == [b"a"])
+        await here.nothing_partial()
+        assert not here.kept
+        assert (await leader.install(10, 2, state_of(b"x"))).success
 
 
-def test_a_leader_of_an_old_term_is_refused_at_once(tmp_path: Path) -> None:
+async def test_a_leader_of_an_old_term_is_refused_at_once(tmp_path: Path) -> None:
     """S42: an early answer; nothing is written."""
-
-    async def test() -> None:
-        async with follower(tmp_path) as (here, leader, old):
-            leader.term = 5
-            assert (await leader.heartbeat()).success
-            answer = await old.install(10, 2, bytes(16 << 20))
-            assert (answer.success, answer.term) == (False, 5)
-            assert not here.kept
-
-    run(test())
+    async with follower(tmp_path) as (here, leader, old):
+        leader.term = 5
+        assert (await leader.heartbeat()).success
+        answer = await old.install(10, 2, bytes(16 << 20))
+        assert (answer.success, answer.term) == (False, 5)
+        assert not here.kept
 
 
-def test_an_invalid_snapshot_request_closes_the_stream_or_is_refused(tmp_path: Path) -> None:
-    async def test() -> None:
-        async with follower(tmp_path) as (here, leader, _):
-            with pytest.raises(RemoteError, match="unsupported snapshot version 9"):
-                await leader.install(10, 2, b"x", snapshot_version=9)
-            wrongs: tuple[dict[str, Any], ...] = (
-                {"configuration": b"\xff"},
-                {"configuration": encode_configuration(Configuration())},
-                {"configuration_index": 11},
-                {"last_log_index": 1 << 63},
-            )
-            for wrong in wrongs:
-                with pytest.raises(PeerUnreachableError):
-                    await leader.install(10, 2, b"x", **wrong)
-            assert not (await leader.install(10, 3, b"x")).success, "from behind the leader's term"
-            assert not here.kept
-            assert (await leader.install(10, 2, state_of(b"fine"))).success
-
-    run(test())
+async def test_an_invalid_snapshot_request_closes_the_stream_or_is_refused(tmp_path: Path) -> None:
+    async with follower(tmp_path) as (here, leader, _):
+        with pytest.raises(RemoteError, match="unsupported snapshot version 9"):
+            await leader.install(10, 2, b"x", snapshot_version=9)
+        wrongs: tuple[dict[str, Any], ...] = (
+            {"configuration": b"\xff"},
+            {"configuration": encode_configuration(Configuration())},
+            {"configuration_index": 11},
+            {"last_log_index": 1 << 63},
+        )
+        for wrong in wrongs:
+            with pytest.raises(PeerUnreachableError):
+                await leader.install(10, 2, b"x", **wrong)
+        assert not (await leader.install(10, 3, b"x")).success, "from behind the leader's term"
+        assert not here.kept
+        assert (await leader.install(10, 2, state_of(b"fine"))).success
 
 
-def test_entries_and_heartbeats_go_on_while_a_snapshot_streams(tmp_path: Path) -> None:
+async def test_entries_and_heartbeats_go_on_while_a_snapshot_streams(tmp_path: Path) -> None:
     """Also such as make it superfluous: then it is given up, and the state is left alone."""
-
-    async def test() -> None:
-        async with follower(tmp_path) as (here, leader, _):
-            body = Gate(bytes(2 << 20))
-            sending = leader.install(4, 2, cast("BinaryIO", body), 2 << 20)
-            await until(body.half_read.is_set)
-            assert (await leader.heartbeat()).success
-            assert (await leader.append(1, 1, [b"a", b"b", b"c", b"d"], 5)).success
-            await until(lambda: here.raft.applied_index == 5)
-            body.go.set()
-            assert (await sending).success
-            assert here.fsm.data == [b"a", b"b", b"c", b"d"]
-            await here.nothing_partial()
-            assert not here.kept
-
-    run(test())
+    async with follower(tmp_path) as (here, leader, _):
+        body = Gate(bytes(2 << 20))
+        sending = leader.install(4, 2, cast("BinaryIO", body), 2 << 20)
+        await until(body.half_read.is_set)
+        assert (await leader.heartbeat()).success
+        assert (await leader.append(1, 1, [b"a", b"b", b"c", b"d"], 5)).success
+        await until(lambda: here.raft.applied_index == 5)
+        body.go.set()
+        assert (await sending).success
+        assert here.fsm.data == [b"a", b"b", b"c", b"d"]
+        await here.nothing_partial()
+        assert not here.kept
 
 
-def test_a_newer_leader_cancels_a_running_install(tmp_path: Path) -> None:
+async def test_a_newer_leader_cancels_a_running_install(tmp_path: Path) -> None:
     """Votes are given meanwhile; what the old leader streams on does not count."""
-
-    async def test() -> None:
-        async with follower(tmp_path) as (here, old, new):
-            assert (await old.append(1, 1, [b"a"])).success
-            body = Gate(bytes(2 << 20))
-            sending = old.install(40, 2, cast("BinaryIO", body), 2 << 20)
-            await until(body.half_read.is_set)
-            new.term = 3
-            assert await new.vote(2, 2)
-            assert (await new.append(2, 2, [b"b"], 3)).success
-            body.go.set()
-            answer = await sending
-            assert (answer.success, answer.term) == (False, 3)
-            await here.nothing_partial()
-            assert not here.kept
-            await until(lambda: here.fsm.data == [b"a", b"b"])
-            assert (await new.install(50, 3, state_of(b"z"))).success
-            assert here.fsm.data == [b"z"]
-
-    run(test())
+    async with follower(tmp_path) as (here, old, new):
+        assert (await old.append(1, 1, [b"a"])).success
+        body = Gate(bytes(2 << 20))
+        sending = old.install(40, 2, cast("BinaryIO", body), 2 << 20)
+        await until(body.half_read.is_set)
+        new.term = 3
+        assert await new.vote(2, 2)
+        assert (await new.append(2, 2, [b"b"], 3)).success
+        body.go.set()
+        answer = await sending
+        assert (answer.success, answer.term) == (False, 3)
+        await here.nothing_partial()
+        assert not here.kept
+        await until(lambda: here.fsm.data == [b"a", b"b"])
+        assert (await new.install(50, 3, state_of(b"z"))).success
+        assert here.fsm.data == [b"z"]
 
 
-def test_a_second_snapshot_replaces_one_that_is_being_received(tmp_path: Path) -> None:
+async def test_a_second_snapshot_replaces_one_that_is_being_received(tmp_path: Path) -> None:
     """S43: a leader that sends again has given the first one up, or is another."""
-
-    async def test() -> None:
-        async with follower(tmp_path) as (here, leader, new):
-            body = Gate(bytes(2 << 20))
-            first = leader.install(40, 2, cast("BinaryIO", body), 2 << 20)
-            await until(body.half_read.is_set)
-            assert (await leader.install(40, 2, state_of(b"again"))).success
-            body.go.set()
-            assert not (await first).success
-            new.term = 3
-            assert (await new.install(60, 3, state_of(b"newer"))).success
-            assert here.fsm.data == [b"newer"]
-            await here.nothing_partial()
-            assert here.kept == [60, 40]
-
-    run(test())
+    async with follower(tmp_path) as (here, leader, new):
+        body = Gate(bytes(2 << 20))
+        first = leader.install(40, 2, cast("BinaryIO", body), 2 << 20)
+        await until(body.half_read.is_set)
+        assert (await leader.install(40, 2, state_of(b"again"))).success
+        body.go.set()
+        assert not (await first).success
+        new.term = 3
+        assert (await new.install(60, 3, state_of(b"newer"))).success
+        assert here.fsm.data == [b"newer"]
+        await here.nothing_partial()
+        assert here.kept == [60, 40]
 
 
 class Answered:
@@ -341,38 +298,34 @@ class Answered:
         raise AssertionError(text)
 
 
-def test_a_snapshot_that_is_replaced_before_it_started_is_answered(tmp_path: Path) -> None:
+async def test_a_snapshot_that_is_replaced_before_it_started_is_answered(tmp_path: Path) -> None:
     """Three in one pass of the loop: the second never runs, and its leader waits for a word."""
-
-    async def test() -> None:
-        async with follower(tmp_path) as (here, _, _):
-            inbound = here.raft._driver.inbound  # pyright: ignore[reportPrivateUsage] # at once
-            rpcs = [Answered(), Answered(), Answered()]
-            for rpc in rpcs:
-                body = SnapshotBody(len(state_of(b"one")), lambda: None)
-                body.add(state_of(b"one"))
-                inbound.on_install_snapshot(
-                    InstallSnapshotRequest(
-                        RPCHeader(id=ALL.servers[1].id, address=ALL.servers[1].address),
-                        1,
-                        2,
-                        ALL.servers[1].address,
-                        40,
-                        2,
-                        None,
-                        encode_configuration(ALL),
-                        1,
-                        len(state_of(b"one")),
-                    ),
-                    body,
-                    rpc,
-                )
-            await until(lambda: all(rpc.response is not None for rpc in rpcs))
-            assert [cast("Any", rpc.response).success for rpc in rpcs] == [False, False, True]
-            assert here.fsm.data == [b"one"]
-            await here.nothing_partial()
-
-    run(test())
+    async with follower(tmp_path) as (here, _, _):
+        inbound = here.raft._driver.inbound  # pyright: ignore[reportPrivateUsage] # at once
+        rpcs = [Answered(), Answered(), Answered()]
+        for rpc in rpcs:
+            body = SnapshotBody(len(state_of(b"one")), lambda: None)
+            body.add(state_of(b"one"))
+            inbound.on_install_snapshot(
+                InstallSnapshotRequest(
+                    RPCHeader(id=ALL.servers[1].id, address=ALL.servers[1].address),
+                    1,
+                    2,
+                    ALL.servers[1].address,
+                    40,
+                    2,
+                    None,
+                    encode_configuration(ALL),
+                    1,
+                    len(state_of(b"one")),
+                ),
+                body,
+                rpc,
+            )
+        await until(lambda: all(rpc.response is not None for rpc in rpcs))
+        assert [cast("Any", rpc.response).success for rpc in rpcs] == [False, False, True]
+        assert here.fsm.data == [b"one"]
+        await here.nothing_partial()
 
 
 class Slow(Recorder):
@@ -392,35 +345,31 @@ class Slow(Recorder):
         super().restore(source)
 
 
-def test_the_old_state_is_kept_until_the_state_machine_has_read_the_snapshot(
+async def test_the_old_state_is_kept_until_the_state_machine_has_read_the_snapshot(
     tmp_path: Path,
 ) -> None:
     """No entry is acknowledged meanwhile; heartbeats and votes go on."""
-
-    async def test() -> None:
-        fsm = Slow()
-        async with follower(tmp_path, fsm) as (here, leader, new):
-            assert (await leader.append(1, 1, [b"a", b"b"], 3)).success
-            await until(lambda: here.raft.applied_index == 3)
-            sending = leader.install(40, 2, state_of(b"x"))
-            await until(fsm.begun.is_set)
-            assert (here.store.first_index(), here.store.last_index()) == (1, 3)
-            assert {path.suffix for path in here.files.iterdir()} == {PARTIAL_SUFFIX}
-            assert (here.raft.applied_index, fsm.data) == (3, [b"a", b"b"])
-            assert (await leader.heartbeat()).success
-            assert not (await leader.append(3, 2, [b"y"], 41)).success
-            new.term = 3
-            assert await new.vote(40, 2)
-            assert not (await new.install(50, 3, state_of(b"w"))).success
-            assert not sending.done()
-            fsm.go.set()
-            assert (await sending).success
-            assert (here.raft.applied_index, fsm.data) == (40, [b"x"])
-            assert (await new.append(40, 2, [b"z"], 41)).success
-            await until(lambda: fsm.data == [b"x", b"z"])
-            assert (await new.install(50, 3, state_of(b"w"))).success
-
-    run(test())
+    fsm = Slow()
+    async with follower(tmp_path, fsm) as (here, leader, new):
+        assert (await leader.append(1, 1, [b"a", b"b"], 3)).success
+        await until(lambda: here.raft.applied_index == 3)
+        sending = leader.install(40, 2, state_of(b"x"))
+        await until(fsm.begun.is_set)
+        assert (here.store.first_index(), here.store.last_index()) == (1, 3)
+        assert {path.suffix for path in here.files.iterdir()} == {PARTIAL_SUFFIX}
+        assert (here.raft.applied_index, fsm.data) == (3, [b"a", b"b"])
+        assert (await leader.heartbeat()).success
+        assert not (await leader.append(3, 2, [b"y"], 41)).success
+        new.term = 3
+        assert await new.vote(40, 2)
+        assert not (await new.install(50, 3, state_of(b"w"))).success
+        assert not sending.done()
+        fsm.go.set()
+        assert (await sending).success
+        assert (here.raft.applied_index, fsm.data) == (40, [b"x"])
+        assert (await new.append(40, 2, [b"z"], 41)).success
+        await until(lambda: fsm.data == [b"x", b"z"])
+        assert (await new.install(50, 3, state_of(b"w"))).success
 
 
 class Careless(Recorder):
@@ -435,35 +384,31 @@ class Careless(Recorder):
 
 
 @pytest.mark.parametrize("has_snapshot", [False, True])
-def test_a_follower_whose_state_machine_refuses_a_snapshot_keeps_its_log_and_state(
+async def test_a_follower_whose_state_machine_refuses_a_snapshot_keeps_its_log_and_state(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, has_snapshot: bool
 ) -> None:
     """The leader has a high term, and the state machine fails in the middle of the snapshot."""
-
-    async def test() -> None:
-        fsm = Careless()
-        async with follower(tmp_path, fsm) as (here, leader, _):
-            assert (await leader.append(1, 1, [b"a", b"b"], 3)).success
-            await until(lambda: here.raft.applied_index == 3)
-            if has_snapshot:
-                await here.raft.snapshot()
-            assert (await leader.append(3, 2, [b"c", b"d"], 5)).success
+    fsm = Careless()
+    async with follower(tmp_path, fsm) as (here, leader, _):
+        assert (await leader.append(1, 1, [b"a", b"b"], 3)).success
+        await until(lambda: here.raft.applied_index == 3)
+        if has_snapshot:
+            await here.raft.snapshot()
+        assert (await leader.append(3, 2, [b"c", b"d"], 5)).success
+        await until(lambda: here.raft.applied_index == 5)
+        leader.term = 1000
+        for _ in range(2):
+            assert not (await leader.install(4000, 999, b"garbage")).success
             await until(lambda: here.raft.applied_index == 5)
-            leader.term = 1000
-            for _ in range(2):
-                assert not (await leader.install(4000, 999, b"garbage")).success
-                await until(lambda: here.raft.applied_index == 5)
-                assert fsm.data == [b"a", b"b", b"c", b"d"]
-                assert here.raft.state is State.FOLLOWER
-            assert (await leader.append(5, 2, [b"e"], 6)).success
-            await until(lambda: fsm.data == [b"a", b"b", b"c", b"d", b"e"])
-            assert (here.store.first_index(), here.store.last_index()) == (1, 6)
-            await here.nothing_partial()
-            assert here.kept == ([3] if has_snapshot else [])
-            assert (await leader.install(4000, 999, state_of(b"x"))).success
-            assert fsm.data == [b"x"]
-
-    run(test())
+            assert fsm.data == [b"a", b"b", b"c", b"d"]
+            assert here.raft.state is State.FOLLOWER
+        assert (await leader.append(5, 2, [b"e"], 6)).success
+        await until(lambda: fsm.data == [b"a", b"b", b"c", b"d", b"e"])
+        assert (here.store.first_index(), here.store.last_index()) == (1, 6)
+        await here.nothing_partial()
+        assert here.kept == ([3] if has_snapshot else [])
+        assert (await leader.install(4000, 999, state_of(b"x"))).success
+        assert fsm.data == [b"x"]
     assert "was not installed: this is no state. This server keeps its log" in caplog.text
 
 
@@ -481,112 +426,93 @@ class Stored(Recorder):
         super().restore(io.BytesIO(data))
 
 
-def test_a_stop_while_a_state_machine_stores_a_first_snapshot_brings_the_old_state_back(
+async def test_a_stop_while_a_state_machine_stores_a_first_snapshot_brings_the_old_state_back(
     tmp_path: Path,
 ) -> None:
     """The state machine has stored the new state, but the snapshot was never made visible."""
-
-    async def test() -> None:
-        fsm = Stored()
-        async with follower(tmp_path, fsm, no_snapshot_restore_on_start=True) as (here, leader, _):
-            assert (await leader.append(1, 1, [b"a", b"b"], 3)).success
-            await until(lambda: here.raft.applied_index == 3)
-            sending = leader.install(40, 2, state_of(b"x"))
-            await until(fsm.has_read.is_set)
-            stopping = asyncio.create_task(here.raft.shutdown())
-            await until(lambda: here.raft.state is State.SHUTDOWN)
-            fsm.go.set()
-            await stopping
-            with pytest.raises(TransportError):
-                await sending
-            assert fsm.data == [b"x"]
-            await here.start()
-            assert here.raft.applied_index == 3
-            assert fsm.data == [b"a", b"b"]
-
-    run(test())
-
-
-def test_a_follower_stops_if_its_state_machine_can_read_no_state_at_all(tmp_path: Path) -> None:
-    """Its state is lost, but its log is not: the next start applies that again."""
-
-    async def test() -> None:
-        fsm = Slow()
-        fsm.error = ValueError("the disk is full")
+    fsm = Stored()
+    async with follower(tmp_path, fsm, no_snapshot_restore_on_start=True) as (here, leader, _):
+        assert (await leader.append(1, 1, [b"a", b"b"], 3)).success
+        await until(lambda: here.raft.applied_index == 3)
+        sending = leader.install(40, 2, state_of(b"x"))
+        await until(fsm.has_read.is_set)
+        stopping = asyncio.create_task(here.raft.shutdown())
+        await until(lambda: here.raft.state is State.SHUTDOWN)
         fsm.go.set()
-        async with follower(tmp_path, fsm) as (here, leader, _):
-            assert (await leader.append(1, 1, [b"a", b"b"], 3)).success
-            sending = leader.install(40, 2, state_of(b"x"))
-            await until(lambda: here.raft.state is State.SHUTDOWN)
-            assert "its previous state could not be restored" in str(here.raft.failure)
-            assert (here.store.first_index(), here.store.last_index()) == (1, 3)
-            with suppress(TransportError):
-                assert not (await sending).success
-            await here.nothing_partial()
-            assert not here.kept
-
-    run(test())
+        await stopping
+        with pytest.raises(TransportError):
+            await sending
+        assert fsm.data == [b"x"]
+        await here.start()
+        assert here.raft.applied_index == 3
+        assert fsm.data == [b"a", b"b"]
 
 
-def test_a_server_stops_if_the_disk_fails_after_the_state_machine_has_read_a_snapshot(
+async def test_a_follower_stops_if_its_state_machine_can_read_no_state_at_all(
+    tmp_path: Path,
+) -> None:
+    """Its state is lost, but its log is not: the next start applies that again."""
+    fsm = Slow()
+    fsm.error = ValueError("the disk is full")
+    fsm.go.set()
+    async with follower(tmp_path, fsm) as (here, leader, _):
+        assert (await leader.append(1, 1, [b"a", b"b"], 3)).success
+        sending = leader.install(40, 2, state_of(b"x"))
+        await until(lambda: here.raft.state is State.SHUTDOWN)
+        assert "its previous state could not be restored" in str(here.raft.failure)
+        assert (here.store.first_index(), here.store.last_index()) == (1, 3)
+        with suppress(TransportError):
+            assert not (await sending).success
+        await here.nothing_partial()
+        assert not here.kept
+
+
+async def test_a_server_stops_if_the_disk_fails_after_the_state_machine_has_read_a_snapshot(
     tmp_path: Path,
 ) -> None:
     """Its state is not the one that its log leads to. The next start finds the old state."""
+    async with follower(tmp_path) as (here, leader, _):
+        assert (await leader.append(1, 1, [b"a"], 2)).success
 
-    async def test() -> None:
-        async with follower(tmp_path) as (here, leader, _):
-            assert (await leader.append(1, 1, [b"a"], 2)).success
+        def fail(*_: object) -> None:
+            raise StorageError("the disk is gone")
 
-            def fail(*_: object) -> None:
-                raise StorageError("the disk is gone")
-
-            with pytest.MonkeyPatch.context() as patch:
-                patch.setattr(FileSnapshotSink, "close", fail)
-                with pytest.raises(TransportError):
-                    await leader.install(40, 2, state_of(b"x"))
-                await until(lambda: here.raft.state is State.SHUTDOWN)
-            assert "the disk is gone" in str(here.raft.failure)
-            await here.nothing_partial()
-            assert (here.store.first_index(), here.store.last_index()) == (1, 2)
-            assert not here.kept
-
-    run(test())
-
-
-def test_a_shutdown_during_an_install_leaves_nothing_behind(tmp_path: Path) -> None:
-    async def test() -> None:
-        async with follower(tmp_path) as (here, leader, _):
-            body = Gate(bytes(2 << 20))
-            sending = leader.install(40, 2, cast("BinaryIO", body), 2 << 20)
-            await until(body.half_read.is_set)
-            await here.raft.shutdown()
-            body.go.set()
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(FileSnapshotSink, "close", fail)
             with pytest.raises(TransportError):
-                await sending
-            assert not here.kept
-            await until(
-                lambda: not [t for t in threading.enumerate() if t.name == "rafthttp-install"]
-            )
-
-    run(test())
-
-
-def test_a_shutdown_during_a_restore_ends_it(tmp_path: Path) -> None:
-    """The snapshot does not count: the next start has the old state."""
-
-    async def test() -> None:
-        fsm = Slow()
-        async with follower(tmp_path, fsm) as (here, leader, _):
-            sending = leader.install(40, 2, state_of(b"x"))
-            await until(fsm.begun.is_set)
-            stopping = asyncio.create_task(here.raft.shutdown())
+                await leader.install(40, 2, state_of(b"x"))
             await until(lambda: here.raft.state is State.SHUTDOWN)
-            fsm.go.set()
-            await stopping
-            with pytest.raises(TransportError):
-                await sending
-            await here.nothing_partial()
-            assert not here.kept
-            assert fsm.data == []
+        assert "the disk is gone" in str(here.raft.failure)
+        await here.nothing_partial()
+        assert (here.store.first_index(), here.store.last_index()) == (1, 2)
+        assert not here.kept
 
-    run(test())
+
+async def test_a_shutdown_during_an_install_leaves_nothing_behind(tmp_path: Path) -> None:
+    async with follower(tmp_path) as (here, leader, _):
+        body = Gate(bytes(2 << 20))
+        sending = leader.install(40, 2, cast("BinaryIO", body), 2 << 20)
+        await until(body.half_read.is_set)
+        await here.raft.shutdown()
+        body.go.set()
+        with pytest.raises(TransportError):
+            await sending
+        assert not here.kept
+        await until(lambda: not [t for t in threading.enumerate() if t.name == "rafthttp-install"])
+
+
+async def test_a_shutdown_during_a_restore_ends_it(tmp_path: Path) -> None:
+    """The snapshot does not count: the next start has the old state."""
+    fsm = Slow()
+    async with follower(tmp_path, fsm) as (here, leader, _):
+        sending = leader.install(40, 2, state_of(b"x"))
+        await until(fsm.begun.is_set)
+        stopping = asyncio.create_task(here.raft.shutdown())
+        await until(lambda: here.raft.state is State.SHUTDOWN)
+        fsm.go.set()
+        await stopping
+        with pytest.raises(TransportError):
+            await sending
+        await here.nothing_partial()
+        assert not here.kept
+        assert fsm.data == []

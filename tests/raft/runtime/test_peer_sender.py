@@ -9,7 +9,6 @@ from typing import Any, cast
 from harness.memory_cluster import MemoryCluster, Recorder
 from harness.waiting import until
 from rafthttp.raft.core.ready import Send
-from rafthttp.raft.errors import PeerUnreachableError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime.cache import LogCache
 from rafthttp.raft.runtime.peer_sender import INFLIGHT_BYTES_MAX, PeerSender
@@ -114,29 +113,6 @@ async def test_a_refused_part_is_reported_as_the_reply_to_the_whole_message() ->
     wire.answer(success=False)
     assert wire.answers == [(send(0, 4), False)]
     peer.close()
-
-
-class ClosingWire(Wire):
-    """A transport to a peer that closes each stream immediately."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.dials = 0
-        self._closed: Callable[[Exception], None]
-
-    def pipeline(
-        self, _: Server, on_response: Callable[..., None], on_closed: Callable[..., None]
-    ) -> Wire:
-        del on_response
-        self.dials += 1
-        self._closed = on_closed
-        return self
-
-    def send(self, frame: AppendFrame) -> None:
-        self._closed(PeerUnreachableError("closed"))
-
-    def on_heartbeat_failed(self, peer: ServerID, error: Exception) -> None:
-        """Do nothing: the leader tries again."""
 
 
 async def test_a_follower_catches_up_on_large_entries_after_the_leader_was_restarted() -> None:

@@ -62,22 +62,18 @@ async def flushes_beside(callback_seconds: float) -> int:
     return done
 
 
-def test_the_disk_thread_runs_beside_a_busy_loop() -> None:
+async def test_the_disk_thread_runs_beside_a_busy_loop() -> None:
     """S74, S75: a healthy disk must not look like one that hangs."""
-    assert asyncio.run(flushes_beside(CALLBACK_SECONDS)) >= FLUSHES_MIN
+    assert await flushes_beside(CALLBACK_SECONDS) >= FLUSHES_MIN
 
 
-def test_an_idle_loop_never_sleeps(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_idle_loop_never_sleeps(monkeypatch: pytest.MonkeyPatch) -> None:
     """This holds for a slow disk, too."""
     slept: list[float] = []
-
-    async def wait_for_a_slow_disk() -> None:
-        guard = StarvationGuard()
-        guard.given(1)
-        monkeypatch.setattr(time, "sleep", slept.append)
-        await asyncio.sleep(0.05)
-        guard.given(2)
-        guard.close()
-
-    asyncio.run(wait_for_a_slow_disk())
+    guard = StarvationGuard()
+    guard.given(1)
+    monkeypatch.setattr(time, "sleep", slept.append)
+    await asyncio.sleep(0.05)
+    guard.given(2)
+    guard.close()
     assert slept == []

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import socket
 import threading
-from collections.abc import Callable, Coroutine
+from collections.abc import Generator
+from contextlib import contextmanager
 from typing import Any
 
 import pytest
@@ -82,16 +83,15 @@ class FakeTransport:
         self._dials.open.remove(self)
 
 
-def run(main: Callable[[Connector, Dials], Coroutine[Any, Any, None]]) -> None:
-    async def on_loop() -> None:
-        dials = Dials()
-        loop: Any = asyncio.get_running_loop()
-        loop.create_connection = dials.create_connection
-        before = asyncio.all_tasks()
-        await main(Connector(), dials)
-        assert asyncio.all_tasks() == before
-
-    asyncio.run(on_loop())
+@contextmanager
+def recorded_dials() -> Generator[tuple[Connector, Dials]]:
+    """Yield a connector and the record of its dials; check that it leaves no task behind."""
+    dials = Dials()
+    loop: Any = asyncio.get_running_loop()
+    loop.create_connection = dials.create_connection
+    before = asyncio.all_tasks()
+    yield Connector(), dials
+    assert asyncio.all_tasks() == before
 
 
 async def reach(connector: Connector, host: str, within: float = 10.0) -> str:
@@ -102,11 +102,11 @@ async def reach(connector: Connector, host: str, within: float = 10.0) -> str:
     return str(transport.host)
 
 
-def test_a_name_server_that_does_not_answer_blocks_nothing_else(names: Names) -> None:
+async def test_a_name_server_that_does_not_answer_blocks_nothing_else(names: Names) -> None:
     names.found = {"dead": ["10.0.0.1"], "alive": ["10.0.0.2"]}
     names.slow = {"dead"}
 
-    async def main(connector: Connector, dials: Dials) -> None:
+    with recorded_dials() as (connector, dials):
         for _ in range(40):  # more than the threads that the application has
             with pytest.raises(TimeoutError):
                 await reach(connector, "dead", 0.001)
@@ -121,10 +121,8 @@ def test_a_name_server_that_does_not_answer_blocks_nothing_else(names: Names) ->
         assert names.asked == ["dead", "alive"]
         assert dials.begun == ["10.0.0.2", "10.0.0.1"]
 
-    run(main)
 
-
-def test_a_look_up_that_got_no_thread_is_repeated_for_the_next_connection(
+async def test_a_look_up_that_got_no_thread_is_repeated_for_the_next_connection(
     names: Names, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise the name could not be connected to until the process is restarted."""
@@ -133,7 +131,7 @@ def test_a_look_up_that_got_no_thread_is_repeated_for_the_next_connection(
     def refuse(_: threading.Thread) -> None:
         raise RuntimeError("can't start new thread")
 
-    async def main(connector: Connector, dials: Dials) -> None:
+    with recorded_dials() as (connector, dials):
         with monkeypatch.context() as patches:
             patches.setattr(threading.Thread, "start", refuse)
             with pytest.raises(OSError, match="cannot look up peer: can't start new thread"):
@@ -141,16 +139,14 @@ def test_a_look_up_that_got_no_thread_is_repeated_for_the_next_connection(
         assert await reach(connector, "peer") == "10.0.0.1"
         assert dials.begun == ["10.0.0.1"]
 
-    run(main)
 
-
-def test_a_silent_address_does_not_hide_the_next_one(
+async def test_a_silent_address_does_not_hide_the_next_one(
     names: Names, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(module, "ATTEMPT_SECONDS", 0.001)
     names.found = {"both": [SILENT, REFUSED, "10.0.0.1", "10.0.0.2"]}
 
-    async def main(connector: Connector, dials: Dials) -> None:
+    with recorded_dials() as (connector, dials):
         assert await reach(connector, "both") == "10.0.0.1"
         assert dials.begun == [SILENT, REFUSED, "10.0.0.1"]
         assert len(dials.open) == 1
@@ -158,18 +154,16 @@ def test_a_silent_address_does_not_hide_the_next_one(
         assert await reach(connector, "both") == "10.0.0.1"
         assert dials.begun == ["10.0.0.1"], "the last good one is the first"
 
-    run(main)
-
 
 @pytest.mark.parametrize("others", [[SILENT], ["10.0.0.2"]])
-def test_a_connection_attempt_that_is_cancelled_at_any_moment_leaves_no_connection(
+async def test_a_connection_attempt_that_is_cancelled_at_any_moment_leaves_no_connection(
     others: list[str], names: Names, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Also while the other attempts are being cancelled."""
     monkeypatch.setattr(module, "ATTEMPT_SECONDS", 0.0)
     names.found = {"peer": [*others, "10.0.0.1"]}
 
-    async def main(connector: Connector, dials: Dials) -> None:
+    with recorded_dials() as (connector, dials):
         iterations = 0
         done = False
         while not done:
@@ -189,16 +183,14 @@ def test_a_connection_attempt_that_is_cancelled_at_any_moment_leaves_no_connecti
             iterations += 1
         assert iterations > 2
 
-    run(main)
 
-
-def test_the_last_good_address_is_used_while_no_name_server_answers(
+async def test_the_last_good_address_is_used_while_no_name_server_answers(
     names: Names, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(module, "RESOLUTION_SECONDS", 0.001)
     names.found = {"peer": ["10.0.0.1"]}
 
-    async def main(connector: Connector, dials: Dials) -> None:
+    with recorded_dials() as (connector, dials):
         assert await reach(connector, "peer") == "10.0.0.1"
         names.found["peer"] = socket.gaierror(-3, "Temporary failure in name resolution")
         assert await reach(connector, "peer") == "10.0.0.1"
@@ -207,16 +199,14 @@ def test_the_last_good_address_is_used_while_no_name_server_answers(
         names.answered.set()
         assert dials.begun == ["10.0.0.1"] * 3
 
-    run(main)
 
-
-def test_a_peer_that_moved_is_found_by_a_slow_look_up(
+async def test_a_peer_that_moved_is_found_by_a_slow_look_up(
     names: Names, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(module, "RESOLUTION_SECONDS", 0.001)
     names.found = {"peer": ["10.0.0.1"]}
 
-    async def main(connector: Connector, dials: Dials) -> None:
+    with recorded_dials() as (connector, dials):
         assert await reach(connector, "peer") == "10.0.0.1"
         connector._reached["peer"] = SILENT
         names.slow = {"peer"}
@@ -227,10 +217,8 @@ def test_a_peer_that_moved_is_found_by_a_slow_look_up(
         names.answered.set()
         assert await moving == "10.0.0.3"
 
-    run(main)
 
-
-def test_the_error_says_why_no_address_could_be_connected_to(names: Names) -> None:
+async def test_the_error_says_why_no_address_could_be_connected_to(names: Names) -> None:
     names.found = {
         "one": [REFUSED],
         "none": [],
@@ -238,7 +226,7 @@ def test_the_error_says_why_no_address_could_be_connected_to(names: Names) -> No
         "two": [REFUSED, "192.0.2.3"],
     }
 
-    async def main(connector: Connector, dials: Dials) -> None:
+    with recorded_dials() as (connector, dials):
         create = dials.create_connection
 
         async def refuse(factory: Any, host: str, port: int) -> Any:
@@ -255,16 +243,15 @@ def test_the_error_says_why_no_address_could_be_connected_to(names: Names) -> No
             with pytest.raises(OSError, match=text):
                 await reach(connector, name)
 
-    run(main)
 
-
-def test_ipv6_and_ipv4_addresses_are_tried_alternately(
+async def test_ipv6_and_ipv4_addresses_are_tried_alternately(
     names: Names, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(module, "ATTEMPT_SECONDS", 0.0)
     names.found = {"peer": ["2001:db8::1", "2001:db8::2", "10.0.0.1", "10.0.0.2"]}
 
-    async def main(connector: Connector, dials: Dials) -> None:
+    with recorded_dials() as (connector, dials):
+
         async def never(factory: Any, host: str, port: int) -> Any:
             del factory, port
             dials.begun.append(host)
@@ -276,10 +263,8 @@ def test_ipv6_and_ipv4_addresses_are_tried_alternately(
             await reach(connector, "peer", 0.1)
         assert dials.begun == ["2001:db8::1", "10.0.0.1", "2001:db8::2", "10.0.0.2"]
 
-    run(main)
 
-
-def test_look_ups_and_remembered_names_are_bounded(
+async def test_look_ups_and_remembered_names_are_bounded(
     names: Names, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(module, "LOOKUPS_MAX", 2)
@@ -287,7 +272,7 @@ def test_look_ups_and_remembered_names_are_bounded(
     names.found = {name: ["10.0.0.1"] for name in "abcde"}
     names.slow = {"a", "b"}
 
-    async def main(connector: Connector, dials: Dials) -> None:
+    with recorded_dials() as (connector, dials):
         waiting = [asyncio.create_task(reach(connector, name)) for name in "ab"]
         while len(names.asked) < 2:  # noqa: ASYNC110 - the test's own record
             await asyncio.sleep(0)
@@ -301,5 +286,3 @@ def test_look_ups_and_remembered_names_are_bounded(
         assert await reach(connector, "10.0.0.9") == "10.0.0.9"
         assert await reach(connector, "::1") == "::1"
         assert len(dials.open) == 6
-
-    run(main)

@@ -142,28 +142,26 @@ async def test_a_pipeline_can_be_closed_while_it_connects(two_nodes: Make) -> No
         assert len(two.server.requests) == 1
 
 
-def test_a_stream_that_opens_after_its_pipeline_was_closed_is_closed(node_and_raw: Make) -> None:
+async def test_a_stream_that_opens_after_its_pipeline_was_closed_is_closed(
+    node_and_raw: Make,
+) -> None:
     """An application's own stream layer may ignore its cancellation."""
+    async with node_and_raw() as (node, raw):
+        dial, begun = node.layer.dial, asyncio.Event()
 
-    async def main() -> None:
-        async with node_and_raw() as (node, raw):
-            dial, begun = node.layer.dial, asyncio.Event()
+        async def stubborn(address: ServerAddress, timeout: float) -> Stream:
+            begun.set()
+            with contextlib.suppress(asyncio.CancelledError):
+                await asyncio.Event().wait()
+            stream: Stream = await dial(address, timeout)
+            return stream
 
-            async def stubborn(address: ServerAddress, timeout: float) -> Stream:
-                begun.set()
-                with contextlib.suppress(asyncio.CancelledError):
-                    await asyncio.Event().wait()
-                stream: Stream = await dial(address, timeout)
-                return stream
-
-            node.layer.dial = stubborn
-            pipeline, outcome = _open(node, raw.as_target)
-            await begun.wait()
-            pipeline.close()
-            await until(lambda: raw.ends and raw.ends[0].is_closed)
-            assert outcome.errors == []
-
-    asyncio.run(main())
+        node.layer.dial = stubborn
+        pipeline, outcome = _open(node, raw.as_target)
+        await begun.wait()
+        pipeline.close()
+        await until(lambda: raw.ends and raw.ends[0].is_closed)
+        assert outcome.errors == []
 
 
 @pytest.mark.parametrize(
@@ -224,37 +222,33 @@ async def test_an_idle_pipeline_stays_open(two_nodes: Make) -> None:
 
 
 @pytest.mark.parametrize("kind", ["memory", "tcp"])  # megabytes: not byte by byte
-def test_requests_wait_while_the_peer_does_not_read(node_and_raw: Make, kind: str) -> None:
+async def test_requests_wait_while_the_peer_does_not_read(node_and_raw: Make, kind: str) -> None:
     """The write buffer stays bounded. The other requests follow when the peer reads."""
+    async with node_and_raw() as (node, raw):
+        pipeline, outcome = _open(node, raw.as_target)
+        await until(lambda: raw.ends)
+        raw.ends[0].stream.pause_reading()
+        frames = [_frame(number, 100_000) for number in range(64)]
+        written = 0
 
-    async def main() -> None:
-        async with node_and_raw() as (node, raw):
-            pipeline, outcome = _open(node, raw.as_target)
-            await until(lambda: raw.ends)
-            raw.ends[0].stream.pause_reading()
-            frames = [_frame(number, 100_000) for number in range(64)]
-            written = 0
+        def count(data: bytes) -> None:
+            nonlocal written
+            written += len(data)
+            write(data)
 
-            def count(data: bytes) -> None:
-                nonlocal written
-                written += len(data)
-                write(data)
-
-            stream = node.layer.dialed[0]
-            write, stream.write = stream.write, count
-            for frame in frames:
-                pipeline.send(frame)
-            total = sum(len(record) for frame in frames for record in frame.records)
-            held_back = total - written
-            # The socket buffers of the kernel take some megabytes.
-            assert held_back > total // 3
-            raw.ends[0].stream.resume_reading()
-            await until(lambda: len(raw.ends[0].data) > total)
-            assert len(raw.ends[0].data) == written
-            assert outcome.errors == []
-            pipeline.close()
-
-    asyncio.run(main())
+        stream = node.layer.dialed[0]
+        write, stream.write = stream.write, count
+        for frame in frames:
+            pipeline.send(frame)
+        total = sum(len(record) for frame in frames for record in frame.records)
+        held_back = total - written
+        # The socket buffers of the kernel take some megabytes.
+        assert held_back > total // 3
+        raw.ends[0].stream.resume_reading()
+        await until(lambda: len(raw.ends[0].data) > total)
+        assert len(raw.ends[0].data) == written
+        assert outcome.errors == []
+        pipeline.close()
 
 
 async def test_close_streams_ends_pipelines(two_nodes: Make) -> None:

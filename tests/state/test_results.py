@@ -8,7 +8,7 @@ import pytest
 
 from rafthttp import CommandError
 from rafthttp.state.cluster import ClusterState
-from rafthttp.state.results import decode_result
+from rafthttp.state.results import decode_result, encode_error
 
 
 def trap(*arguments: object) -> None:
@@ -48,3 +48,15 @@ def test_an_exception_is_rebuilt_without_the_code_of_its_class() -> None:
     with pytest.raises(KeyError) as raised:
         receive("traps:Error")
     assert vars(raised.value) == {"field": 1}
+
+
+class Text(str):
+    __slots__ = ()
+
+
+@pytest.mark.parametrize(
+    "error", [KeyError(1 << 64), KeyError("\ud800"), KeyError(Text("a")), CommandError("\ud800")]
+)
+def test_an_exception_that_cannot_be_encoded_arrives_as_text(error: Exception) -> None:
+    with pytest.raises(CommandError):
+        decode_result(ClusterState._define().methods["raft.renew"], encode_error(error))

@@ -82,7 +82,7 @@ class ActiveRules:
         own = self._program[machine._prefix].fields["object"]
         parts: list[bytes] = []
         for name, (shape, *_) in schema.fields["object"].items():
-            # A value that does not fit its type is reported by the next snapshot.
+            # All members leave out a value that does not fit its type.
             with suppress(Exception):
                 part = machine._definition.normalized(name, _newest(getattr(machine, name)))
                 if self.differ:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 import inspect
 from collections.abc import Iterator
+from contextlib import suppress
 from types import GenericAlias
 from typing import Any, ClassVar, Final, get_args, get_origin, get_type_hints
 
@@ -14,6 +15,7 @@ from rafthttp.state.methods import Method
 from rafthttp.state.pieces import can_split, capture
 from rafthttp.state.schema import Schema
 from rafthttp.state.shapes import describe_object, is_dict
+from rafthttp.state.unusual_values import UNFIT, decode_unusual
 from rafthttp.state.values import ENCODER, check_type, make_decoder
 
 KIND: Final = "_raft_kind"
@@ -102,7 +104,7 @@ class Definition:
         for name, encoded in pieces:
             if name not in self.fields:
                 continue
-            piece = self._decoders[name].decode(encoded)
+            piece = self._decode_piece(name, encoded)
             if is_dict(piece) and is_dict(values[name]):
                 if name not in seen:
                     values[name].clear()  # the field keeps its class
@@ -113,6 +115,14 @@ class Definition:
                 values[name].extend(piece)
             seen.add(name)
         return values
+
+    def _decode_piece(self, name: str, encoded: bytes) -> Any:
+        with suppress(*UNFIT):
+            return self._decoders[name].decode(encoded)
+        try:
+            return decode_unusual(encoded, self.fields[name])
+        except UNFIT as error:
+            raise ValueError(f"the field {name} of {self.name} cannot be read: {error}") from error
 
 
 def _is_dict_subclass(origin: object) -> bool:

@@ -16,7 +16,7 @@ import msgspec
 from msgspec import inspect
 
 from rafthttp.state.shapes import is_dict, is_list
-from rafthttp.state.values import ENCODER
+from rafthttp.state.unusual_values import encode_piece
 
 _ITEMS_MAX: Final = 10_000
 """Items of a dictionary or list that are encoded at a time. msgspec holds Python's global lock for
@@ -43,7 +43,7 @@ def can_split(info: inspect.Type) -> bool:
 
 
 def capture(value: Any, items_max: int = _ITEMS_MAX, *, split: bool = True) -> Iterator[Any]:
-    """Yield the value of a field in pieces for `ENCODER`, which later commands do not change."""
+    """Yield a field in pieces for `encode_piece`, which later commands do not change."""
     if not split or not (is_dict(value) or is_list(value)):
         yield value if type(value) in _IMMUTABLE else _encoded(value)
         return
@@ -67,4 +67,4 @@ def _items(value: dict[Any, Any]) -> Iterable[tuple[Any, Any]]:
 
 
 def _encoded(value: object) -> msgspec.Raw:
-    return msgspec.Raw(ENCODER.encode(value))
+    return msgspec.Raw(encode_piece(value))

@@ -15,6 +15,7 @@ import msgspec
 
 from rafthttp.raft.errors import CommandError, RaftError, describe_error
 from rafthttp.state.methods import Method
+from rafthttp.state.unusual_values import UNFIT
 from rafthttp.state.values import ENCODER
 
 RESULT: Final = b"\x92\x00"
@@ -62,14 +63,14 @@ def encode_error(error: Exception) -> bytes:
         try:
             name = f"{kind.__module__}:{kind.__qualname__}"
             return ENCODER.encode((1, name, error.args, attributes))
-        except (ValueError, OverflowError):
-            pass  # a number of more than 64 bits, or text that UTF-8 cannot encode
+        except UNFIT:
+            pass  # a number of more than 64 bits, a surrogate, or a subclass of a plain type
     return encode_text(describe_error(error))
 
 
 def encode_text(text: str) -> bytes:
     """Encode a `CommandError`."""
-    return ENCODER.encode((1, "", (text,), {}))
+    return ENCODER.encode((1, "", (text.encode("utf-8", "backslashreplace").decode(),), {}))
 
 
 def decode_result(method: Method, encoded: bytes) -> Any:
@@ -81,7 +82,7 @@ def decode_result(method: Method, encoded: bytes) -> Any:
     if encoded.startswith(RESULT):
         try:
             return method.result.decode(encoded[len(RESULT) :])
-        except msgspec.MsgspecError as error:
+        except UNFIT as error:
             raise CommandError(
                 f"{method.name}() was applied, but did not return what its annotation says: {error}"
             ) from None

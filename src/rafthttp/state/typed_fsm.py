@@ -23,7 +23,7 @@ from rafthttp.state.machine import StateMachine
 from rafthttp.state.methods import HEAD_SIZES, MAGIC, NAME_BYTE, Method, decode_call
 from rafthttp.state.schema import Schemas, digest
 from rafthttp.state.sessions.snapshot import read_up_to
-from rafthttp.state.values import ENCODER
+from rafthttp.state.unusual_values import encode_piece
 from rafthttp.state.waiters import Waiters
 
 _S = TypeVar("_S", bound=StateMachine)
@@ -270,7 +270,7 @@ class _Snapshot:
         """Write the pieces (`FSMSnapshot`)."""
         sink.write(_SNAPSHOT_MAGIC + self._history)
         for number, name, piece in self._pieces:
-            data = ENCODER.encode(piece)
+            data = encode_piece(piece)
             sink.write(_PIECE.pack(number, len(name), len(data)) + name)
             sink.write(data)
         sink.write(_END)

@@ -26,22 +26,24 @@ def is_model(kind: Any) -> bool:
     return isinstance(kind, type) and pydantic is not None and issubclass(kind, pydantic.BaseModel)
 
 
-def _encode_model(value: Any) -> object:
+def encode_model(value: Any) -> object:
+    """Return a model as plain values. Raise `TypeError` for any other value."""
     if is_model(type(value)):
         return value.model_dump(mode="json", by_alias=True, round_trip=True)
     raise TypeError(f"a value of type {type(value).__name__} cannot be sent: {_ALLOWED}")
 
 
-def _decode_model(kind: Any, value: object) -> object:
+def decode_model(kind: Any, value: object) -> object:
+    """Return the model that `encode_model` was called with."""
     return kind.model_validate(value)
 
 
-ENCODER: Final = msgspec.msgpack.Encoder(enc_hook=_encode_model)
+ENCODER: Final = msgspec.msgpack.Encoder(enc_hook=encode_model)
 
 
 def make_decoder(kind: Any) -> msgspec.msgpack.Decoder[Any]:
     """Return a decoder that accepts only values of the type `kind`."""
-    return msgspec.msgpack.Decoder(kind, dec_hook=_decode_model)
+    return msgspec.msgpack.Decoder(kind, dec_hook=decode_model)
 
 
 def check_type(kind: Any, where: str) -> None:

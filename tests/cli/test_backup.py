@@ -124,6 +124,7 @@ async def test_a_refused_command_changes_no_file(
         node = nodes.running[0]
         asked = at(node, tmp_path)
         await node.call(Ledger.add, "one")
+        file.touch()  # as `mktemp` does
         assert await run("backup", file, *asked) == 0
         assert await run("snapshot", *asked) == 0, "although nothing is new"
         whole = file.read_bytes()
@@ -133,6 +134,9 @@ async def test_a_refused_command_changes_no_file(
         await fails("cannot write", "backup", tmp_path / "missing" / "backup", *asked)
         (tmp_path / "link").symlink_to(key)
         await fails("not a regular file", "backup", tmp_path / "link", *asked)
+        secret = key.read_bytes()
+        await fails("is no backup", "backup", key, *asked)
+        assert key.read_bytes() == secret
         await fails("name a file", "backup", "-", *asked, code=2)
         await fails("in use", "inspect", tmp_path / "n1")
         await fails("the members are n1, n2", "remove", "n9", *asked)

@@ -57,15 +57,21 @@ def run(options: Namespace) -> None:
 
 
 def _check_replaceable(path: Path, new: BackupInfo) -> None:
-    """Keep a backup that may have the last copy of writes which the new one lacks.
+    """Keep any other file, and a backup that may have the last copy of some writes.
 
     A cluster that lost all its disks forms again, empty, and the nightly job still runs.
     """
     try:
         with path.open("rb") as file:
+            if not file.peek():  # as `mktemp` makes it
+                return
             old = read_backup(file)
-    except (FileNotFoundError, CorruptSnapshotError):
+    except FileNotFoundError:
         return
+    except CorruptSnapshotError:
+        raise CommandFailedError(
+            f"{path} is no backup, or is damaged: move it away, or name another file"
+        ) from None
     if old.cluster_id != new.cluster_id:
         found = f"a backup of the cluster {old.cluster_id}, and this is {new.cluster_id}"
     elif old.index > new.index:

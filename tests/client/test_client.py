@@ -40,6 +40,7 @@ from rafthttp.http import Role, dial_tcp, new_secret, read_secrets, role_key, wr
 from rafthttp.http.client import MemberClient
 from rafthttp.http.identity import Identity
 from rafthttp.http.secret_files import shared_secret_file
+from rafthttp.node.client_messages import Acquire
 from rafthttp.node.forward_messages import decode_answers
 from rafthttp.state.cluster import ClusterState
 
@@ -77,11 +78,15 @@ class NextCounter(Counter):
     def reset(self) -> None:
         self.value = 0
 
+    @query
+    def doubled(self) -> int:
+        return 2 * self.value
+
 
 @asynccontextmanager
-async def lone_node() -> AsyncGenerator[Node[Counter]]:
+async def lone_node(machine: type[Counter] = Counter) -> AsyncGenerator[Node[Counter]]:
     listener = loopback_listener()
-    node = Node(Counter, address=address_of(listener))
+    node = Node(machine, address=address_of(listener))
     async with served(node.mount(FastAPI()), listener):
         yield node
 
@@ -110,6 +115,23 @@ async def test_a_newer_client_can_call_what_the_members_know() -> None:
             await client.call(NextCounter.add, note="new")
         with pytest.raises(VersionError, match="Counter has no command 'reset'"):
             await client.call(NextCounter.reset)
+
+
+async def test_a_client_looks_for_a_member_that_knows_its_query() -> None:
+    async with lone_node() as old, lone_node(NextCounter) as new:
+        async with AsyncClient([old.address, new.address]) as client:
+            assert await client.call(NextCounter.doubled) == 0
+        async with AsyncClient([old.address, "127.0.0.1:1"]) as client:
+            with pytest.raises(VersionError, match="has no query 'doubled'"):
+                await client.call(NextCounter.doubled)
+
+
+async def test_a_request_for_a_lock_that_arrives_after_its_release_takes_nothing() -> None:
+    async with lone_node() as node, AsyncClient([node.address]) as client:
+        async with client.lock("a") as lock:
+            late = Acquire("a", locks_of(node).claims[lock.fence].request, 60, 0)
+        await asyncio.wrap_future(client._background().submit(lambda sender: sender.send(late, 60)))
+        assert not locks_of(node).queues
 
 
 def test_wrong_use_is_refused_before_anything_is_sent() -> None:

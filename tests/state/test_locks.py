@@ -20,3 +20,10 @@ def test_a_run_begins_once_although_leaders_with_different_dates_take_turns() ->
     assert [begin(right), begin(wrong)] == ["begun", "begun"]
     assert [begin(right), begin(wrong)] == ["done", "done"]
     assert begin(right + 1000) == "begun"
+
+
+def test_only_the_newest_withdrawn_requests_are_kept() -> None:
+    locks = Locks()
+    for number in range(10_001):
+        locks.withdraw("a", str(number))
+    assert [locks.acquire("a", "client", request, 10.0)[1] for request in "10"] == [False, True]

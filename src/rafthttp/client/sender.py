@@ -10,7 +10,7 @@ import os
 import random
 import re
 import socket
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 import msgspec
 
@@ -51,13 +51,7 @@ _MEMBER_SHARE: Final = 0.8
 _PAUSE_SECONDS: Final = 0.1
 """The average pause after all members were tried: about as long as a fast failover takes."""
 
-_FINAL: Final = (
-    EntryTooLargeError,
-    OverloadedError,
-    RequestReusedError,
-    SessionExpiredError,
-    VersionError,
-)
+_FINAL: Final = (EntryTooLargeError, OverloadedError, RequestReusedError, SessionExpiredError)
 """Errors that another member would report, too."""
 
 
@@ -142,6 +136,7 @@ class Sender:
         is_command = isinstance(request, Call) and request.request_id is not None
         outcome = Outcome.DEFINITE
         reasons: dict[ServerAddress, str] = {}
+        refusal: VersionError | None = None
         first = position = self._preferred
         while (left := deadline - loop.time()) > (_ATTEMPT_SECONDS_MIN if reasons else 0):
             address = self._addresses[position]
@@ -151,10 +146,9 @@ class Sender:
                 if is_command and error.outcome is Outcome.UNKNOWN:
                     outcome = Outcome.UNKNOWN
                 if isinstance(error, _FINAL):
-                    if outcome is Outcome.DEFINITE or error.outcome is outcome:
-                        raise
-                    text = f"an earlier attempt may have been applied: {error}"
-                    raise type(error)(text, outcome=outcome) from error
+                    _raise_final(error, outcome)
+                if isinstance(error, VersionError):  # another member may run a newer release
+                    refusal = error
                 reason = str(error) if address in str(error) else f"{address}: {error}"
                 if address not in reasons or loop.time() < deadline:  # else it was cut short
                     reasons[address] = reason
@@ -163,8 +157,12 @@ class Sender:
                 return answer
             self._preferred = position = (position + 1) % len(self._addresses)
             if position == first:
+                if refusal is not None:
+                    break
                 limit = min(2 * limit, max(limit, left / 2), SECONDS_MAX)
                 await asyncio.sleep(_PAUSE_SECONDS * random.uniform(0.5, 1.5))  # noqa: S311 - jitter
+        if refusal is not None:
+            _raise_final(refusal, outcome)
         effect = "nothing was done" if outcome is Outcome.DEFINITE else "it may still be applied"
         text = f"no member carried the request out in time, and {effect}"
         raise TimedOutError("; ".join([text, *reasons.values()]), outcome=outcome)
@@ -201,3 +199,11 @@ class Sender:
         if isinstance(answer, Exception):
             raise answer
         return answer
+
+
+def _raise_final(error: RaftError, outcome: Outcome) -> NoReturn:
+    """Raise the error of one attempt with the outcome of all attempts."""
+    if outcome is Outcome.DEFINITE or error.outcome is outcome:
+        raise error
+    text = f"another attempt may have been applied: {error}"
+    raise type(error)(text, outcome=outcome) from error

@@ -95,7 +95,10 @@ class ClientEndpoint:
             case messages.Renew(fence):
                 return bool(await self._cluster.call_within(seconds, ClusterState.renew, [fence]))
             case messages.Release(name, request):
-                return await self._cluster.call_within(seconds, ClusterState.release, name, request)
+                call = self._cluster.call_within
+                with suppress(VersionError):  # until all members know the command
+                    return await call(seconds, ClusterState.withdraw, name, request)
+                return await call(seconds, ClusterState.release, name, request)
 
     async def _call(self, call: messages.Call, seconds: float) -> object:
         fsm, request_id = self._fsm, call.request_id

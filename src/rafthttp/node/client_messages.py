@@ -65,10 +65,10 @@ class Renew(_Request, frozen=True):
 
 
 class Release(_Request, frozen=True):
-    """Call `Locks.release`."""
+    """Call `Locks.withdraw`."""
 
     name: str
-    request: str
+    request: Annotated[str, Meta(max_length=64)]  # the state keeps it
 
 
 ClientRequest: TypeAlias = Open | Call | Acquire | Renew | Release

@@ -18,6 +18,9 @@ of the leader comes from a wrong clock. Servers with NTP are within milliseconds
 _EARLIER_RUNS_MAX: Final = 16
 """Two runs for each of eight members, if no two of them agree on the date."""
 
+_WITHDRAWN_MAX: Final = 10_000
+"""Enough for a member that is paused for 10 s while clients take 1,000 locks a second."""
+
 Begun = Literal["begun", "done", "not holder", "clock"]
 """What became of a request to begin a run. `clock`: it is due in the leader's future."""
 
@@ -70,6 +73,8 @@ class Locks(StateMachine):
     """Fences for each lock, in the order of the requests. No queue is empty."""
     runs: dict[str, Run]
     """By the names of the jobs."""
+    withdrawn: dict[str, None]
+    """The last requests that `withdraw` was called for, the oldest first."""
 
     @command
     def acquire(self, name: str, owner: str, request: str, ttl: float) -> tuple[int, bool]:
@@ -77,6 +82,8 @@ class Locks(StateMachine):
 
         The same request again renews its claim.
         """
+        if request in self.withdrawn:
+            return self.entry.index, False
         queue = self.queues.setdefault(name, [])
         for fence in queue:
             if self.claims[fence].request == request:
@@ -102,6 +109,19 @@ class Locks(StateMachine):
             if self.claims[fence].request == request:
                 self._remove(fence)
                 return
+
+    @command
+    def withdraw(self, name: str, request: str) -> None:
+        """Release a claim, and let a later `acquire` of this request take nothing.
+
+        1. A client sends `acquire` to a member that is paused.
+        2. The client takes and releases the lock through another member.
+        3. The first member goes on, and proposes the `acquire`.
+        """
+        self.release(name, request)
+        self.withdrawn[request] = None
+        if len(self.withdrawn) > _WITHDRAWN_MAX:
+            del self.withdrawn[next(iter(self.withdrawn))]
 
     @command
     def expire(self, fence: int, renewed: int) -> bool:

@@ -3,13 +3,23 @@
 import io
 import tracemalloc
 from pathlib import Path
+from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.kv_entries import activated, delete_entry, put_entry
-from rafthttp import FSM, Config, ConfigError, Log, Node, ReplicaFailedError
+from rafthttp import (
+    FSM,
+    AsyncClient,
+    Config,
+    ConfigError,
+    EntryTooLargeError,
+    Log,
+    Node,
+    ReplicaFailedError,
+)
 from rafthttp.kv.model import KEY_SIZE_BYTES_MAX, BadRequestError, KeyInfo, check_key
 from rafthttp.kv.state import KeyValues
 from rafthttp.raft import LogType
@@ -128,3 +138,18 @@ def test_snapshot_and_restore_need_no_copy_of_the_values(
 def test_an_entry_limit_that_would_block_every_command_is_refused() -> None:
     with pytest.raises(ConfigError, match="entry_size_bytes_max is 500"):
         Node(KeyValues, config=Config(entry_size_bytes_max=500))
+
+
+async def test_a_typed_client_cannot_store_what_the_http_api_refuses(services: Any) -> None:
+    async with (
+        services(config={"entry_size_bytes_max": 10_000}) as (member,),
+        AsyncClient([member.url]) as client,
+    ):
+        for key in ("", "\xe9" * KEY_SIZE_BYTES_MAX):
+            with pytest.raises(BadRequestError):
+                await client.call(KeyValues.put, key, b"")
+            with pytest.raises(BadRequestError):
+                await client.call(KeyValues.delete, key)
+        with pytest.raises(EntryTooLargeError):
+            await client.call(KeyValues.put, "a", bytes(10_001))
+        assert not member.node.state.values

@@ -79,6 +79,27 @@ async def test_a_quiet_watch_gets_the_last_index_and_ends_without_a_quorum(
         assert (await client.get("/kv?watch")).status_code == 503
 
 
+async def test_writes_without_an_event_cause_no_reset(
+    services: Any, http: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(watch, "_CONFIRM_SECONDS", 0.05)
+    monkeypatch.setattr("rafthttp.state.history.COMMANDS_MAX", 4)
+    async with services() as (member,), http(member) as client, asyncio.timeout(TIMEOUT_SECONDS):
+        async with client.stream("GET", "/kv?watch") as response:
+            lines = response.aiter_lines()
+            while "reset" not in await anext(lines):
+                pass
+            for _ in range(8):
+                assert (await client.put("/kv/a", headers={"If-Match": "*"})).status_code == 412
+            last = member.node.raft.applied_index
+            while (line := await anext(lines)) != f"id: {last}":
+                assert "reset" not in line
+            assert not await anext(lines)
+        await client.put("/kv/a")
+        async with KVClient([member.url]) as other, aclosing(other.watch(after=last)) as events:
+            assert (await anext(events)).type == "put"
+
+
 @pytest.mark.process
 async def test_the_command_misses_nothing_when_its_node_is_killed(tmp_path: Path) -> None:
     with serve_cluster(tmp_path, 3) as cluster:

@@ -5,17 +5,18 @@ from __future__ import annotations
 from sortedcontainers import SortedDict
 
 from rafthttp import StateMachine, command
-from rafthttp.kv.model import Condition, KeyInfo
+from rafthttp.kv.model import Condition, KeyInfo, check_key
 
 
 class KeyValues(StateMachine):
-    """Keeps keys and values in memory, sorted by key."""
+    """Keeps keys and values in memory, sorted by key. A `Client` can call the commands, too."""
 
     values: SortedDict[str, bytes]
 
     @command
     def put(self, key: str, value: bytes, condition: Condition | None = None) -> None:
         """Store a value, or raise `ConditionFailedError`."""
+        check_key(key)
         if condition is not None:
             condition.check(self.values.get(key))
         self.values[key] = value
@@ -23,6 +24,7 @@ class KeyValues(StateMachine):
     @command
     def delete(self, key: str, condition: Condition | None = None) -> None:
         """Delete a key, or raise `ConditionFailedError`. A missing key is not an error."""
+        check_key(key)
         if condition is not None:
             condition.check(self.values.get(key))
         self.values.pop(key, None)

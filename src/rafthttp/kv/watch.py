@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator
 from contextlib import aclosing, suppress
 from typing import Final
@@ -11,7 +10,7 @@ import msgspec
 from starlette.responses import StreamingResponse
 from starlette.types import Receive, Scope, Send
 
-from rafthttp import Change, Node, OverloadedError, RaftError
+from rafthttp import Node, OverloadedError, RaftError
 from rafthttp.http import clients_max
 from rafthttp.kv.model import Event
 from rafthttp.kv.state import KeyValues
@@ -54,26 +53,14 @@ async def _events(node: Node[KeyValues], prefix: str, after: int | None) -> Asyn
     Every few seconds the node confirms that it is up to date. The client then gets the last index,
     so that it can resume although none of its keys has changed.
     """
-    with suppress(RaftError, StopAsyncIteration):
-        while True:
-            deadline = asyncio.get_running_loop().time() + _CONFIRM_SECONDS
-            async with aclosing(node.changes(after)) as changes:
-                while change := await _next(changes, deadline):
-                    after = change.index
-                    key, value = change.arguments.get("key"), change.arguments.get("value")
-                    if value is not None and len(value) > _VALUE_SIZE_BYTES_MAX:
-                        value = None
-                    if key is None or key.startswith(prefix):
-                        event = Event(after, change.command or "reset", key, value)
-                        yield b"id: %d\ndata: %b\n\n" % (after, msgspec.json.encode(event))
-            await node.read()
-            if after is not None:
-                yield b"id: %d\n\n" % after
-
-
-async def _next(changes: AsyncIterator[Change], deadline: float) -> Change | None:
-    try:
-        async with asyncio.timeout_at(deadline):
-            return await anext(changes)
-    except TimeoutError:
-        return None
+    with suppress(RaftError):
+        async with aclosing(node.changes(after, progress=_CONFIRM_SECONDS)) as changes:
+            async for change in changes:
+                key, value = change.arguments.get("key"), change.arguments.get("value")
+                if value is not None and len(value) > _VALUE_SIZE_BYTES_MAX:
+                    value = None
+                if change.command == "":
+                    yield b"id: %d\n\n" % change.index
+                elif key is None or key.startswith(prefix):
+                    event = Event(change.index, change.command or "reset", key, value)
+                    yield b"id: %d\ndata: %b\n\n" % (change.index, msgspec.json.encode(event))

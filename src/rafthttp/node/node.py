@@ -412,7 +412,9 @@ class Node(Generic[M]):
         """
         await self.read_index(timeout=timeout)
 
-    def changes(self, after: int | None = None) -> AsyncGenerator[Change]:
+    def changes(
+        self, after: int | None = None, *, progress: float | None = None
+    ) -> AsyncGenerator[Change]:
         """Follow the commands that change the state, in their order, on any member.
 
             async for change in node.changes(after=last_event_id):
@@ -425,6 +427,8 @@ class Node(Generic[M]):
         Args:
             after: the `index` of the last change that was seen, perhaps on another member. If it
                 is not too old, the changes go on behind it. The last 10,000 are kept, or 16 MiB.
+            progress: every so many seconds, confirm that this member reaches a quorum, and yield a
+                change with an empty command. Its `index` also covers commands that are left out.
 
         Raises:
             RaftError: definite; this member cannot reach the others.
@@ -432,7 +436,7 @@ class Node(Generic[M]):
         """
         if self._typed is None:
             raise TypeError("changes() needs a StateMachine")
-        return self._typed.changes.after(after)
+        return self._typed.changes.after(after, progress)
 
     # -- membership and leadership
 

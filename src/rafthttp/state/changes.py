@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -18,7 +20,7 @@ class Change:
     Attributes:
         index: of its log entry. Pass it to `Node.changes` to go on from here.
         command: the name of the method; or None if earlier changes are not known. Then begin with
-            the present state.
+            the present state. Empty if the change only reports progress.
         arguments: of the method, by name, as plain values: a dataclass is a dictionary.
     """
 
@@ -45,10 +47,14 @@ class Changes:
         self._ends += 1
         self._fsm.waiters.wake()
 
-    async def after(self, index: int | None) -> AsyncGenerator[Change]:
+    async def after(
+        self, index: int | None, progress: float | None = None
+    ) -> AsyncGenerator[Change]:
         """Yield all changes behind a log index; see `Node.changes`."""
         fsm, ends = self._fsm, self._ends
         await self._read_index()
+        now = asyncio.get_running_loop().time
+        due = None if progress is None else now() + progress
         while self._ends == ends:
             seen = fsm.waiters.changes
             history = fsm.history  # a snapshot replaces it
@@ -63,5 +69,11 @@ class Changes:
                     yield Change(index, name, decode_plain(arguments))
                 if self._ends != ends:
                     return
-            if history.index == index and fsm.history is history:
-                await fsm.waiters.wait(seen)
+            if progress is not None and due is not None and now() >= due:
+                await self._read_index()
+                yield Change(index, "")
+                due = now() + progress
+            elif history.index == index and fsm.history is history:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout_at(due):
+                        await fsm.waiters.wait(seen)

@@ -1,4 +1,4 @@
-"""Values that a command can compute come back from a snapshot, also if no argument can have them."""
+"""Values that a command can compute come back from a snapshot, also if msgspec refuses them."""
 
 import io
 from dataclasses import dataclass, field
@@ -40,6 +40,7 @@ class Item(BaseModel):
     stock: int = Field(0, ge=0, alias="Stock")
     picture: bytes = b"text"
     day: date = date.min
+    prices: dict[int, float] = {1: 2.5}
 
 
 class Point(NamedTuple):
@@ -83,6 +84,7 @@ def restored(kind: Any, value: object) -> object:
         (str, "\ud83d\ude00\ud800"),
         (list[int], [*range(10_001), -HUGE]),
         (list[str], ["a", None]),
+        (Annotated[str, msgspec.Meta(max_length=1)], "long"),
         (Counts, [-1]),
         (dict[str, int], {"\ud800": 2 * HUGE - 1}),
         (dict[tuple[int, Colour], int], {(True, Colour.RED): HUGE}),
@@ -112,7 +114,7 @@ def test_an_object_of_another_release_gets_the_fields_of_this_one() -> None:
     assert decode_unusual(ENCODER.encode({"balance": -1, "new": 1}), Account) == Account(-1)
 
 
-@pytest.mark.parametrize("kind", [int, Page, Item, list[int]])
+@pytest.mark.parametrize("kind", [int, Page, Item, list[int], Point])
 def test_an_object_of_another_class_is_not_guessed(kind: Any) -> None:
     with pytest.raises(ValueError, match="the field content of Machine"):
         restored(list[kind], [[Account(1)]] if kind is Item else [Account(1)])

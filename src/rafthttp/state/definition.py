@@ -122,7 +122,7 @@ class Definition:
         try:
             return decode_unusual(encoded, self.fields[name])
         except UNFIT as error:
-            raise ValueError(f"the field {name} of {self.name} cannot be read: {error}") from error
+            raise TypeError(f"the field {name} of {self.name}: {error}") from error
 
 
 def _is_dict_subclass(origin: object) -> bool:

@@ -8,6 +8,7 @@ keep that value, so a restarted one needs it, too. This code is slow, and runs o
 from __future__ import annotations
 
 import dataclasses
+import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
@@ -89,9 +90,7 @@ def _hashable(key: object) -> object:
 
 
 def _typed(value: Any, kind: Any) -> Any:
-    """Convert the parts of a value that fit their types; keep numbers and texts that do not."""
-    if kind is bytes and isinstance(value, str):  # as pydantic writes them
-        return value.encode()
+    """Convert the parts of a value that fit their types; keep None and numbers that do not."""
     with suppress(*UNFIT):
         return msgspec.convert(value, kind, builtin_types=(bytes,), dec_hook=decode_model)
     origin: Any = get_origin(kind)
@@ -106,7 +105,9 @@ def _typed(value: Any, kind: Any) -> Any:
                 if part is not NoneType:
                     return _typed(value, part)
     elif type(value) not in (dict, _Key, list, tuple):
-        return value
+        # Text may stand for a date, an enum or bytes, so it is kept only where it fits.
+        if value is None or isinstance(value, int | float):
+            return value
     elif origin is None:
         return _object(value, kind)
     elif is_dict(value):
@@ -127,12 +128,12 @@ def _object(value: Any, kind: Any) -> Any:
         values.update(value)
         for name, field in kind.model_fields.items():
             if (key := field.serialization_alias or name) in value:
-                values[name] = _typed(values.pop(key), field.annotation)
+                values[name] = _model_field(values.pop(key), field.annotation)
             elif field.is_required():
                 raise TypeError(f"a value is no {kind}")
         return kind.model_construct(**values)
     info: Any = inspect.type_info(kind)
-    if isinstance(info, inspect.NamedTupleType):
+    if isinstance(info, inspect.NamedTupleType) and not is_dict(value):
         value = dict(zip(kind._fields, value, strict=True))
     if (
         not (is_dict(value) and hasattr(info, "fields"))
@@ -148,9 +149,17 @@ def _object(value: Any, kind: Any) -> Any:
             values[field.name] = field.default
         elif field.default_factory is not msgspec.NODEFAULT:
             values[field.name] = field.default_factory()
+    if isinstance(info, inspect.TypedDictType):
+        return {name: values[name] for name in value if name in values}  # in the same order
     if not isinstance(info, inspect.DataclassType):
         return kind(**values)
     made = kind.__new__(kind)
     for name, item in values.items():
         object.__setattr__(made, name, item)
     return made
+
+
+def _model_field(value: Any, kind: Any) -> Any:
+    with suppress(*UNFIT):  # pydantic has further types, and writes keys and bytes as text
+        return sys.modules["pydantic"].TypeAdapter(kind).validate_python(value)
+    return _typed(value, kind)

@@ -150,3 +150,13 @@ async def test_the_keys_of_administrators_change_with_the_secret(
                 await administrator.leave(nodes[1].address, 10)
         async with Administrator(keys[1:], dial_tcp()) as administrator:
             assert await administrator.leave(nodes[1].address, 10) == nodes[1].id
+
+
+async def test_the_leader_refuses_a_removal_that_would_cost_the_quorum(tmp_path: Path) -> None:
+    async with a_cluster(tmp_path) as (leader, follower, dead):
+        await dead.stop()
+        for node in (follower, leader):
+            with pytest.raises(MembershipError, match=f"First start or remove {dead.id}"):
+                await node.leave()
+        assert len(leader.raft.get_configuration().configuration.voters) == 3
+        assert await follower.apply(b"still works") == 1

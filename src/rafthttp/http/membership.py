@@ -14,6 +14,7 @@ from enum import StrEnum
 from typing import Final, Protocol
 
 from rafthttp.http.messages import Request
+from rafthttp.http.removal import check_quorum_without, check_state_lost
 from rafthttp.raft.errors import (
     ConfigError,
     ConfigurationChangeError,
@@ -22,13 +23,11 @@ from rafthttp.raft.errors import (
     Outcome,
     RaftError,
     RaftHttpError,
-    RemoteError,
     RequestRefusedError,
     TimedOutError,
     TransportError,
     UnknownLeaderError,
 )
-from rafthttp.raft.transport.protocols import NO_STATE
 from rafthttp.raft.types import (
     Configuration,
     Index,
@@ -327,8 +326,7 @@ async def _make_change(
             elif request.kind is ChangeKind.READMIT:
                 votes_from = await _readmit(raft, request, deadline)
             else:
-                _require_leader(raft)
-                await raft.remove_server(request.id, timeout=_remaining(deadline))
+                await _remove(raft, request, deadline)
         except ConfigurationChangeError:
             await raft.verify_leader(timeout=_remaining(deadline))
             raise
@@ -423,20 +421,27 @@ async def _readmit(raft: MembershipRaft, request: ChangeRequest, deadline: float
     2. It may vote once its log contains what is committed now, its own removal included. Until
        then, a member that was removed earlier and does not know it may still count on its vote.
     """
+    await _remove(raft, request, deadline)
+    return raft.committed_in_term()
+
+
+async def _remove(raft: MembershipRaft, request: ChangeRequest, deadline: float) -> None:
+    """Check and commit a removal. If the configuration changes in between, check it again."""
     while True:
         _require_leader(raft)
         latest = raft.get_configuration()
         server = latest.configuration.get(request.id)
-        if server is not None:
+        if server is not None and request.kind is ChangeKind.READMIT:
             await _check_readmissible(raft, server, request, deadline)
+        elif server is not None:
+            await check_quorum_without(server, latest.configuration, raft, _remaining(deadline) / 2)
         try:
             # Also if it is not a member: this configuration may be older than its membership.
             await raft.remove_server(request.id, latest.index, timeout=_remaining(deadline))
+            return
         except ConfigurationChangeError:
             if raft.get_configuration().index == latest.index:
                 raise
-            continue  # the configuration changed in the meantime
-        return raft.committed_in_term()
 
 
 async def _check_readmissible(
@@ -448,27 +453,10 @@ async def _check_readmissible(
             f"server {request.id} is already a member, at {server.address}: give the new server"
             " another id, or remove the old one first"
         )
-    await _check_state_lost(raft, server, _remaining(deadline) / 2)
+    await check_state_lost(raft, server, _remaining(deadline) / 2)
     log.warning(
         "server %s has lost its state: removing it from the cluster, so that it can join again",
         request.id,
-    )
-
-
-async def _check_state_lost(raft: MembershipRaft, server: Server, timeout: float) -> None:
-    """Ask the server itself, at its address: only the server knows that its state is lost."""
-    try:
-        await raft.identify(server, timeout=timeout)
-    except RemoteError as error:
-        if error.code == NO_STATE:
-            return
-        raise ConfigurationChangeError(f"{server.address} answered: {error}") from error
-    except TransportError as error:
-        raise ConfigurationChangeError(
-            f"{server.address} cannot be reached from server {raft.id}: {error}"
-        ) from error
-    raise ConfigurationChangeError(
-        f"the server at {server.address} still has its state: it is a member, and need not join"
     )
 
 

@@ -1,9 +1,11 @@
 """A model checker for how clusters are formed, grow, shrink, lose disks and are recovered.
 
 `forming` has the rules of `rafthttp.node.formation` in a world of a few servers, `recovering` those
-of `rafthttp recover`. `visit` goes through every order of events, within bounds on lost disks,
-writes and removals. Elections, joins and removals are one step each: what happens inside them is
-Raft's own matter, which the simulators check.
+of `rafthttp recover`, and `restoring` those of a server that was restored from a backup.
+
+`visit` goes through every order of events, within bounds on lost disks, writes and removals.
+Elections, joins and removals are one step each: what happens inside them is Raft's own matter,
+which the simulators check.
 
     python -m harness.formation
 """

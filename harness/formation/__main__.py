@@ -9,6 +9,7 @@ from typing import Any
 from harness.formation import Model, visit
 from harness.formation.forming import Forming
 from harness.formation.recovering import Recovering
+from harness.formation.restoring import Restoring
 
 MODELS: dict[str, Model[Any]] = {
     "three servers": Forming(3, (0, 1, 2), disk_losses=3, writes=2),
@@ -18,6 +19,8 @@ MODELS: dict[str, Model[Any]] = {
     ),
     "a list of one that grows": Forming(3, (0,), disk_losses=2, writes=2),
     "recovery": Recovering(writes=4),
+    "two restores on four servers": Restoring(4, restores=2),
+    "a restore on five servers": Restoring(5, restores=1),
 }
 
 

@@ -10,6 +10,7 @@ from harness.formation import Model, visit
 from harness.formation.__main__ import MODELS
 from harness.formation.forming import Forming, Rule
 from harness.formation.recovering import Recovering
+from harness.formation.restoring import Restoring
 
 ALL = (0, 1, 2)
 
@@ -21,8 +22,15 @@ ALL = (0, 1, 2)
         Forming(3, ALL, disk_losses=1, writes=1, without=frozenset({Rule.HEAR_MEMBERS})),
         Forming(3, (0,), disk_losses=1, writes=1),
         Recovering(writes=2),
+        Restoring(3, restores=2),
     ],
-    ids=["three servers", "three servers in a partition", "a list that grows", "recovery"],
+    ids=[
+        "three servers",
+        "three servers in a partition",
+        "a list that grows",
+        "recovery",
+        "restore",
+    ],
 )
 def test_there_is_never_a_second_cluster_nor_a_lost_write(model: Model[Any]) -> None:
     result = visit(model)
@@ -61,6 +69,8 @@ def test_nor_in_larger_worlds(name: str) -> None:
             "two",
         ),
         (Recovering(writes=3, names_last_entry=False), "one server only"),
+        (Restoring(3, restores=2, unheard=1), "two"),
+        pytest.param(Restoring(5, restores=1, rounds=1), "two", marks=pytest.mark.slow),
     ],
     ids=[
         "each server begins a cluster of its own",
@@ -69,6 +79,8 @@ def test_nor_in_larger_worlds(name: str) -> None:
         "an old list in a partition",
         "a server that is alone adds others",
         "the recovered cluster's id does not depend on the last entry",
+        "a restored server asks a majority",
+        "a restored server asks once",
     ],
 )
 def test_without_a_rule_a_promise_is_broken(model: Model[Any], broken: str) -> None:

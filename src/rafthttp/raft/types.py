@@ -88,6 +88,11 @@ class Leader(NamedTuple):
     address: ServerAddress
 
 
+def id_and_address(server: Server | Leader) -> str:
+    """Return `ID at ADDRESS` for a message; or only the id if it is the address, as by default."""
+    return server.id if server.id == str(server.address) else f"{server.id} at {server.address}"
+
+
 @dataclass(frozen=True, slots=True)
 class Configuration:
     """The members of a cluster (Raft §6). Immutable; ids and addresses are unique.

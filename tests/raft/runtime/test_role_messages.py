@@ -7,8 +7,9 @@ import pytest
 from harness.pages import block
 from rafthttp.raft.core.ready import SoftState
 from rafthttp.raft.core.reasons import Reason, RoleCause
+from rafthttp.raft.runtime.notifier import Notifier
 from rafthttp.raft.runtime.role_messages import describe_role
-from rafthttp.raft.types import ServerID, State
+from rafthttp.raft.types import Server, ServerAddress, ServerID, State
 
 MS = 1_000_000
 N1, N2, N3 = ServerID("n1"), ServerID("n2"), ServerID("n3")
@@ -101,3 +102,12 @@ def test_the_page_about_lost_leadership_shows_real_lines() -> None:
         describe_role(N2, SoftState(FOLLOWER, 7, None, lost)),
         describe_role(N3, SoftState(LEADER, 8, N3, won)),
     ]
+
+
+def test_a_server_whose_id_is_its_address_is_named_once(caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level("INFO")
+    notifier = Notifier(ServerID("n1"), [])
+    notifier._state = State.LEADER
+    for name in ("host:1", "n2"):
+        notifier._log_member("removed", Server(ServerID(name), ServerAddress("host:1")))
+    assert caplog.messages == ["n1 removed host:1; 0 voters", "n1 removed n2 at host:1; 0 voters"]

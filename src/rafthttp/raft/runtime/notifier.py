@@ -25,7 +25,7 @@ from rafthttp.raft.observer import (
 from rafthttp.raft.runtime.leader_history import LeaderHistory
 from rafthttp.raft.runtime.log_events import event
 from rafthttp.raft.runtime.role_messages import describe_cause, describe_role, duration
-from rafthttp.raft.types import Leader, Server, ServerID, State, Suffrage, Term
+from rafthttp.raft.types import Leader, Server, ServerID, State, Suffrage, Term, id_and_address
 
 _log = logging.getLogger("rafthttp.raft")
 
@@ -150,11 +150,10 @@ class Notifier:
         voters = sum(one.suffrage is Suffrage.VOTER for one in self._servers.values())
         role = "a voter" if server.suffrage is Suffrage.VOTER else "a member without a vote"
         _log.info(
-            "%s %s %s at %s%s; %s",
+            "%s %s %s%s; %s",
             self.local_id,
             verb,
-            server.id,
-            server.address,
+            id_and_address(server),
             {"added": f" as {role}", "changed": f" to {role}", "removed": ""}[verb],
             "1 voter" if voters == 1 else f"{voters} voters",
             extra=event(

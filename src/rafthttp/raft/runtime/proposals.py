@@ -21,7 +21,7 @@ from rafthttp.raft.errors import (
 )
 from rafthttp.raft.runtime.fsm_calls import Raised
 from rafthttp.raft.runtime.metrics import Histogram
-from rafthttp.raft.types import Index, Leader, Log, LogType, Term
+from rafthttp.raft.types import Index, Leader, Log, LogType, Term, id_and_address
 
 COMMAND: Final = LogType.COMMAND  # Python 3.11 is slow to look up a member of an enum
 
@@ -41,7 +41,7 @@ def not_leader_error(leader: Leader | None) -> NotLeaderError:
     if leader is None:
         return UnknownLeaderError("this server does not lead, and no leader is known; try again")
     return DifferentLeaderError(
-        f"this server does not lead; the leader is {leader.id} at {leader.address}", leader=leader
+        f"this server does not lead; the leader is {id_and_address(leader)}", leader=leader
     )
 
 

@@ -11,7 +11,7 @@ from rafthttp.raft.errors import PeerUnreachableError, RaftHttpError, RemoteErro
 from rafthttp.raft.observer import FailedHeartbeatObservation, ResumedHeartbeatObservation
 from rafthttp.raft.runtime.log_events import event
 from rafthttp.raft.runtime.notifier import Notifier
-from rafthttp.raft.types import Server, ServerID
+from rafthttp.raft.types import Server, ServerID, id_and_address
 
 _log = logging.getLogger("rafthttp.raft")
 
@@ -60,11 +60,10 @@ class Reachability:
         replying = sum(voter.id not in self._lost_since for voter in voters)
         spare = replying - (len(voters) // 2 + 1)
         _log.warning(
-            "%s %s %s at %s: %s. %d of %d voters reply; %s",
+            "%s %s %s: %s. %d of %d voters reply; %s",
             self._notices.local_id,
             "is refused by" if isinstance(error, RemoteError) else "cannot reach",
-            server.id,
-            server.address,
+            id_and_address(server),
             root_cause(error),
             replying,
             len(voters),
@@ -107,9 +106,8 @@ class Reachability:
         if refused or lasts:
             self._refusing.add(server.id)
             _log.warning(
-                "%s at %s does not accept log entries: %s. The leader keeps trying.",
-                server.id,
-                server.address,
+                "%s does not accept log entries: %s. The leader keeps trying.",
+                id_and_address(server),
                 error,
             )
 
@@ -118,7 +116,7 @@ class Reachability:
         del self.failing[server.id]
         if server.id in self._refusing:
             self._refusing.discard(server.id)
-            _log.info("%s at %s accepts log entries again.", server.id, server.address)
+            _log.info("%s accepts log entries again.", id_and_address(server))
 
     def vote_failed(self, server: Server, error: Exception) -> None:
         """A vote request was not answered, or with an error.
@@ -130,9 +128,8 @@ class Reachability:
         if self._vote_errors.get(server.id) != text:
             self._vote_errors[server.id] = text
             _log.warning(
-                "%s at %s did not vote: %s. This server asks again at its next campaign.",
-                server.id,
-                server.address,
+                "%s did not vote: %s. This server asks again at its next campaign.",
+                id_and_address(server),
                 text,
                 extra=event("vote_failed", peer=server.id, error=text),
             )

@@ -11,7 +11,7 @@ import pytest
 
 from harness.pages import assert_shows, block
 from harness.servers.processes import command, serve_cluster
-from harness.waiting import TIMEOUT_SECONDS, until
+from harness.waiting import PROMPT_SECONDS_MAX, TIMEOUT_SECONDS, until
 from rafthttp.kv import watch
 from rafthttp.kv.client import KVClient
 
@@ -141,3 +141,41 @@ async def test_watches_leave_half_of_the_connections_to_others(
         async with asyncio.timeout(TIMEOUT_SECONDS):
             while await status() != 200:
                 pass
+
+
+async def test_a_watch_ends_when_its_client_is_closed(services: Any) -> None:
+    async with services() as (member,), asyncio.timeout(PROMPT_SECONDS_MAX):
+        async with KVClient([member.url]) as client:
+            events = client.watch()
+            await anext(events)
+            waiting = asyncio.ensure_future(anext(events))
+            await client.get("a")
+        with pytest.raises(RuntimeError, match="closed"):
+            await waiting
+
+
+async def test_watches_that_begin_among_writes_get_each_later_write_once(
+    services: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(watch, "_CONFIRM_SECONDS", 0.005)
+
+    async def follow() -> list[int]:
+        async with aclosing(client.watch()) as events:
+            seen = [(await anext(events)).index]
+            begun.append(seen[0])
+            while (event := await anext(events)).type != "delete":
+                seen.append(event.index)
+            return seen
+
+    begun: list[int] = []
+    async with services() as (member,), KVClient([member.url]) as client:
+        followers: list[asyncio.Task[list[int]]] = []
+        written: list[int] = []
+        while len(begun) < 10:
+            await client.put("a", b"")
+            written.append(member.node.raft.applied_index)
+            if len(followers) < 10:
+                followers.append(asyncio.create_task(follow()))
+        await client.delete("a")
+        for seen in await asyncio.gather(*followers):
+            assert seen == written[written.index(seen[0]) :]

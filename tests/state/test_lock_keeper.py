@@ -18,7 +18,7 @@ from rafthttp import (
     ShutdownError,
     TimedOutError,
 )
-from rafthttp.state.locks import Claim
+from rafthttp.state.locks import Claim, Locks
 
 
 def claims(node: Node[Empty], name: str = "x") -> list[Claim]:
@@ -151,3 +151,49 @@ async def test_wrong_uses_of_a_lock_say_what_to_do() -> None:
     async with Node(EmptyFSM()) as plain:
         with pytest.raises(TypeError, match="locks need a StateMachine"):
             plain.lock("x")
+
+
+async def test_a_lock_counts_as_lost_after_its_block() -> None:
+    """A thread that the block has started may still ask."""
+    async with Node(Empty) as node:
+        async with node.lock("x") as lock:
+            assert not lock.lost
+        assert lock.lost
+
+
+async def test_a_lock_that_was_given_back_can_be_taken_without_waiting(tmp_path: Path) -> None:
+    async with TypedNodes(tmp_path, Empty, 2) as nodes:
+        for number, timeout in ((0, None), (0, 0), (1, 0), (0, 0), (1, 0)):
+            async with nodes.running[number].lock("x", timeout=timeout):
+                pass
+
+
+async def test_exactly_one_of_many_attempts_gets_a_free_lock() -> None:
+    refused: list[Exception] = []
+
+    async def attempt() -> None:
+        try:
+            async with node.lock("x", timeout=0):
+                await until(lambda: len(refused) == 4)
+        except TimedOutError as error:
+            refused.append(error)
+
+    async with Node(Empty) as node:
+        await asyncio.gather(*(attempt() for _ in range(5)))
+    assert len(refused) == 4
+
+
+async def test_a_waiter_whose_claim_was_removed_goes_to_the_end_of_the_queue() -> None:
+    held: list[Lock] = []
+    async with Node(Empty) as node, asyncio.TaskGroup() as group:
+        assert node._cluster is not None
+        async with node.lock("x", ttl=600):
+            waiters = [group.create_task(hold(node, held, ttl=600)) for _ in range(2)]
+            await has_claims(node, 3)
+            holder, removed, last = (claim.request for claim in claims(node))
+            await node._cluster.call_within(60, Locks.release, "x", removed)
+            await until(lambda: [one.request for one in claims(node)] == [holder, last, removed])
+            assert not held
+        await until(lambda: len(held) == 1)
+        for waiter in waiters:
+            waiter.cancel()

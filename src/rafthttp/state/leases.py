@@ -40,7 +40,7 @@ class Lease:
         valid_until: until when the process may rely on the claim.
         is_first: whether the claim was seen as the first in its queue. It remains the first until
             it is removed.
-        is_removed: whether the claim was removed.
+        is_removed: whether the claim was removed, or given up.
         was_seen: whether the claim was in this process's copy of the state, which may be behind.
     """
 
@@ -104,6 +104,7 @@ class Leases:
 
     def drop(self, lease: Lease) -> None:
         """Forget a claim that was given up or lost."""
+        lease.is_removed = True
         self._own.pop(lease.fence, None)
 
     def due(self, now: float) -> list[int]:

@@ -113,7 +113,8 @@ class LockKeeper:
         self._owner = owner
         self._timeout = timeout
         self._blocks: set[LockBlock] = set()
-        self._releases: set[asyncio.Task[None]] = set()
+        self._releases: dict[asyncio.Task[None], str] = {}
+        """With the names of their locks."""
         self._removing: set[Abandoned] = set()
         self._has_changed = asyncio.Event()
         """Wakes up `run` for a new claim, and `close` when a block ends."""
@@ -127,6 +128,8 @@ class LockKeeper:
         Raises:
             RaftError: the lock was not taken.
         """
+        if block.timeout == 0:
+            await self.wait_released(block.name)
         deadline = math.inf
         while True:
             lease = await self._acquire(block)
@@ -154,8 +157,13 @@ class LockKeeper:
         if self.is_closed:
             self._has_changed.set()
         release = asyncio.create_task(self._release(block))
-        self._releases.add(release)
-        release.add_done_callback(self._releases.discard)
+        self._releases[release] = block.name
+        release.add_done_callback(self._releases.pop)
+
+    async def wait_released(self, name: str) -> None:
+        """Wait for the releases of a lock that are under way, for at most the time of a command."""
+        if releases := [task for task, lock in self._releases.items() if lock == name]:
+            await asyncio.wait(releases, timeout=self._timeout)
 
     async def run(self) -> None:
         """Renew claims, and remove those that other processes have abandoned, until cancelled."""
@@ -306,6 +314,9 @@ class LockBlock(AbstractAsyncContextManager[Lock]):
             kind = None if kind is asyncio.CancelledError else kind
         if is_lost and kind is None:
             raise LockLostError(self._why_lost()) from None
+        # The same code in another process would not wait for the release.
+        if self.timeout == 0 and not is_lost and kind is not asyncio.CancelledError:
+            await self._keeper.wait_released(self.name)
 
     def check(self, now: float) -> float:
         """Cancel the block if its lock is lost. Otherwise return the seconds that are left."""

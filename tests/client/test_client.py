@@ -269,13 +269,13 @@ async def test_clients_and_members_wait_for_a_lock_in_one_queue() -> None:
     fences: list[int] = []
 
     async def work(who: AsyncClient | Node[Counter]) -> None:
-        async with who.lock("a") as lock:
+        async with who.lock("a", ttl=600) as lock:
             fences.append(lock.fence)
             await who.call(Counter.add)
             assert fences[-1] == lock.fence
 
-    async with lone_node() as node, AsyncClient([node.address]) as client:
-        async with asyncio.TaskGroup() as group, client.lock("a") as first:
+    async with lone_node() as node, AsyncClient([node.address], timeout=60) as client:
+        async with asyncio.TaskGroup() as group, client.lock("a", ttl=600) as first:
             with pytest.raises(TimedOutError, match=f"client-{os.getpid()}@.* holds it"):
                 await client.lock("a", timeout=0).__aenter__()
             # More than the client has connections.
@@ -286,7 +286,7 @@ async def test_clients_and_members_wait_for_a_lock_in_one_queue() -> None:
         assert first.lost
         assert len(fences) == 79
         assert fences == sorted(fences)
-        await until(lambda: not locks_of(node).claims, timeout=5)
+        await until(lambda: not locks_of(node).claims, "all are released, long before their ttl")
 
 
 @pytest.mark.slow

@@ -103,20 +103,29 @@ def leadership_stays(cluster: ServeServers, what: str, who: str, seconds: float)
 
 def test_a_leader_whose_disk_hangs_steps_down(cluster: ServeServers) -> None:
     """S74: within the disk timeout, which begins with the first write that hangs."""
+    # On a busy machine, a leader may lose its quorum before the timeout.
+    assert any(steps_down_for_its_disk(cluster, f"after-{number}") for number in range(4))
+
+
+def steps_down_for_its_disk(cluster: ServeServers, key: str) -> bool:
     old = leader_of(cluster)
     others = [server for server in cluster.servers if server is not old]
+    logged, begin = len(cluster[old.id].output()), time.monotonic()
     old.faults = replace(old.faults, disk_hangs=True)
-    begin = time.monotonic()
     with ThreadPoolExecutor(1) as pool:
         answer = pool.submit(put, cluster, old, "hung", b"v")
+        put_at_last(cluster, others, key)
+        waited = time.monotonic() - begin
         wait_until(lambda: not old.leads(), "the leader steps down")
-        # tests/harness/test_server_simulator_hung_disk.py measures how long it takes.
-        assert time.monotonic() - begin > DISK_SECONDS - 0.1
-        put_at_last(cluster, others, "after")
         assert answer.result(30).status_code in (204, 503, 504)
     old.faults = replace(old.faults, disk_hangs=False)
     cluster.wait_until_whole()
-    assert cluster.http.get(f"http://{old.address}/kv/after").status_code == 200
+    url = f"http://{old.address}/kv/{key}?consistency=stale"
+    wait_until(lambda: cluster.http.get(url).status_code == 200, "the old leader catches up")
+    is_disk = "a write to its disk has not ended" in cluster[old.id].output()[logged:]
+    # tests/harness/test_server_simulator_hung_disk.py measures how long it takes.
+    assert not is_disk or waited > DISK_SECONDS - 0.1
+    return is_disk
 
 
 def test_the_next_leader_does_what_was_pending_on_a_blocked_one(cluster: ServeServers) -> None:

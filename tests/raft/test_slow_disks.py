@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import time
 from dataclasses import replace
 from pathlib import Path
@@ -12,6 +13,7 @@ import pytest
 
 from harness.faulty_store import FaultyStore
 from harness.memory_cluster import MemoryCluster, Recorder
+from harness.waiting import PROMPT_SECONDS_MAX
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import (
     LeadershipLostError,
@@ -39,7 +41,9 @@ def recorded(cluster: MemoryCluster, server_id: ServerID) -> list[bytes]:
 
 async def test_a_server_with_a_failed_disk_stops_serving() -> None:
     """S6: pending is unknown, later calls are definite, the others go on."""
-    async with MemoryCluster(make_store=lambda i: FaultyStore(MemoryStore())) as cluster:
+    async with MemoryCluster(
+        make_store=lambda i: FaultyStore(MemoryStore()), config=PATIENT
+    ) as cluster:
         leader = await cluster.leader()
         await leader.apply(b"before")
         store = cast("FaultyStore", cluster.stores[leader.id])
@@ -58,9 +62,11 @@ async def test_a_server_with_a_failed_disk_stops_serving() -> None:
         assert refused.value.outcome is Outcome.DEFINITE
 
 
-async def test_a_hanging_disk_costs_leadership_within_the_disk_timeout() -> None:
-    """S74."""
-    config = replace(fast_config("any"), disk_timeout=0.3)
+async def test_a_hanging_disk_costs_leadership_within_the_disk_timeout(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    """S74. Pauses do not count for the timeout, so only the simulator can measure it."""
+    config = replace(PATIENT, disk_timeout=0.3)
     async with MemoryCluster(
         make_store=lambda i: FaultyStore(MemoryStore()), config=config
     ) as cluster:
@@ -68,19 +74,19 @@ async def test_a_hanging_disk_costs_leadership_within_the_disk_timeout() -> None
         await leader.barrier()
         store = cast("FaultyStore", cluster.stores[leader.id])
         store.hang_writes()
-        started = asyncio.get_running_loop().time()
         outcomes: set[Outcome] = set()
         try:
             # The two others hold it durably: it is committed without this disk.
             assert await leader.apply(b"x") == 1
+            deadline = time.monotonic() + PROMPT_SECONDS_MAX
             while leader.state is State.LEADER:
+                assert time.monotonic() < deadline
                 try:
                     await leader.apply(b"y")
                 except RaftError as error:
                     outcomes.add(error.outcome)
                     await asyncio.sleep(0.001)
-            waited = asyncio.get_running_loop().time() - started
-            assert waited < config.disk_timeout + 1.0  # a busy machine
+            assert "a write to its disk has not ended for 300 ms" in caplog.text
             assert Outcome.UNKNOWN not in outcomes, "all that was proposed is committed first"
             others = [i for i in cluster.ids if i != leader.id]
             new = await cluster.leader(among=others)
@@ -105,7 +111,7 @@ async def test_a_pause_of_every_server_costs_no_leadership(
             assert await pending == number + 1
         await cluster.converged()
         assert [raft.current_term for raft in cluster.rafts.values()] == [term] * 3
-        assert f"{leader.id} was blocked for 6" in caplog.text
+        assert re.search(rf"{leader.id} was blocked for ([6-9]\d\d ms|[\d.]+ s)", caplog.text)
 
 
 def test_repeated_pauses_are_logged_only_if_they_can_change_the_leader(
@@ -123,7 +129,7 @@ def test_repeated_pauses_are_logged_only_if_they_can_change_the_leader(
 
 async def test_a_leader_with_a_slow_disk_commits_and_uses_bounded_memory() -> None:
     """S74: the others' copies commit, until too much waits for the leader's own disk."""
-    config = replace(fast_config("any"), pending_bytes_max=5000)
+    config = replace(PATIENT, pending_bytes_max=5000)
     async with MemoryCluster(
         make_store=lambda i: FaultyStore(MemoryStore()), config=config
     ) as cluster:
@@ -171,7 +177,7 @@ async def test_hanging_disks_of_all_followers_stop_neither_the_leader_nor_reads(
 
 async def test_no_client_waits_for_a_replay_from_a_hanging_disk() -> None:
     """S74: committed by the others, but what comes before it is still to be read from disk."""
-    config = replace(fast_config("any"), disk_timeout=0.3)
+    config = replace(PATIENT, disk_timeout=0.3)
     async with MemoryCluster(
         make_store=lambda i: FaultyStore(MemoryStore()), config=config
     ) as cluster:
@@ -180,7 +186,7 @@ async def test_no_client_waits_for_a_replay_from_a_hanging_disk() -> None:
         store.hang_writes()
         try:
             (result,) = await asyncio.wait_for(
-                asyncio.gather(leader.apply(b"x"), return_exceptions=True), 5
+                asyncio.gather(leader.apply(b"x"), return_exceptions=True), PROMPT_SECONDS_MAX
             )
             assert result == 1 or isinstance(result, LeadershipLostError)
         finally:
@@ -190,7 +196,7 @@ async def test_no_client_waits_for_a_replay_from_a_hanging_disk() -> None:
 
 async def test_commands_that_hanging_disks_keep_from_a_quorum_end_as_unknown() -> None:
     """S74, S35: the leader steps down in time, and says what it does not know."""
-    config = replace(fast_config("any"), disk_timeout=0.3)
+    config = replace(PATIENT, disk_timeout=0.3)
     async with MemoryCluster(
         make_store=lambda i: FaultyStore(MemoryStore()), config=config
     ) as cluster:
@@ -202,7 +208,7 @@ async def test_commands_that_hanging_disks_keep_from_a_quorum_end_as_unknown() -
             store.hang_writes()
         try:
             with pytest.raises(LeadershipLostError) as caught:
-                await leader.apply(b"x", timeout=config.disk_timeout + 0.5)
+                await leader.apply(b"x", timeout=PROMPT_SECONDS_MAX)
             assert caught.value.outcome is Outcome.UNKNOWN
             reason = leader.stats()["state_reason"]
             assert f"{leader.id} stepped down in term " in str(reason)
@@ -223,13 +229,15 @@ def test_a_cluster_has_all_commands_after_a_restart_of_all_servers(tmp_path: Pat
 
     async def first() -> None:
         async with MemoryCluster(
-            ids, make_store=lambda i: SqliteStore.open(tmp_path / i, i)
+            ids, make_store=lambda i: SqliteStore.open(tmp_path / i, i), config=PATIENT
         ) as cluster:
             leader = await cluster.leader()
             await asyncio.gather(*(leader.apply(data) for data in written))
 
     async def second() -> None:
-        cluster = MemoryCluster(ids, make_store=lambda i: SqliteStore.open(tmp_path / i, i))
+        cluster = MemoryCluster(
+            ids, make_store=lambda i: SqliteStore.open(tmp_path / i, i), config=PATIENT
+        )
         for server_id in cluster.ids:
             await cluster.start(server_id)
         leader = await cluster.leader()

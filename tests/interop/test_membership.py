@@ -117,3 +117,16 @@ def test_a_removed_leader_steps_down(make_cluster: ClusterFactory, shape: str) -
     cluster.apply(command("after"))
     assert cluster.wait_converged()["applied"] == 2
     cluster.assert_logs_equal()
+
+
+def test_a_member_in_go_is_refused_unless_its_network_is_trusted(
+    make_cluster: ClusterFactory,
+) -> None:
+    cluster = make_cluster("pp", python={"trust": "192.0.2.0/24"})
+    leader = cluster.start_all()
+    member = cluster.add("g")
+    member.start()
+    member.wait_serving()
+    with pytest.raises(RefusedError, match=r"40[13]"):
+        member.post("join", via=leader.address)
+    assert member.id not in leader.servers()

@@ -186,12 +186,12 @@ async def test_exactly_one_of_many_attempts_gets_a_free_lock() -> None:
 async def test_a_waiter_whose_claim_was_removed_goes_to_the_end_of_the_queue() -> None:
     held: list[Lock] = []
     async with Node(Empty) as node, asyncio.TaskGroup() as group:
-        assert node._cluster is not None
+        assert node._typed is not None
         async with node.lock("x", ttl=600):
             waiters = [group.create_task(hold(node, held, ttl=600)) for _ in range(2)]
             await has_claims(node, 3)
             holder, removed, last = (claim.request for claim in claims(node))
-            await node._cluster.call_within(60, Locks.release, "x", removed)
+            await node._typed.cluster.call_within(60, Locks.release, "x", removed)
             await until(lambda: [one.request for one in claims(node)] == [holder, last, removed])
             assert not held
         await until(lambda: len(held) == 1)

@@ -8,13 +8,10 @@ from __future__ import annotations
 
 import hashlib
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Any, TypeAlias
 
-import msgspec
-
-from rafthttp.state.shapes import Shape, first_difference
-
-_ENCODER: Final = msgspec.msgpack.Encoder(order="deterministic")
+from rafthttp.state.shapes import Shape, first_difference, is_dict, is_list
+from rafthttp.state.values import ENCODER
 
 
 @dataclass
@@ -57,4 +54,15 @@ Schemas: TypeAlias = dict[str, Schema]
 
 def digest(schemas: Schemas) -> bytes:
     """Return 16 bytes that are equal if the schemas are."""
-    return hashlib.sha256(_ENCODER.encode(schemas)).digest()[:16]
+    ordered = {
+        prefix: Schema(one.version, _sorted(one.fields), _sorted(one.commands))
+        for prefix, one in sorted(schemas.items())
+    }
+    return hashlib.sha256(ENCODER.encode(ordered)).digest()[:16]
+
+
+def _sorted(value: object) -> Any:
+    """Sort all dictionaries. msgspec only sorts text keys, and a default may have others."""
+    if is_dict(value):
+        return {key: _sorted(value[key]) for key in sorted(value, key=str)}
+    return [_sorted(item) for item in value] if is_list(value) else value

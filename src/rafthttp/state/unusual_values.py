@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
 from types import NoneType, UnionType
-from typing import Annotated, Any, Final, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, ClassVar, Final, Union, get_args, get_origin, get_type_hints
 
 import msgpack
 import msgspec
@@ -80,7 +80,7 @@ def _extension(code: int, data: bytes) -> Any:
 class _Key(dict[Any, Any]):
     """The fields of an object that is the key of a dictionary."""
 
-    __hash__: Any = object.__hash__
+    __hash__: ClassVar[Any] = object.__hash__
 
 
 def _hashable(key: object) -> object:

@@ -9,7 +9,8 @@ import pytest
 from rafthttp import Outcome, State
 from rafthttp.kv import client as client_module
 from rafthttp.kv.client import KVClient, ServiceError
-from rafthttp.kv.model import BadRequestError, Consistency, KeyInfo
+from rafthttp.kv.consistency import Consistency
+from rafthttp.kv.model import BadRequestError, KeyInfo
 
 
 class Stub:

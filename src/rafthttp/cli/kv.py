@@ -24,7 +24,7 @@ from rafthttp.cli.options import (
 from rafthttp.cli.output import CommandFailedError, ExitCode
 from rafthttp.cli.plain import DEFAULT_URL, read_token
 from rafthttp.kv.client import KVClient, ServiceError
-from rafthttp.kv.model import Consistency
+from rafthttp.kv.consistency import Consistency
 
 app: Final = typer.Typer(help="Read and write keys.", no_args_is_help=True)
 

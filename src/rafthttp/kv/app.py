@@ -22,7 +22,8 @@ from rafthttp import Node
 from rafthttp.admin.access import Guard, JSONLine, Network
 from rafthttp.admin.app import PROBES, admin_routes
 from rafthttp.http import Tokens
-from rafthttp.kv.keys import Keys, accepts_stale
+from rafthttp.kv.consistency import read_state
+from rafthttp.kv.keys import Keys
 from rafthttp.kv.model import BadRequestError
 from rafthttp.kv.openapi import DESCRIPTION
 from rafthttp.kv.refusals import REFUSED, refusal
@@ -98,7 +99,7 @@ async def _list_or_watch(node: Node[KeyValues], watches: Watches, request: Reque
         after = _number("Last-Event-ID", last, 0, 2**64 - 1) if last else None
         return partial(watches.serve, prefix, after)
     limit = _number("limit", query.get("limit", str(LIST_LIMIT_DEFAULT)), 1, LIST_LIMIT_MAX)
-    state = node.state if accepts_stale(request.scope) else await node.read()
+    state = await read_state(node, request.scope["query_string"])
     found = state.page(prefix, query.get("after", ""), limit + 1)
     keys = [{"key": info.key, "size": info.size} for info in found[:limit]]
     following = keys[-1]["key"] if len(found) > limit else None

@@ -22,8 +22,9 @@ import httpx
 from rafthttp import ClientSession, Outcome, SessionRequest
 from rafthttp.kv import answers
 from rafthttp.kv.answers import IdRefusedError, ServiceError
+from rafthttp.kv.consistency import Consistency
 from rafthttp.kv.idempotency import HEADER, render
-from rafthttp.kv.model import Consistency, Event, KeyInfo, check_key, etag
+from rafthttp.kv.model import Event, KeyInfo, check_key, etag
 
 __all__ = ["KVClient", "ServiceError", "etag"]
 

@@ -11,16 +11,14 @@ from collections.abc import Awaitable, Callable
 from typing import Final, TypeAlias
 from urllib.parse import unquote_to_bytes
 
-from starlette.datastructures import QueryParams
-
 from rafthttp import Node
 from rafthttp.admin.access import CLIENT, App, Receive, Scope, Send, error_response, route_path
 from rafthttp.kv.bodies import Bodies
+from rafthttp.kv.consistency import read_state
 from rafthttp.kv.idempotency import HEADER, parse
 from rafthttp.kv.model import (
     BadRequestError,
     Condition,
-    Consistency,
     check_key,
     etag,
 )
@@ -70,7 +68,7 @@ class Keys:
                 await self._write(scope, KeyValues.delete, key)
                 status, headers, body = 204, [], b""
             else:
-                state = self._node.state if accepts_stale(scope) else await self._node.read()
+                state = await read_state(self._node, scope["query_string"])
                 status, headers, body = _answer_read(scope, state.values.get(key))
         except REFUSED as error:
             await refusal(error, self._node.leader)(scope, receive, send)
@@ -93,16 +91,6 @@ class Keys:
         if isinstance(request_id, str):
             request_id = f"{scope.get(CLIENT, '')}:{request_id}"  # names have no colon
         return self._node.call_once(request_id, command, *args, condition)
-
-
-def accepts_stale(scope: Scope) -> bool:
-    """Return whether a request to read accepts outdated data, or raise `BadRequestError`."""
-    if not (query := scope["query_string"]):
-        return False
-    consistency = QueryParams(query).get("consistency", Consistency.LINEARIZABLE)
-    if consistency not in list(Consistency):
-        raise BadRequestError(f"consistency must be `{'` or `'.join(Consistency)}`")
-    return consistency == Consistency.STALE
 
 
 def _answer_read(scope: Scope, value: bytes | None) -> _Answer:

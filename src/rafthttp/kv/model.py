@@ -1,10 +1,9 @@
-"""What the key-value service and its client both know: keys, conditions, events, consistencies."""
+"""What the key-value service and its client both know: keys, conditions and events."""
 
 from __future__ import annotations
 
 import hashlib
 from dataclasses import dataclass
-from enum import StrEnum
 from typing import Final, NamedTuple
 
 # Long enough for any path in a file system (PATH_MAX is 4096). Percent-encoded, a key takes up to
@@ -18,16 +17,6 @@ class BadRequestError(ValueError):
 
 class ConditionFailedError(Exception):
     """The present value is not the one that the request expected. Nothing was changed."""
-
-
-class Consistency(StrEnum):
-    """How up to date the result of a read must be."""
-
-    LINEARIZABLE = "linearizable"
-    """The result includes every change that was made before the read."""
-
-    STALE = "stale"
-    """The result is from this node's own state, which may be outdated."""
 
 
 @dataclass(frozen=True, slots=True)

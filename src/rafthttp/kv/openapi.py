@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from rafthttp.kv.model import Consistency
+from rafthttp.kv.consistency import Consistency
 
 _ERROR: Final[dict[str, Any]] = {
     "application/json": {"schema": {"$ref": "#/components/schemas/Error"}}

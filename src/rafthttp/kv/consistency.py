@@ -1,0 +1,41 @@
+"""The consistencies that a read may request, and how a node provides each of them."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable
+from enum import StrEnum
+from typing import TYPE_CHECKING
+from urllib.parse import parse_qsl
+
+from rafthttp.kv.model import BadRequestError
+
+if TYPE_CHECKING:  # the client imports this module, and must not load a server
+    from rafthttp import Node
+    from rafthttp.kv.state import KeyValues
+
+
+class Consistency(StrEnum):
+    """How up to date the result of a read must be."""
+
+    LINEARIZABLE = "linearizable"
+    """The result includes every change that was made before the read."""
+
+    STALE = "stale"
+    """The result is from this node's own state, which may be outdated."""
+
+
+def read_state(node: Node[KeyValues], query: bytes) -> Awaitable[KeyValues]:
+    """Return the state, as up to date as a query string requests; or raise `BadRequestError`."""
+    if not query:
+        return node.read()
+    match dict(parse_qsl(query.decode("latin-1"), keep_blank_values=True)).get("consistency"):
+        case Consistency.LINEARIZABLE | None:
+            return node.read()
+        case Consistency.STALE:
+            return _read_stale(node)
+        case _:
+            raise BadRequestError(f"consistency must be `{'` or `'.join(Consistency)}`")
+
+
+async def _read_stale(node: Node[KeyValues]) -> KeyValues:
+    return node.state

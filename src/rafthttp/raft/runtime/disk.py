@@ -11,6 +11,7 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final, NamedTuple, Protocol, TypeAlias, TypeVar
 
 from rafthttp.raft.runtime import threads
@@ -134,16 +135,7 @@ class ThreadDiskQueue:
     async def call(self, function: Callable[..., _T], *args: Any) -> _T:
         """Run a method of a store on the thread, after the writes submitted so far."""
         future: asyncio.Future[_T] = self._loop.create_future()
-
-        def run() -> None:
-            try:
-                result = function(*args)
-            except BaseException as error:  # noqa: BLE001 - handed to the awaiting caller
-                self._call_loop(threads.set_exception, future, error)
-            else:
-                self._call_loop(threads.set_result, future, result)
-
-        self._jobs.put(run)
+        self._jobs.put(partial(threads.run_for, future, function, args))
         return await future
 
     async def close(self) -> None:
@@ -195,10 +187,12 @@ class ThreadDiskQueue:
         try:
             self._store.write([item.write for item in writes])
         except BaseException as error:  # noqa: BLE001 - the core must learn of every failure
-            self._call_loop(self._on_failed, writes[0].seq, threads.as_exception(error))
+            threads.call_loop(
+                self._loop, self._on_failed, writes[0].seq, threads.as_exception(error)
+            )
         else:
             self.flush_time.observe(time.monotonic() - began)
-            self._call_loop(self._flushed, writes[-1].seq)
+            threads.call_loop(self._loop, self._flushed, writes[-1].seq)
 
     def _flushed(self, seq: int) -> None:
         self._starvation_guard.done(seq)
@@ -222,10 +216,4 @@ class ThreadDiskQueue:
         except BaseException:  # noqa: BLE001 - the top of a thread
             _log.exception("Closing the log store failed. Its completed writes are on disk.")
         if self._closed is not None:
-            self._call_loop(threads.set_result, self._closed, None)
-
-    def _call_loop(self, callback: Callable[..., None], *args: Any) -> None:
-        try:
-            self._loop.call_soon_threadsafe(callback, *args)
-        except RuntimeError:
-            _log.debug("The event loop was closed before the disk had completed its writes.")
+            threads.call_loop(self._loop, threads.set_result, self._closed, None)

@@ -7,12 +7,15 @@ replaces it with jobs in virtual time (`harness.server_simulator`).
 from __future__ import annotations
 
 import asyncio
+import logging
 import queue
 import threading
 from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 
 from rafthttp.raft.errors import describe_error
+
+_log = logging.getLogger("rafthttp.raft")
 
 _T = TypeVar("_T")
 
@@ -55,7 +58,7 @@ def as_exception(error: BaseException) -> Exception:
 
     A future refuses StopIteration, because no coroutine may raise it (PEP 479). A SystemExit or a
     cancellation would end the waiting task or the whole event loop, as if it had been meant for
-    them. And whoever logs an error needs its text.
+    them. The error must also have a text, for the log.
     """
     if isinstance(error, Exception) and not isinstance(error, StopIteration) and _has_text(error):
         return error
@@ -82,3 +85,21 @@ def set_exception(future: asyncio.Future[Any], error: BaseException) -> None:
     """Set the exception of a future on its event loop, unless the caller has given up."""
     if not future.done():
         future.set_exception(as_exception(error))
+
+
+def run_for(future: asyncio.Future[_T], function: Callable[..., _T], args: tuple[Any, ...]) -> None:
+    """Run a function on this thread, and pass its result or its exception to a future."""
+    try:
+        result = function(*args)
+    except BaseException as error:  # noqa: BLE001 - handed to the awaiting caller
+        call_loop(future.get_loop(), set_exception, future, error)
+    else:
+        call_loop(future.get_loop(), set_result, future, result)
+
+
+def call_loop(loop: asyncio.AbstractEventLoop, callback: Callable[..., None], *args: Any) -> None:
+    """Have the event loop call a function, unless the loop is closed."""
+    try:
+        loop.call_soon_threadsafe(callback, *args)
+    except RuntimeError:
+        _log.debug("The event loop was closed before a thread had finished its work.")

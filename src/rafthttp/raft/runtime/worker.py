@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
-from functools import cache
+from functools import cache, partial
 from typing import Any, Final, TypeVar
 
 from rafthttp.raft.runtime import threads
@@ -47,16 +47,7 @@ class Worker:
     def begin(self, function: Callable[..., _T], *args: Any) -> asyncio.Future[_T]:
         """Run a function on the thread, and return its future. Await it, or pass it to `forget`."""
         future: asyncio.Future[_T] = self._loop.create_future()
-
-        def run() -> None:
-            try:
-                result = function(*args)
-            except BaseException as error:  # noqa: BLE001 - handed to the awaiting caller
-                self._call_loop(threads.set_exception, future, error)
-            else:
-                self._call_loop(threads.set_result, future, result)
-
-        self._jobs.put(run)
+        self._jobs.put(partial(threads.run_for, future, function, args))
         return future
 
     def post(self, function: Callable[[], None]) -> None:
@@ -82,16 +73,10 @@ class Worker:
     def _do(self, jobs: list[Callable[[], None] | None]) -> bool:
         for job in jobs:
             if job is None:
-                self._call_loop(threads.set_result, self.ended, None)
+                threads.call_loop(self._loop, threads.set_result, self.ended, None)
                 return False
             job()
         return True
-
-    def _call_loop(self, callback: Callable[..., None], *args: Any) -> None:
-        try:
-            self._loop.call_soon_threadsafe(callback, *args)
-        except RuntimeError:
-            _log.debug("The event loop was closed before the thread had finished.")
 
 
 class Workers:

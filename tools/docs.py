@@ -76,6 +76,8 @@ def add_api_reference() -> None:
         names: list[str] = import_module(package).__all__
         names = sorted(names, key=lambda name: (name != "Node", name.endswith("Error")))
         text = "".join(f"::: {package}.{name}\n\n" for name in names)
+        # Only `Raft.start` calls the constructor.
+        text = text.replace(".Raft\n", ".Raft\n    options: {merge_init_into_class: false}\n")
         (PAGES / "api" / f"{package}.md").write_text(f"# {package}\n\n{text}", "utf-8")
 
 

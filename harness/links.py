@@ -1,8 +1,8 @@
 """Check the transport on slow links and half-open connections, and with peers that hardly read.
 
 Each check runs one real transport in virtual time against a peer that the test plays. The checks
-are tests (tests/raft/transport/test_bad_links.py), and `harness.mutants` proves that they find
-planted bugs.
+are tests (tests/raft/transport/test_network_bad_links.py), and `harness.mutants` proves that they
+find planted bugs.
 """
 
 from __future__ import annotations

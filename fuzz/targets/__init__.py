@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from fuzz.targets.commands import COMMANDS, IDEMPOTENCY_KEY
 from fuzz.targets.disk import CONFIGURATIONS, LOG_RECORDS, LOG_ROWS, STABLE_VALUES
 from fuzz.targets.endpoint import ENDPOINT
 from fuzz.targets.frames import WEBSOCKET_FRAMES
+from fuzz.targets.hostile_commands import COMMANDS, IDEMPOTENCY_KEY
 from fuzz.targets.rpc import RPC_ANSWERS, RPC_REQUESTS
 from fuzz.targets.snapshots import SNAPSHOT_META, SNAPSHOTS
 from fuzz.targets.target import Target

@@ -55,8 +55,8 @@ def panics_stop_every_replica(patch: Patch) -> None:
 _APPLIER: Final = "tests/raft/runtime/test_applier.py"
 
 BUGS: Final = (
-    (failed_transfers_are_definite, "tests/raft/test_leadership_transfer.py"),
-    (children_close_what_they_inherit, "tests/raft/storage/test_fork.py"),
+    (failed_transfers_are_definite, "tests/raft/runtime/test_transfer.py"),
+    (children_close_what_they_inherit, "tests/raft/storage/test_sqlite_fork.py"),
     (
         panics_stop_every_replica,
         f"{_APPLIER}::test_a_panic_of_the_state_machine_is_the_result_of_its_command",

@@ -84,7 +84,7 @@ def _check_replaceable(path: Path, new: BackupInfo) -> None:
 @contextmanager
 def _replacing(path: Path) -> Generator[BinaryIO]:
     """Yield a file that only this user can read. It gets its name once all of it is on disk."""
-    # With a link, whoever can write to the directory would choose the file that is replaced.
+    # With a link, any user who can write to the directory could choose the replaced file.
     if path.is_symlink() or (path.exists() and not path.is_file()):
         raise CommandFailedError(f"{path} is not a regular file")
     descriptor, partial = tempfile.mkstemp(".partial", f"{path.name}.", path.parent)

@@ -578,7 +578,7 @@ class Node(Generic[M]):
         return NodeCollector(lambda: self._runner.running)
 
     async def probe(self, request: Request) -> Response:
-        """Answer `GET …/healthz` and `GET …/readyz`; see `answer_probe`."""
+        """Answer `GET …/healthz` and `GET …/readyz`, for adapters to web servers."""
         return await answer_probe(
             request.path, self._runner.running, self._runner.why_not_running()
         )

@@ -141,7 +141,7 @@ class Configuration:
 
     @property
     def quorum_size(self) -> int:
-        """The smallest majority of the voters: 2 of 3, 3 of 4 (S24)."""
+        """The smallest majority of the voters: 2 of 3, 3 of 4."""
         return len(self.voters) // 2 + 1
 
     def with_server(self, server: Server) -> Configuration:

@@ -33,7 +33,7 @@ _PAUSE_SECONDS_MAX: Final = 60.0
 """The longest pause. A job that ran for longer before it failed begins again with the shortest."""
 
 _SLEEP_SECONDS_MAX: Final = 60.0
-"""How long to sleep before reading the clock again, which somebody may have set meanwhile."""
+"""How long to sleep before reading the clock again, which may have been set meanwhile."""
 
 _STOP_SECONDS_MAX: Final = 5.0
 """How long a stop waits for jobs that were cancelled."""

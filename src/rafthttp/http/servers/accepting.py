@@ -1,6 +1,6 @@
 """Accept connections, and keep enough file descriptors for the node itself.
 
-A connection costs whoever opens it nothing, and this process a file descriptor. Without a limit, a
+A connection costs its client nothing, and this process a file descriptor. Without a limit, a
 stranger could take all of them, and the node could neither serve clients nor open its files.
 """
 

@@ -32,7 +32,7 @@ from rafthttp.raft.wire.records import (
 _log = logging.getLogger("rafthttp.raft")
 
 # hashicorp/raft's reply to an unknown RPC. An old server that does not know RequestPreVote sends
-# it, and the pre-vote then counts as granted.
+# it, and the pre-vote then counts as granted. Go sends no code, and compares this text itself.
 _UNKNOWN_RPC: Final = "unexpected command"
 
 

@@ -34,7 +34,7 @@ class LogStore(Protocol):
         ...
 
     def set(self, values: Mapping[bytes, bytes | None]) -> None:
-        """Write all of these values or none. They are on disk when the call returns (S2).
+        """Write all of these values or none. They are on disk when the call returns.
 
         Args:
             values: The new values by key; None deletes a key.

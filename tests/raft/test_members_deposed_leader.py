@@ -15,6 +15,7 @@ import pytest
 from harness.memory_cluster import MemoryCluster
 from harness.waiting import until
 from rafthttp.http.membership import ChangeKind, ChangeRequest, handle_change_requests
+from rafthttp.raft.config import Config
 from rafthttp.raft.errors import NotLeaderError, Outcome, RaftError, TimedOutError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.types import ServerID, State
@@ -26,6 +27,18 @@ N2, N3, N4 = (ServerID(f"n{number}") for number in (2, 3, 4))
 PATIENT = replace(
     fast_config("any"), heartbeat_timeout=60.0, election_timeout=60.0, leader_lease_timeout=60.0
 )
+# On a busy machine, every attempt of that fast failover may fail. Then this timeout takes over.
+SUCCESSOR_SECONDS = 3.0
+
+
+class PatientLeader(MemoryCluster):
+    """Only n1 has the long lease, which would forbid shorter timeouts."""
+
+    def config(self, server_id: ServerID) -> Config:
+        config = super().config(server_id)
+        return (
+            config if server_id == "n1" else replace(config, leader_lease_timeout=SUCCESSOR_SECONDS)
+        )
 
 
 @dataclass
@@ -39,7 +52,7 @@ class Deposed:
 
 @asynccontextmanager
 async def deposed() -> AsyncGenerator[Deposed]:
-    async with MemoryCluster(1, config=PATIENT) as cluster:
+    async with PatientLeader(1, config=PATIENT) as cluster:
         old = await cluster.leader()
         for other in (N2, N3):
             await cluster.start(other)
@@ -47,6 +60,14 @@ async def deposed() -> AsyncGenerator[Deposed]:
         await cluster.converged()
         await cluster.start(N4)
         cluster.disconnect(old.id)
+        for raft in (cluster.rafts[N2], cluster.rafts[N3]):
+            raft.reload_config(
+                replace(
+                    raft.reloadable_config(),
+                    heartbeat_timeout=SUCCESSOR_SECONDS,
+                    election_timeout=SUCCESSOR_SECONDS,
+                )
+            )
         new = await cluster.leader(among=[N2, N3])
         await new.add_voter(N4, cluster.address(N4))
         assert old.state is State.LEADER

@@ -109,6 +109,8 @@ async def test_a_pause_of_every_server_costs_no_leadership(
             await asyncio.sleep(0)
             time.sleep(0.6)  # noqa: ASYNC251 - that is the pause
             assert await pending == number + 1
+            # The timers leave out at most three times as long as a server ran (`core.pauses`).
+            await asyncio.sleep(0.2)
         await cluster.converged()
         assert [raft.current_term for raft in cluster.rafts.values()] == [term] * 3
         assert re.search(rf"{leader.id} was blocked for ([6-9]\d\d ms|[\d.]+ s)", caplog.text)

@@ -25,7 +25,7 @@ LEADER = Leader(ServerID("n1"), ServerAddress("127.0.0.1:1"))
     [
         (405, ForwardRefusedError, Outcome.DEFINITE),
         (401, ForwardRefusedError, Outcome.DEFINITE),
-        (409, UnknownLeaderError, Outcome.DEFINITE),
+        (409, ForwardError, Outcome.UNKNOWN),  # a proxy has sent the request twice
         (413, EntryTooLargeError, Outcome.DEFINITE),
         (503, ForwardError, Outcome.UNKNOWN),
         (500, ForwardError, Outcome.UNKNOWN),
@@ -44,9 +44,10 @@ def test_a_status_has_one_error_and_one_outcome(
         assert caught.value.leader == LEADER
 
 
-def test_a_503_is_definite_only_if_the_member_itself_sent_it() -> None:
+@pytest.mark.parametrize("status", [409, 503])
+def test_a_refusal_is_definite_only_if_the_member_says_so(status: int) -> None:
     with pytest.raises(UnknownLeaderError) as caught:
-        raise_for_status(LEADER, 503, "closing", nothing_done=True)
+        raise_for_status(LEADER, status, "closing", nothing_done=True)
     assert caught.value.outcome is Outcome.DEFINITE
     with pytest.raises(ForwardError):
         raise_for_status(LEADER, 502, "a proxy's", nothing_done=True)

@@ -140,7 +140,8 @@ def raise_for_status(
         status: of its response, or of a proxy's.
         text: the body of the response.
         nothing_done: whether the response says so in its header. Without it, a 503 may come from a
-            proxy whose connection to the leader broke after it had passed on the request.
+            proxy whose connection to the leader broke after it had passed on the request. A 409
+            then means that a proxy sent the request twice, and the leader took the first one.
 
     Raises:
         RaftError: definite if the leader refused before it looked at the body.
@@ -153,7 +154,7 @@ def raise_for_status(
         )
     if status in {400, 401, 403, 404, 411, 415, 426}:
         raise ForwardRefusedError(refused, leader=leader)
-    if status == 409:
+    if status == 409 and nothing_done:
         # A member of another cluster has got the leader's address, as happens when containers are
         # replaced. It has looked at no command, and another leader will be known soon.
         raise UnknownLeaderError(refused)

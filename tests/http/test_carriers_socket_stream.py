@@ -98,7 +98,8 @@ async def test_a_stream_that_ended_before_its_start_delivers_everything(
 
 async def test_a_rewound_stream_starts_again_with_the_leftover(on_loop: ServerKind) -> None:
     one, two = await connected_pair()
-    first = RecordingReceiver(two)
+    first = RecordingReceiver()
+    two.start_handshake(first)
     one.write(b"handshake")
     await first.until_data(b"handshake")
     two.rewind(b"left")
@@ -114,7 +115,8 @@ async def test_a_rewound_stream_starts_again_with_the_leftover(on_loop: ServerKi
 
 async def test_a_rewound_stream_reports_a_lost_connection(on_loop: ServerKind) -> None:
     one, two = await connected_pair()
-    first = RecordingReceiver(two)
+    first = RecordingReceiver()
+    two.start_handshake(first)
     one.close()
     await first.until_ended()
     two.rewind(b"leftover")
@@ -230,7 +232,8 @@ async def test_a_connection_that_closes_before_it_is_probed_logs_no_error(
     two.abort()
     await at_one.until_ended()
     await asyncio.sleep(0)  # uvloop closes the socket in the iteration after
-    one._keep_alive()
+    one.keep_alive()
+    await asyncio.sleep(0)
     assert one.sent_bytes >= 0
     assert not caplog.records
 

@@ -13,9 +13,9 @@ from harness.waiting import until
 from rafthttp.http import bodies
 from rafthttp.http.dial import dial_tcp
 from rafthttp.http.handler import ForwardRequest, Handler
-from rafthttp.http.identity import Role
 from rafthttp.http.layer import Layer
 from rafthttp.http.messages import ForwardResponse
+from rafthttp.http.roles import Role
 from rafthttp.raft.errors import (
     RequestRefusedError,
 )

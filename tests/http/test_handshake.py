@@ -11,13 +11,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from rafthttp.http.handshake import (
-    HEAD_SIZE_BYTES_MAX,
     RAFT_PROTOCOL,
     ClientHandshake,
     check_upgrade,
     printable,
     switching_protocols,
 )
+from rafthttp.http.heads import HEAD_SIZE_BYTES_MAX
 from rafthttp.http.messages import Headers, Request, text_response
 from rafthttp.http.servers.standalone import ServerConnection
 from rafthttp.raft.errors import HandshakeError, RequestRefusedError

@@ -9,8 +9,9 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from rafthttp.http import identity
-from rafthttp.http.identity import NOBODY, Freshness, Identity, Role, role_key
+from rafthttp.http.identity import NOBODY, Freshness, Identity
 from rafthttp.http.messages import Headers
+from rafthttp.http.roles import Role, role_key
 from rafthttp.http.signatures import Signature, signature_of
 from rafthttp.raft.errors import ConfigError
 
@@ -111,13 +112,13 @@ def test_members_recognise_the_keys_of_others_for_each_of_their_secrets(role: Ro
         fields = client.sign_request(NOBODY, "GET", "")
         request = n1.check_request("GET", "", Headers(fields))
         assert request is not None
-        assert n1.role(request) is role, "whatever it calls itself"
+        assert request.key.role is role, "whatever it calls itself"
         assert secret not in repr(request)
         assert role_key(secret, role) not in repr(request)
         answer = Headers(n1.sign_response(request, 200))
         assert client.check_response(200, signature_of(fields), answer) is not None
         assert n2.check_response(200, signature_of(fields), answer) is None, "not a member's"
-    assert n1.role(sent(n2, n1)) is Role.MEMBER
+    assert sent(n2, n1).key.role is Role.MEMBER
     forgotten = Identity("app", [role_key(SECRET, role)]).sign_request(n2.run_id, "GET", "")
     assert n2.check_request("GET", "", Headers(forgotten)) is None
 

@@ -20,9 +20,10 @@ from harness.servers.websocket_servers import served
 from harness.waiting import until
 from rafthttp.http.dial import dial_tcp
 from rafthttp.http.handler import ForwardRequest, ForwardResponse, Handler
-from rafthttp.http.identity import Identity, Role, role_key
+from rafthttp.http.identity import Identity
 from rafthttp.http.layer import Layer
 from rafthttp.http.messages import Request, Response
+from rafthttp.http.roles import Role, role_key
 from rafthttp.http.servers.standalone import Listener
 from rafthttp.http.signatures import digest
 from rafthttp.raft.errors import ForwardError, MembershipError, Outcome, PeerUnreachableError

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import base64
+import hmac
+
 import pytest
 
 from rafthttp.http import signatures
 from rafthttp.http.messages import Headers
+from rafthttp.http.signatures import Key
 
-SECRET = b"correct-horse-battery-staple-2026"
+SECRET = Key("correct-horse-battery-staple-2026")
+OTHER = Key("the-new-secret-after-a-rotation-0")
 CLUSTER = ("Raft-Cluster-Id", "7d1f0c52")
 REQUEST = (
     CLUSTER,
@@ -52,7 +57,7 @@ def test_a_response_is_signed_as_in_the_vector() -> None:
 
 
 def test_a_valid_signature_proves_the_sender_and_the_signed_fields_only() -> None:
-    secrets = [b"the-new-secret-after-a-rotation-0", SECRET]
+    secrets = [OTHER, SECRET]
     headers = Headers([*REQUEST, ("Raft-Outcome", "definite"), ("X-Other", "1")])
     proof = signatures.check_request(secrets, "PUT", "op=apply", headers)
     assert proof is not None
@@ -105,10 +110,18 @@ def test_a_response_to_another_request_or_with_another_secret_is_not_valid() -> 
     other = REQUEST_SIGNATURE.replace("K", "L")
     assert signatures.check_response([SECRET], 200, other, headers) is None
     assert signatures.check_response([SECRET], 503, REQUEST_SIGNATURE, headers) is None
-    assert signatures.check_response([SECRET[::-1]], 200, REQUEST_SIGNATURE, headers) is None
+    assert signatures.check_response([OTHER], 200, REQUEST_SIGNATURE, headers) is None
 
 
 def test_a_request_cannot_leave_out_what_must_be_signed() -> None:
     """A signature over fewer parts is valid by the RFC; here it proves nothing."""
-    signed = signatures._sign(SECRET, "n1", "a.b.1", ('"@method"', '"@method": PUT\n'), ())
+    signed = signatures._sign(SECRET, "n1", "a.b.1", '"@method"', '"@method": PUT\n', ())
     assert signatures.check_request([SECRET], "PUT", "op=apply", Headers(signed)) is None
+
+
+@pytest.mark.parametrize("secret", ["a" * 32, "b" * 63, "c" * 64, "d" * 65, "é" * 33, "f" * 500])
+def test_a_key_of_any_length_signs_as_the_standard_library_does(secret: str) -> None:
+    key = Key(secret)
+    for text in ("", "text", "long" * 100):
+        expected = hmac.digest(secret.encode(), text.encode(), "sha256")
+        assert key.sign(text) == f":{base64.b64encode(expected).decode()}:"

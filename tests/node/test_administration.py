@@ -20,7 +20,7 @@ from rafthttp.http import ForwardRequest, ForwardResponse
 from rafthttp.http.access import token_headers
 from rafthttp.http.administrator import Administrator
 from rafthttp.http.dial import dial_tcp
-from rafthttp.http.identity import Role, role_key
+from rafthttp.http.roles import Role, role_key
 from rafthttp.http.secret_files import new_secret
 from rafthttp.raft.errors import PeerUnreachableError
 

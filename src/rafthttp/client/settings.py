@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from rafthttp.http.access import HeadersFactory
-from rafthttp.http.identity import Role, role_key
+from rafthttp.http.roles import Role, role_key
 from rafthttp.http.secret_files import shared_secret_file
 from rafthttp.http.tls_files import TLSFiles
 from rafthttp.http.validation import parse_address

@@ -18,12 +18,12 @@ from rafthttp.http.dial import dial_tls as dial_tls
 from rafthttp.http.handler import ForwardRequest as ForwardRequest
 from rafthttp.http.handler import ForwardResponse as ForwardResponse
 from rafthttp.http.handler import Handler as Handler
-from rafthttp.http.identity import Role as Role
-from rafthttp.http.identity import role_key as role_key
 from rafthttp.http.layer import Layer as Layer
 from rafthttp.http.membership import ChangeRequest as ChangeRequest
 from rafthttp.http.membership import handle_change_requests as handle_change_requests
 from rafthttp.http.membership_client import change_membership as change_membership
+from rafthttp.http.roles import Role as Role
+from rafthttp.http.roles import role_key as role_key
 from rafthttp.http.secret_files import new_secret as new_secret
 from rafthttp.http.secret_files import read_secrets as read_secrets
 from rafthttp.http.secret_files import write_secret as write_secret

@@ -196,7 +196,12 @@ def require_all(*rules: Authorize) -> Authorize:
 
 async def allow_everybody(peer: PeerInfo) -> Principal | Refusal:
     """Allow every request. Only for a network that nobody else can reach."""
-    return Principal("anonymous" if peer.client is None else peer.client[0])
+    return anybody(peer.client)
+
+
+def anybody(client: SocketAddress | None) -> Principal:
+    """Return a sender of whom only the socket address is known."""
+    return Principal("anonymous" if client is None else client[0])
 
 
 def token_headers(token: str | Tokens) -> HeadersFactory:

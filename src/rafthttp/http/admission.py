@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from rafthttp.http.access import PeerInfo, socket_address
-from rafthttp.http.identity import NOBODY, Freshness, Identity, Role
+from rafthttp.http.access import ip_address, is_forwarded
+from rafthttp.http.identity import NOBODY, Freshness, Identity
 from rafthttp.http.messages import NOTHING_DONE, Request
-from rafthttp.http.signatures import DIGEST_HEADER
+from rafthttp.http.roles import Role
 from rafthttp.raft.errors import RequestRefusedError
 
 OPERATIONS: Final[Mapping[Role, frozenset[str]]] = {
@@ -24,7 +24,7 @@ OPERATIONS: Final[Mapping[Role, frozenset[str]]] = {
 """The forwarded calls (`op=` in the query) that others than members may send."""
 
 
-def check_signature(identity: Identity, request: Request, peer: PeerInfo) -> None:
+def check_signature(identity: Identity, request: Request) -> None:
     """Check that the sender may send this request, to this process, and does so for the first time.
 
     `request.signature` is set if the request is signed. It is not if it comes from a trusted host.
@@ -34,21 +34,22 @@ def check_signature(identity: Identity, request: Request, peer: PeerInfo) -> Non
     """
     signature = identity.check_request(request.method, request.query, request.headers)
     if signature is None:
-        if identity.trusts(socket_address(peer)):
+        if not is_forwarded(request.headers) and identity.trusts(ip_address(request.client)):
             return
         raise RequestRefusedError(
             403, "members only: the request is not signed with a secret of this cluster"
         )
     request.signature = signature
-    role = identity.role(signature)
+    role = signature.key.role
     if role is not Role.MEMBER and not _may_send(role, request):
         raise RequestRefusedError(403, f"the key of {role}s does not allow this request")
     freshness = identity.freshness(signature)
-    if freshness is Freshness.OTHER_PROCESS and not asks_who_this_is(request):
-        raise RequestRefusedError(401, "signed for another process", headers=NOTHING_DONE)
-    if freshness is Freshness.REPEATED:
-        raise RequestRefusedError(409, "this request has been received before")
-    if request.has_body and DIGEST_HEADER.lower() not in signature.fields:
+    if freshness is not Freshness.NEW:
+        if freshness is Freshness.REPEATED:
+            raise RequestRefusedError(409, "this request has been received before")
+        if not asks_who_this_is(request):
+            raise RequestRefusedError(401, "signed for another process", headers=NOTHING_DONE)
+    if "content-digest" not in signature.fields and request.has_body:
         raise RequestRefusedError(400, "the body is not signed", headers=NOTHING_DONE)
 
 

@@ -10,6 +10,7 @@ import contextlib
 from collections.abc import Awaitable, Callable
 from typing import Final
 
+from rafthttp.http.deadlines import Deadlines
 from rafthttp.http.messages import NOTHING_DONE, ForwardResponse, Request
 from rafthttp.raft.errors import RequestRefusedError
 
@@ -38,6 +39,7 @@ class CallBudget:
 
     def __init__(self, calls_max: int, body_size_bytes_max: int) -> None:
         self.calls_max = calls_max
+        self._deadlines = Deadlines()
         self.calls = 0
         self.size_bytes = 0
         self._body_size_bytes_max = body_size_bytes_max
@@ -62,7 +64,7 @@ class CallBudget:
         size_bytes = 0
         try:
             try:
-                async with asyncio.timeout(timeout):
+                with self._deadlines.after(timeout):
                     while chunk := await request.read_chunk():
                         size_bytes += len(chunk)
                         self.size_bytes += len(chunk)

@@ -10,12 +10,12 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
-from contextlib import nullcontext
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from rafthttp.http.access import HeadersFactory, ip_address
 from rafthttp.http.connection import ClientConnection, ClientResponse, HandshakeReceiver
+from rafthttp.http.deadlines import Deadlines
 from rafthttp.http.dial import Dial, guarded
 from rafthttp.http.handshake import ClientHandshake, printable
 from rafthttp.http.identity import NOBODY, Identity
@@ -109,6 +109,7 @@ class MemberClient:
         """Held while a member is asked who it is."""
         self._members: dict[ServerAddress, _Member] = {}
         self._busy: set[ClientConnection] = set()
+        self._deadlines = Deadlines()
         self._closed = False
 
     async def upgrade(
@@ -173,9 +174,9 @@ class MemberClient:
         stream = await self._dial(address, timeout)
         try:
             proof = self._sign(address, receiver_id, stream.client, "GET", "", headers)
-            handshake = handshake_type(self.path, (*headers, *proof))
+            handshake = handshake_type(self.path, headers + proof)
             receiver = HandshakeReceiver(handshake, is_tls=stream.is_tls)
-            stream.start(receiver)
+            stream.start_handshake(receiver)
             stream.write(handshake.request())
             try:
                 await receiver.established
@@ -189,7 +190,7 @@ class MemberClient:
                 ) from None
             stream.rewind(handshake.leftover)
             established = ClientResponse(101, handshake.response_headers, b"")
-            _, signature = self._check(address, proof, established)
+            signature = self._check(address, proof, established)
             if signature is not None:
                 stream.peer_id = ServerID(signature.server_id)
         except BaseException:
@@ -233,8 +234,8 @@ class MemberClient:
             response, _ = await self._exchange(
                 address, receiver_id, request, _seconds_until(deadline)
             )
-            nothing_done = response.headers.get(OUTCOME_HEADER) == "definite"
-            if response.status != 401 or not nothing_done or receiver_id == refused_by:
+            refused = response.status == 401 and response.headers.get(OUTCOME_HEADER) == "definite"
+            if not refused or receiver_id == refused_by:
                 return response
             # The member may have restarted since it was asked who it is.
             self._forget(address, receiver_id)
@@ -250,10 +251,11 @@ class MemberClient:
             member = self._members[address] = _Member()
         member.calls += 1
         connection: ClientConnection | None = None
-        # Streams need introductions, too, so these do not wait behind calls that hang.
-        slot = nullcontext() if receiver_id == NOBODY else member.slots
+        has_slot = False
         try:
-            async with asyncio.timeout(timeout), slot:
+            with self._deadlines.after(timeout):
+                # Streams need introductions, too, so these do not wait behind calls that hang.
+                has_slot = receiver_id != NOBODY and await member.slots.acquire()
                 headers = await self._request_headers(address)
                 if not keep_alive:
                     headers = (*headers, ("Connection", "close"))
@@ -264,18 +266,18 @@ class MemberClient:
                     connection = ClientConnection(await self._dial(address, timeout))
                 self._busy.add(connection)
                 if receiver_id and body:
-                    headers = (*headers, (DIGEST_HEADER, digest(body)))
+                    headers += ((DIGEST_HEADER, digest(body)),)
                 proof = self._sign(address, receiver_id, connection.client, method, query, headers)
                 response = await connection.send(
                     method,
                     f"{self.path}?{query}" if query else self.path,
-                    (*headers, *proof),
+                    headers + proof,
                     body,
                     response_size_bytes_max=response_size_bytes_max,
                 )
                 if receiver_id == NOBODY and self._is_member_in_go(connection, response):
                     proof = ()
-                checked = self._check(address, proof, response)
+                signature = self._check(address, proof, response)
             self._keep(member, connection)
         except TimeoutError as error:
             raise _no_response(_too_slow(address, timeout), connection) from error
@@ -283,8 +285,10 @@ class MemberClient:
             text = str(error) if connection is None else f"no response from {address}: {error}"
             raise _no_response(text, connection, getattr(error, "status", None)) from error
         else:
-            return checked
+            return response, signature
         finally:
+            if has_slot:
+                member.slots.release()
             if connection is not None and connection in self._busy:
                 self._busy.discard(connection)
                 connection.abort()
@@ -387,7 +391,7 @@ class MemberClient:
 
     def _check(
         self, address: ServerAddress, proof: HeaderFields, response: ClientResponse
-    ) -> tuple[ClientResponse, Signature | None]:
+    ) -> Signature | None:
         """Check who sent a response, a 101 included; return what it proves.
 
         Only signed headers are left in the response to a signed request.
@@ -408,14 +412,13 @@ class MemberClient:
                 raise error
             if not signature.covers(response.body):
                 raise PeerUnreachableError(f"the response of {address} was changed on its way")
-            signed = Headers(signature.fields.items())
-            response = ClientResponse(response.status, signed, response.body)
+            response.headers = Headers(signature.fields.items())
         theirs, ours = response.headers.get(CLUSTER_ID_HEADER), self._cluster_id()
         if theirs is not None and ours is not None and theirs != ours:
             raise PeerUnreachableError(
                 f"it belongs to the cluster {printable(theirs)}, this server to {ours}"
             )
-        return response, signature
+        return signature
 
     def _is_signed(self, proof: HeaderFields, handshake: ClientHandshake) -> bool:
         """Return whether a member refused the upgrade."""

@@ -12,19 +12,14 @@ from dataclasses import dataclass
 import h11
 
 from rafthttp.http.dial import early_close_text
-from rafthttp.http.handshake import (
-    NOT_HTTP,
-    ClientHandshake,
-    request_head,
-    response_parser,
-    usual_response,
-)
+from rafthttp.http.handshake import NOT_HTTP, ClientHandshake, response_parser
+from rafthttp.http.heads import request_head, usual_response
 from rafthttp.http.messages import HeaderFields, Headers
 from rafthttp.raft.errors import HandshakeError
 from rafthttp.raft.transport.socket_stream import TransportStream
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class ClientResponse:
     """The response to a request that this server sent."""
 
@@ -38,10 +33,12 @@ class ClientConnection:
 
     Attributes:
         sent: Whether the member may have received a byte of the current request.
+        client: Host and port of the member's end of the socket.
     """
 
     def __init__(self, stream: TransportStream) -> None:
         self.sent = False
+        self.client = stream.client
         self._stream = stream
         self._http: h11.Connection | None = None
         """Created only for a response other than the usual 200."""
@@ -54,11 +51,6 @@ class ClientConnection:
         self._size_bytes_max = 0
         self._broken = False
         stream.start(self)
-
-    @property
-    def client(self) -> tuple[str, int] | None:
-        """Host and port of the member's end of the socket."""
-        return self._stream.client
 
     @property
     def reusable(self) -> bool:

@@ -7,10 +7,10 @@ TransportStream`. To reach members in another way, such as a SOCKS proxy or a Un
 
 from __future__ import annotations
 
-import asyncio
 import ssl
 from typing import Any, Final, Protocol
 
+from rafthttp.http.deadlines import Deadlines
 from rafthttp.http.tls_files import TLSFiles
 from rafthttp.http.validation import split_address
 from rafthttp.raft.errors import ConfigError, PeerUnreachableError, TransportError, describe_error
@@ -50,10 +50,10 @@ def guarded(dial: Dial) -> Dial:
 
 def dial_tcp() -> Dial:
     """Make a dial function for plain TCP (Go's `NewDialTCP`)."""
-    connector = Connector()
+    connector, deadlines = Connector(), Deadlines()
 
     async def dial(address: ServerAddress, timeout: float) -> TransportStream:
-        return await connect(connector, address, timeout)
+        return await connect(connector, deadlines, address, timeout)
 
     return dial
 
@@ -75,12 +75,12 @@ def dial_tls(context: ssl.SSLContext | TLSFiles, *, server_hostname: str | None 
         if context.protocol is ssl.PROTOCOL_TLS_SERVER:
             raise ConfigError("dial_tls needs a client context (ssl.PROTOCOL_TLS_CLIENT)")
         context.set_alpn_protocols(["http/1.1"])
-    connector = Connector()
+    connector, deadlines = Connector(), Deadlines()
 
     async def dial(address: ServerAddress, timeout: float) -> TransportStream:
         current = context.client if isinstance(context, TLSFiles) else context
         return await connect(
-            connector, address, timeout, context=current, server_hostname=server_hostname
+            connector, deadlines, address, timeout, context=current, server_hostname=server_hostname
         )
 
     return dial
@@ -88,6 +88,7 @@ def dial_tls(context: ssl.SSLContext | TLSFiles, *, server_hostname: str | None 
 
 async def connect(
     connector: Connector,
+    deadlines: Deadlines,
     address: str,
     timeout: float,
     *,
@@ -108,7 +109,7 @@ async def connect(
         options = {"ssl": context, "server_hostname": server_hostname or host}
     try:
         # A little shorter than the caller's timeout, so that the error here, which says more, wins.
-        async with asyncio.timeout(0.99 * timeout):
+        with deadlines.after(0.99 * timeout):
             _, stream = await connector.connect(TransportStream, host, port, **options)
     except TimeoutError as error:
         text = f"{address} did not answer within {timeout:g} s"

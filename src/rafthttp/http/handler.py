@@ -16,7 +16,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, MutableMapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
 from weakref import WeakKeyDictionary
 
@@ -29,14 +29,16 @@ from rafthttp.http.access import (
     Refusal,
     allow_everybody,
     allow_loopback,
+    anybody,
 )
 from rafthttp.http.admission import asks_who_this_is, check_signature
 from rafthttp.http.bodies import CallBudget, drain
 from rafthttp.http.carriers import AcceptUpgrade, check_stream_request
 from rafthttp.http.closable_queue import ClosableQueue, QueueClosedError
 from rafthttp.http.conflict import Conflict
+from rafthttp.http.deadlines import Deadlines
 from rafthttp.http.handshake import printable
-from rafthttp.http.identity import Identity, Role
+from rafthttp.http.identity import Identity
 from rafthttp.http.membership import ChangeKind, ChangeRequest, refusal_of
 from rafthttp.http.messages import (
     CLUSTER_ID_HEADER,
@@ -50,6 +52,7 @@ from rafthttp.http.messages import (
     Response,
     text_response,
 )
+from rafthttp.http.roles import Role
 from rafthttp.http.servers import asgi
 from rafthttp.http.signatures import DIGEST_HEADER, Signature, digest
 from rafthttp.http.websocket import PING_SECONDS
@@ -74,6 +77,9 @@ ASGI_UPGRADE_SECONDS_MAX: Final = 3.0
 """How long an upgrade may wait to be authorised and accepted if the web server keeps its socket.
 Some of these servers do not notify applications when they stop, and wait for open requests. The
 limit is hypercorn's default grace period. A running member accepts an upgrade at once."""
+
+_PURPOSES_OF_GO: Final = {"GET": Purpose.STREAM, "POST": Purpose.JOIN, "DELETE": Purpose.LEAVE}
+_PURPOSES: Final = {**_PURPOSES_OF_GO, "PUT": Purpose.FORWARD}
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,9 +117,7 @@ class _Upgrade:
 
     request: Request
     accept: AcceptUpgrade
-    done: asyncio.Future[None] = field(
-        default_factory=lambda: asyncio.get_running_loop().create_future()
-    )
+    done: asyncio.Future[None]
 
 
 class Handler:
@@ -188,6 +192,7 @@ class Handler:
         self._upgrades: ClosableQueue[_Upgrade] = ClosableQueue(upgrades_max)
         self._requests: ClosableQueue[ChangeRequest] = ClosableQueue(requests_max)
         self._unanswered: set[ChangeRequest] = set()
+        self._deadlines = Deadlines()
         self._budgets = {role: CallBudget(forwards_max, forward_size_bytes_max) for role in Role}
 
     # -- for the server's owner
@@ -281,13 +286,11 @@ class Handler:
     async def handle(self, request: Request) -> Response | None:
         """Return the response to any request, or None if it became a stream."""
         response = await self._respond(request)
-        if response is None or request.signature is None:
-            return response
-        headers = response.headers
-        if response.body:
-            headers = (*headers, (DIGEST_HEADER, digest(response.body)))
-        headers = self._signed(request.signature, response.status, headers)
-        return Response(response.status, response.body, headers, response.close)
+        if response is not None and request.signature is not None:
+            if response.body:
+                response.headers += ((DIGEST_HEADER, digest(response.body)),)
+            response.headers = self._signed(request.signature, response.status, response.headers)
+        return response
 
     async def _respond(self, request: Request) -> Response | None:
         if self.first_request_at is None:
@@ -310,18 +313,20 @@ class Handler:
     async def _dispatch(self, request: Request) -> Response | None:
         """Authorise a request, and pass it to the method for its purpose."""
         purpose = self._purpose(request.method)
-        if purpose is Purpose.LEAVE and "address" in request.query_fields():
+        is_get = request.method == "GET"
+        if request.method == "DELETE" and "address" in request.query_fields():
             purpose = Purpose.JOIN  # a readmission, the first half of a join
         seconds = self.timeout
-        if purpose is Purpose.STREAM and request.take is None:
+        if is_get and request.take is None:
             seconds = min(seconds, ASGI_UPGRADE_SECONDS_MAX)
         deadline = asyncio.get_running_loop().time() + seconds
         principal = await self._check_access(purpose, request, deadline)
+        self._check_cluster(request)
         if self.closed:
             raise self._shutting_down()
-        if purpose is Purpose.STREAM and asks_who_this_is(request):
+        if is_get and asks_who_this_is(request):
             return Response(200, self._introduction(), self._response_headers())
-        if purpose is Purpose.STREAM:
+        if is_get:
             await self._upgrade(request, deadline)
             return None
         fields = request.query_fields()
@@ -330,9 +335,7 @@ class Handler:
         return await self._change(purpose, request, fields)
 
     def _purpose(self, method: str) -> Purpose:
-        purposes = {"GET": Purpose.STREAM, "POST": Purpose.JOIN, "DELETE": Purpose.LEAVE}
-        if self.forward is not None:
-            purposes["PUT"] = Purpose.FORWARD
+        purposes = _PURPOSES_OF_GO if self.forward is None else _PURPOSES
         if method not in purposes:
             # RFC 9110 §15.5.6: a 405 has Allow.
             allow = (("Allow", ", ".join(purposes)),)
@@ -343,24 +346,25 @@ class Handler:
         """Return who sent a request.
 
         Raises:
-            RequestRefusedError: The sender may not, or belongs to another cluster.
+            RequestRefusedError: The sender may not.
         """
         if "Origin" in request.headers:
             # Browsers send this header, members do not. Otherwise any web page could send requests
             # to a node that its visitor can reach.
             raise RequestRefusedError(403, "requests from web pages are refused")
-        peer = PeerInfo(purpose, request.headers, request.client, request.certificate, request.path)
         if self.identity is not None:
-            check_signature(self.identity, request, peer)
+            check_signature(self.identity, request)
+        if self._authorize is allow_everybody:  # the default with signatures; needs no timeout
+            return anybody(request.client)
+        peer = PeerInfo(purpose, request.headers, request.client, request.certificate, request.path)
         try:
-            async with asyncio.timeout_at(deadline):
+            with self._deadlines.at(deadline):
                 verdict = await self._authorize(peer)
         except TimeoutError:
             raise self._busy("authorisation took too long") from None
         if isinstance(verdict, Refusal):
             challenge = (("WWW-Authenticate", "Bearer"),) if verdict.status == 401 else ()
             raise RequestRefusedError(verdict.status, verdict.text, headers=challenge)
-        self._check_cluster(request)
         return verdict
 
     def _check_cluster(self, request: Request) -> None:
@@ -369,7 +373,7 @@ class Handler:
         if theirs is not None and self._cluster_id is not None and theirs != self._cluster_id:
             theirs = printable(theirs, validation.CLUSTER_ID_LENGTH_MAX)
             signature = request.signature
-            if signature and self.identity and self.identity.role(signature) is Role.MEMBER:
+            if signature and signature.key.role is Role.MEMBER:
                 self.conflict.note(printable(signature.server_id), theirs, self._cluster_id)
             raise RequestRefusedError(
                 409,
@@ -379,11 +383,12 @@ class Handler:
 
     async def _upgrade(self, request: Request, deadline: float) -> None:
         """Wait until `accept` has sent the 101."""
-        upgrade = _Upgrade(request, check_stream_request(request, self._ping_seconds))
+        accept = check_stream_request(request, self._ping_seconds)
+        upgrade = _Upgrade(request, accept, asyncio.get_running_loop().create_future())
         if not self._upgrades.put(upgrade):
             raise self._busy("too many upgrades are waiting")
         try:
-            async with asyncio.timeout_at(deadline):
+            with self._deadlines.at(deadline):
                 await upgrade.done
         except TimeoutError:
             if upgrade.done.done() and not upgrade.done.cancelled():
@@ -418,7 +423,7 @@ class Handler:
             raise self._busy("too many membership changes are waiting")
         self._unanswered.add(change)
         try:
-            async with asyncio.timeout_at(deadline):
+            with self._deadlines.at(deadline):
                 votes_from = await change.wait()
         except TimeoutError:
             raise self._busy(f"could not {change} in time") from None
@@ -445,7 +450,7 @@ class Handler:
         except ValueError as error:
             raise RequestRefusedError(400, str(error)) from None
         signature = request.signature
-        role = self.identity.role(signature) if signature and self.identity else Role.MEMBER
+        role = signature.key.role if signature else Role.MEMBER
         client = signature.server_id if signature and role is not Role.MEMBER else None
         answer = await self._budgets[role].run(
             request,
@@ -464,7 +469,7 @@ class Handler:
         """Return the headers of the response to a signed request, with this server's signature."""
         if request is None or self.identity is None:
             return headers
-        return (*headers, *self.identity.sign_response(request, status, headers))
+        return headers + self.identity.sign_response(request, status, headers)
 
     @staticmethod
     def _busy(text: str) -> RequestRefusedError:

@@ -18,15 +18,12 @@ from typing import Final
 
 import h11
 
+from rafthttp.http.heads import HEAD_SIZE_BYTES_MAX, request_head, usual_response
 from rafthttp.http.messages import HeaderFields, Headers, Request
 from rafthttp.raft.errors import HandshakeError, RequestRefusedError, one_line
 
 RAFT_PROTOCOL: Final = "raft"
 """The token of the `Upgrade` header."""
-
-HEAD_SIZE_BYTES_MAX: Final = 16 << 10
-"""Largest request or response head. A bearer token and a proxy's cookies fit. The limit is low
-because the sender is not authenticated yet."""
 
 REFUSAL_SIZE_BYTES_MAX: Final = 1 << 10
 """How much of a refusal's text is read, for the error message."""
@@ -37,11 +34,6 @@ INTERIM_RESPONSES_MAX: Final = 8
 NOT_HTTP: Final = "the response is not HTTP/1.1"
 """Without the parser's reason, which quotes what some other service at that address has sent."""
 
-_USUAL_HEAD: Final = re.compile(
-    rb"HTTP/1\.1 (101|200) [ -~]*+\r\n((?:[A-Za-z0-9-]++: (?! )[ -~]++(?<! )\r\n)++)\r\n"
-)
-
-_TEXT: Final = b"\t" + bytes(range(0x20, 0x7F))
 _HOST: Final = re.compile(r"[\x21-\x7e]*")
 
 
@@ -83,37 +75,11 @@ def check_upgrade(request: Request, protocol: str = RAFT_PROTOCOL) -> None:
 def switching_protocols(protocol: str, headers: HeaderFields) -> bytes:
     """Return the 101 that accepts an upgrade. The caller has checked the headers."""
     fields = (("Upgrade", protocol), ("Connection", "Upgrade"), *headers)
-    lines = "".join(f"{name}: {value}\r\n" for name, value in fields)
-    return f"HTTP/1.1 101 Switching Protocols\r\n{lines}\r\n".encode("ascii")
+    lines = "\r\n".join(map(": ".join, fields))
+    return f"HTTP/1.1 101 Switching Protocols\r\n{lines}\r\n\r\n".encode("ascii")
 
 
 # -- the side that dials
-
-
-def request_head(method: str, target: str, fields: HeaderFields) -> bytes:
-    """Return the head of a request. The caller has checked the fields.
-
-    Raises:
-        ValueError: A part is not ASCII, or contains a line break or another control character.
-    """
-    head = "\r\n".join((f"{method} {target} HTTP/1.1", *map(": ".join, fields), "\r\n"))
-    data = head.encode("ascii")
-    if data.translate(None, _TEXT) != b"\r\n" * (len(fields) + 2):
-        raise ValueError("a part of the request head contains a control character")
-    return data
-
-
-def usual_response(data: bytes, status: bytes) -> tuple[Headers, bytes] | None:
-    """Return the headers of a response and the bytes behind them, several times faster than h11.
-
-    It only reads a whole head with this status, in the plain form that members send. For anything
-    else it returns None, and `response_parser` decides.
-    """
-    head = _USUAL_HEAD.match(data, 0, HEAD_SIZE_BYTES_MAX)
-    if head is None or head[1] != status:
-        return None
-    fields = [line.partition(": ") for line in head[2].decode("ascii").splitlines()]
-    return Headers([(name, value) for name, _, value in fields]), data[head.end() :]
 
 
 def response_parser(*fields: tuple[str, str]) -> h11.Connection:

@@ -10,17 +10,17 @@ secret (`role_key`). Members recognise these keys, and allow them far less (`adm
 
 from __future__ import annotations
 
-import hmac
 import secrets as random
 from collections.abc import Iterable, Sequence
-from enum import Enum, StrEnum, auto
+from enum import Enum, auto
 from itertools import count
 from typing import Final
 
 from rafthttp.http import signatures
 from rafthttp.http.access import IPAddress, parse_networks
-from rafthttp.http.messages import Headers
-from rafthttp.http.signatures import Signature
+from rafthttp.http.messages import HeaderFields, Headers
+from rafthttp.http.roles import Role, role_key
+from rafthttp.http.signatures import Key, Signature
 from rafthttp.raft.errors import ConfigError
 
 SECRET_LENGTH_MIN: Final = 32
@@ -30,30 +30,13 @@ COUNTS_KEPT: Final = 1024
 """How far behind the newest count of a sender a request may arrive: more than one member sends at a
 time (64 calls and a few streams)."""
 
+_KEPT_BITS: Final = (1 << COUNTS_KEPT) - 1
+
 SENDERS_MAX: Final = 4096
 """Processes whose counts are kept, about 300 bytes each. A member that restarts is another one."""
 
 NOBODY: Final = "-"
 """Stands for the receiver's run id in the request that asks for it."""
-
-
-class Role(StrEnum):
-    """Who signed a request."""
-
-    MEMBER = "member"
-    ADMIN = "admin"
-    CLIENT = "client"
-
-
-def role_key(secret: str, role: Role) -> str:
-    """Return the key by which a role signs: HKDF-SHA256 (RFC 5869) of a members' secret.
-
-    Nobody can compute the secret, or another role's key, from it. A new secret has new keys.
-    """
-    if role is Role.MEMBER:
-        return secret
-    extracted = hmac.digest(bytes(32), secret.encode("utf-8"), "sha256")
-    return hmac.digest(extracted, f"raft-http {role}".encode() + b"\x01", "sha256").hex()
 
 
 class Freshness(Enum):
@@ -99,7 +82,7 @@ class Identity:
     @property
     def secrets(self) -> Sequence[str]:
         """The members' secrets; may be replaced while the server runs."""
-        return [key.decode("utf-8") for key in self._keys]
+        return list(self._secrets)
 
     @secrets.setter
     def secrets(self, values: Sequence[str]) -> None:
@@ -110,27 +93,28 @@ class Identity:
                 f"a secret has at least {SECRET_LENGTH_MIN} characters;"
                 " `rafthttp secret` prints a new one"
             )
-        self._keys = [value.encode("utf-8") for value in values]
-        self._roles = {
-            role_key(value, role).encode("utf-8"): role for role in Role for value in values
-        }
+        self._secrets = tuple(values)
+        self._keys = [Key(value) for value in values]
+        self._keys_of_all_roles = [
+            Key(role_key(value, role), role) for role in Role for value in values
+        ]
 
     def trusts(self, address: IPAddress | None) -> bool:
         """Return whether a host is a member without a proof."""
         return address is not None and any(address in network for network in self._trusted)
 
     def sign_request(
-        self, receiver: str, method: str, query: str, headers: Iterable[tuple[str, str]] = ()
-    ) -> tuple[tuple[str, str], ...]:
+        self, receiver: str, method: str, query: str, headers: HeaderFields = ()
+    ) -> HeaderFields:
         """Return the fields that sign a request to the process with the run id `receiver`."""
-        nonce = f"{receiver}.{self.run_id}.{next(self._counts)}"
+        nonce = f"{receiver}.{self._from_members.run_id}.{next(self._counts)}"
         return signatures.sign_request(self._keys[0], self.server_id, nonce, method, query, headers)
 
     def sign_response(
-        self, request: Signature, status: int, headers: Iterable[tuple[str, str]] = ()
-    ) -> tuple[tuple[str, str], ...]:
+        self, request: Signature, status: int, headers: HeaderFields = ()
+    ) -> HeaderFields:
         """Return the fields that sign the response to a request."""
-        run_id = self._receiver(request).run_id
+        run_id = self._receivers[request.key.role].run_id
         return signatures.sign_response(
             request.key, self.server_id, run_id, status, request.value, headers
         )
@@ -138,24 +122,17 @@ class Identity:
     def check_request(self, method: str, query: str, headers: Headers) -> Signature | None:
         """Return the signature of a request, None without a valid one.
 
-        See `role` and `freshness`, too.
+        See `freshness`, too.
         """
-        return signatures.check_request(self._roles, method, query, headers)
+        return signatures.check_request(self._keys_of_all_roles, method, query, headers)
 
     def check_response(self, status: int, request: str, headers: Headers) -> Signature | None:
         """Return the signature of the response to one's own request, None without a valid one."""
         return signatures.check_response(self._keys, status, request, headers)
 
-    def role(self, request: Signature) -> Role:
-        """Return who signed a request."""
-        return self._roles.get(request.key, Role.CLIENT)  # its key may have been replaced since
-
     def freshness(self, request: Signature) -> Freshness:
         """Return whether a request is new, and remember that it was received."""
-        return self._receiver(request).freshness(request.nonce)
-
-    def _receiver(self, request: Signature) -> _Receiver:
-        return self._receivers[self.role(request)]
+        return self._receivers[request.key.role].freshness(request.nonce)
 
 
 class _Receiver:
@@ -173,7 +150,7 @@ class _Receiver:
         sender, _, number = rest.partition(".")
         if receiver != self.run_id or not sender or not number.isdecimal():
             return Freshness.OTHER_PROCESS
-        counts = self._received.pop(sender, None)
+        counts = self._received.get(sender)
         if counts is None:
             if len(self._received) >= SENDERS_MAX:
                 # What is forgotten could be repeated, so all that was signed for this process loses
@@ -181,8 +158,7 @@ class _Receiver:
                 self._received.clear()
                 self.run_id = random.token_hex(8)
                 return Freshness.OTHER_PROCESS
-            counts = _Counts()
-        self._received[sender] = counts
+            counts = self._received[sender] = _Counts()
         return Freshness.NEW if counts.add(int(number)) else Freshness.REPEATED
 
 
@@ -201,7 +177,7 @@ class _Counts:
         if ahead > 0:
             # Bit 0 stands for the highest count itself.
             shifted = self._below << ahead if ahead < COUNTS_KEPT else 0
-            self._below = (shifted | 1) & ((1 << COUNTS_KEPT) - 1)
+            self._below = (shifted | 1) & _KEPT_BITS
             self._highest = number
             return True
         # The bound comes first: the sender chooses the number, and so the size of the shift.

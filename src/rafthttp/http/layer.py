@@ -6,13 +6,13 @@ it closes the handler, which ends `Handler.requests()` and with it `handle_chang
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 from typing import Final
 
 from rafthttp.http.access import HeadersFactory
 from rafthttp.http.carriers import CARRIERS, CarrierMemory
 from rafthttp.http.client import MemberClient
+from rafthttp.http.deadlines import Deadlines
 from rafthttp.http.dial import Dial
 from rafthttp.http.handler import Handler
 from rafthttp.http.handshake import ClientHandshake
@@ -86,6 +86,7 @@ class Layer:
         self._client = MemberClient(
             parse_path(path), dial, headers, lambda: self.cluster_id, handler.identity
         )
+        self._deadlines = Deadlines()
         self._closed = False
 
     @property
@@ -127,7 +128,7 @@ class Layer:
         if not timeout > 0:
             raise PeerUnreachableError(f"no time left to dial {address} ({timeout:g} s)")
         try:
-            async with asyncio.timeout(timeout):
+            with self._deadlines.after(timeout):
                 if self._carrier == "auto":
                     return await self._dial_either(address, timeout)
                 return await self._dial_over(self._carrier, address, timeout)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 from urllib.parse import parse_qsl
 
@@ -51,19 +52,21 @@ PeerCertificate: TypeAlias = Mapping[str, Any]
 
 
 class Headers:
-    """Received header fields in order; names compare without case (RFC 9110 §5.1). Immutable."""
+    """Received header fields; names compare without case (RFC 9110 §5.1). Immutable."""
 
-    __slots__ = ("_first", "_items")
+    __slots__ = ("_first", "_repeated")
 
-    def __init__(self, items: Iterable[tuple[bytes, bytes]] | Iterable[tuple[str, str]]) -> None:
-        self._items = [
-            (
-                (name if isinstance(name, str) else name.decode("latin-1")).lower(),
-                value if isinstance(value, str) else value.decode("latin-1"),
-            )
-            for name, value in items
-        ]
-        self._first = dict(reversed(self._items))
+    def __init__(self, items: Iterable[tuple[bytes | str, bytes | str]]) -> None:
+        self._first: dict[str, str] = {}
+        self._repeated: list[tuple[str, str]] = []
+        """The further fields of a name in order. Members send none."""
+        for raw_name, raw in items:
+            name = (raw_name if isinstance(raw_name, str) else raw_name.decode("latin-1")).lower()
+            value = raw if isinstance(raw, str) else raw.decode("latin-1")
+            if name in self._first:
+                self._repeated.append((name, value))
+            else:
+                self._first[name] = value
 
     def get(self, name: str) -> str | None:
         """Return the first value, or None."""
@@ -71,28 +74,50 @@ class Headers:
 
     def get_all(self, name: str) -> tuple[str, ...]:
         """Return all values in order."""
-        name, first = name.lower(), self._first
-        if len(first) == len(self._items):  # no name occurs twice
-            return (first[name],) if name in first else ()
-        return tuple(value for key, value in self._items if key == name)
+        name = name.lower()
+        if name not in self._first:
+            return ()
+        values: tuple[str, ...] = (self._first[name],)
+        if self._repeated:
+            values += tuple(value for other, value in self._repeated if other == name)
+        return values
+
+    def joined(self, name: str) -> str:
+        """Return a list that may be spread over several fields as one value (RFC 9110 §5.3)."""
+        if self._repeated:
+            return ", ".join(self.get_all(name))
+        return self._first.get(name.lower(), "")
 
     def tokens(self, name: str) -> tuple[str, ...]:
         """Return the items of a comma-separated list in lower case, from all fields of a name."""
-        parts = ",".join(self.get_all(name)).split(",")
-        return tuple(token.lower() for part in parts if (token := part.strip(" \t")))
+        return _tokens(self.joined(name))
+
+    def select(self, names: tuple[str, ...]) -> dict[str, str] | None:
+        """Return the fields with these lower-case names, None unless each occurs exactly once."""
+        fields: dict[str, str] = {}
+        for name in names:
+            if name not in self._first or (self._repeated and len(self.get_all(name)) > 1):
+                return None
+            fields[name] = self._first[name]
+        return fields
 
     def __contains__(self, name: str) -> bool:
         return name.lower() in self._first
 
     def __iter__(self) -> Iterator[tuple[str, str]]:
-        return iter(self._items)
+        return iter([*self._first.items(), *self._repeated])
 
     def __len__(self) -> int:
-        return len(self._items)
+        return len(self._first) + len(self._repeated)
 
     def __repr__(self) -> str:
         # Names only: values may be credentials, and log lines contain this text.
-        return f"Headers({[name for name, _ in self._items]})"
+        return f"Headers({[name for name, _ in self]})"
+
+
+@lru_cache(maxsize=8)  # members send `raft`, `websocket` and `Upgrade`
+def _tokens(value: str) -> tuple[str, ...]:
+    return tuple(token for part in value.lower().split(",") if (token := part.strip(" \t")))
 
 
 @dataclass(slots=True, eq=False)
@@ -160,7 +185,7 @@ class Request:
                 400, f"the query has {length} characters; at most {QUERY_LENGTH_MAX} are allowed"
             )
         try:
-            pairs = parse_qsl(self.query, keep_blank_values=True, errors="strict", max_num_fields=8)
+            pairs = _parse_query(self.query)
         except ValueError as error:
             raise RequestRefusedError(400, "malformed query") from error
         fields = dict(pairs)
@@ -169,7 +194,12 @@ class Request:
         return fields
 
 
-@dataclass(frozen=True, slots=True)
+@lru_cache(maxsize=32)  # calls have one query for each operation
+def _parse_query(query: str) -> tuple[tuple[str, str], ...]:
+    return tuple(parse_qsl(query, keep_blank_values=True, errors="strict", max_num_fields=8))
+
+
+@dataclass(slots=True)
 class Response:
     """One response. `close` ends the connection after it."""
 

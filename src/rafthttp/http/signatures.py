@@ -10,16 +10,15 @@ This module computes and compares. `identity.py` decides which nonces are fresh.
 
 from __future__ import annotations
 
-import hashlib
-import hmac
 import re
 from binascii import b2a_base64
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
 from functools import lru_cache
+from hashlib import sha256
+from hmac import compare_digest
 from typing import Final
 
-from rafthttp.http.messages import Headers
+from rafthttp.http.messages import HeaderFields, Headers
+from rafthttp.http.roles import Role
 
 SIGNATURE_INPUT_HEADER: Final = "Signature-Input"
 SIGNATURE_HEADER: Final = "Signature"
@@ -30,18 +29,43 @@ _SIGNED_FIELDS: Final = frozenset(
 )
 """The fields that a signature covers when a message has them. A reader believes no other field."""
 
-_REQUEST: Final = '"signature";req;key="raft"'
-"""How a response's signature names the request's (RFC 9421 §2.4)."""
+# What every request and every response signs first (RFC 9421 §2.2 and §2.4).
+_OF_REQUEST: Final = '"@method" "@query"'
+_OF_RESPONSE: Final = '"@status" "signature";req;key="raft"'
 
 # A field may carry signatures of others, too; ours has the label `raft`.
 _INPUT: Final = re.compile(
-    r'(?:^|, *)raft=(\(([^()]{0,300})\);keyid="([^"\\]{1,255})"'
+    r'(?:^|, *)raft=(\(([^)]{0,300})\);keyid="([^"\\]{1,255})"'
     r';nonce="([0-9a-z.-]{1,80})";tag="raft-http")(?:$|, *)'
 )
 _SIGNATURE: Final = re.compile(r"(?:^|, *)raft=(:[A-Za-z0-9+/]{43}=:)(?:$|, *)")
 
 
-@dataclass(slots=True)
+class Key:
+    """A secret that is ready to sign, and the role of those who have it.
+
+    This is HMAC with the two padded keys hashed in advance (RFC 2104 §4). The module `hmac` takes
+    much longer to copy that state than to hash a message.
+    """
+
+    __slots__ = ("_inner", "_outer", "role")
+
+    def __init__(self, secret: str, role: Role = Role.MEMBER) -> None:
+        self.role = role
+        key, size = secret.encode("utf-8"), sha256().block_size
+        block = (key if len(key) <= size else sha256(key).digest()).ljust(size, b"\0")
+        self._inner = sha256(bytes(byte ^ 0x36 for byte in block))
+        self._outer = sha256(bytes(byte ^ 0x5C for byte in block))
+
+    def sign(self, text: str) -> str:
+        """Return the HMAC-SHA256 of a text, as a header shows it (RFC 9421 §3.3.3)."""
+        inner, outer = self._inner.copy(), self._outer.copy()
+        # Latin-1 is what headers are on the wire; a signer never sends more than ASCII.
+        inner.update(text.encode("latin-1", "replace"))
+        outer.update(inner.digest())
+        return f":{b2a_base64(outer.digest(), newline=False).decode()}:"
+
+
 class Signature:
     """A signature that fits one of the secrets, and what it proves.
 
@@ -50,14 +74,19 @@ class Signature:
         nonce: What makes this message different from every other; the reader checks that it is new.
         fields: The signed header fields, by name in lower case.
         value: The signature itself; the signature of the response covers it.
-        key: The secret that it fits. The response is signed with the same.
+        key: The key that it fits. The response is signed with the same.
     """
 
-    server_id: str
-    nonce: str
-    fields: Mapping[str, str]
-    value: str
-    key: bytes = field(repr=False)
+    __slots__ = ("fields", "key", "nonce", "server_id", "value")
+
+    def __init__(
+        self, server_id: str, nonce: str, fields: dict[str, str], value: str, key: Key
+    ) -> None:
+        self.server_id = server_id
+        self.nonce = nonce
+        self.fields = fields
+        self.value = value
+        self.key = key
 
     def covers(self, body: bytes) -> bool:
         """Return whether this is the body that was signed. Only an empty one needs no digest."""
@@ -67,118 +96,95 @@ class Signature:
 
 def digest(body: bytes) -> str:
     """Return the value of `Content-Digest` for a body."""
-    return f"sha-256=:{b2a_base64(hashlib.sha256(body).digest(), newline=False).decode('ascii')}:"
+    return f"sha-256=:{b2a_base64(sha256(body).digest(), newline=False).decode()}:"
 
 
 def sign_request(
-    secret: bytes,
+    key: Key,
     server_id: str,
     nonce: str,
     method: str,
     query: str,
-    headers: Iterable[tuple[str, str]] = (),
-) -> tuple[tuple[str, str], ...]:
+    headers: HeaderFields = (),
+) -> HeaderFields:
     """Return the two header fields that sign a request; `headers` are its other fields."""
-    return _sign(secret, server_id, nonce, _request_parts(method, query), headers)
+    return _sign(key, server_id, nonce, _OF_REQUEST, _request_lines(method, query), headers)
 
 
 def sign_response(
-    secret: bytes,
+    key: Key,
     server_id: str,
     nonce: str,
     status: int,
     request: str,
-    headers: Iterable[tuple[str, str]] = (),
-) -> tuple[tuple[str, str], ...]:
+    headers: HeaderFields = (),
+) -> HeaderFields:
     """Return the two header fields that sign a response to the request with this signature."""
-    return _sign(secret, server_id, nonce, _response_parts(status, request), headers)
+    return _sign(key, server_id, nonce, _OF_RESPONSE, _response_lines(status, request), headers)
 
 
-def check_request(
-    secrets: Iterable[bytes], method: str, query: str, headers: Headers
-) -> Signature | None:
+def check_request(keys: list[Key], method: str, query: str, headers: Headers) -> Signature | None:
     """Return the signature of a request, or None if it has none that fits a secret."""
-    return _check(secrets, _request_parts(method, query), headers)
+    return _check(keys, _OF_REQUEST, _request_lines(method, query), headers)
 
 
 def check_response(
-    secrets: Iterable[bytes], status: int, request: str, headers: Headers
+    keys: list[Key], status: int, request: str, headers: Headers
 ) -> Signature | None:
     """Return the signature of the response to the request with the signature `request`, or None."""
-    return _check(secrets, _response_parts(status, request), headers)
+    return _check(keys, _OF_RESPONSE, _response_lines(status, request), headers)
 
 
-def signature_of(fields: Iterable[tuple[str, str]]) -> str:
+def signature_of(fields: HeaderFields) -> str:
     """Return the signature in the fields that `sign_request` made."""
-    return dict(fields)[SIGNATURE_HEADER].removeprefix("raft=")
+    return fields[-1][1].removeprefix("raft=")
 
 
-def _request_parts(method: str, query: str) -> tuple[str, str]:
-    """Return what is signed of each request: the names, and the lines (RFC 9421 §2.5)."""
-    return '"@method" "@query"', f'"@method": {method}\n"@query": ?{query}\n'
+def _request_lines(method: str, query: str) -> str:
+    """Return the lines for `_OF_REQUEST` in the text that is signed (RFC 9421 §2.5)."""
+    return f'"@method": {method}\n"@query": ?{query}\n'
 
 
-def _response_parts(status: int, request: str) -> tuple[str, str]:
-    """Return the same of each response."""
-    return f'"@status" {_REQUEST}', f'"@status": {status}\n{_REQUEST}: {request}\n'
+def _response_lines(status: int, request: str) -> str:
+    """Return the lines for `_OF_RESPONSE`."""
+    return f'"@status": {status}\n"signature";req;key="raft": {request}\n'
 
 
 def _sign(
-    secret: bytes,
-    server_id: str,
-    nonce: str,
-    parts: tuple[str, str],
-    headers: Iterable[tuple[str, str]],
-) -> tuple[tuple[str, str], ...]:
-    names, lines = parts
+    key: Key, server_id: str, nonce: str, names: str, lines: str, headers: HeaderFields
+) -> HeaderFields:
     for name, value in headers:
         plain = name.lower()
         if plain in _SIGNED_FIELDS:
-            names += f' "{plain}"'
-            lines += f'"{plain}": {value}\n'
+            names = f'{names} "{plain}"'
+            lines = f'{lines}"{plain}": {value}\n'
     parameters = f'({names});keyid="{server_id}";nonce="{nonce}";tag="raft-http"'
-    return (
-        (SIGNATURE_INPUT_HEADER, f"raft={parameters}"),
-        (SIGNATURE_HEADER, f"raft={_mac(secret, lines, parameters)}"),
-    )
+    signature = key.sign(f'{lines}"@signature-params": {parameters}')
+    return ((SIGNATURE_INPUT_HEADER, f"raft={parameters}"), (SIGNATURE_HEADER, f"raft={signature}"))
 
 
-def _check(secrets: Iterable[bytes], parts: tuple[str, str], headers: Headers) -> Signature | None:
-    # A list may be spread over several fields (RFC 9110 §5.3).
-    given = _INPUT.search(", ".join(headers.get_all(SIGNATURE_INPUT_HEADER)))
-    shown = _SIGNATURE.search(", ".join(headers.get_all(SIGNATURE_HEADER)))
+def _check(keys: list[Key], names: str, lines: str, headers: Headers) -> Signature | None:
+    given = _INPUT.search(headers.joined("signature-input"))
+    shown = _SIGNATURE.search(headers.joined("signature"))
     if given is None or shown is None:
         return None
     parameters, covered, server_id, nonce = given.groups()
-    # What every message must sign comes first. Of the other fields, one that occurs twice is not
-    # one value, and one that is not covered is not believed.
-    names, lines = parts
-    if not covered.startswith(names):
+    field_names = _covered_fields(covered, names)
+    fields = None if field_names is None else headers.select(field_names)
+    if fields is None:
         return None
-    fields: dict[str, str] = {}
-    for name in covered[len(names) :].split():
-        plain = name[1:-1]
-        values = headers.get_all(plain)
-        if name != f'"{plain}"' or plain not in _SIGNED_FIELDS or len(values) != 1:
-            return None
-        fields[plain] = values[0]
-        lines += f"{name}: {values[0]}\n"
-    for key in secrets:
-        if hmac.compare_digest(_mac(key, lines, parameters), shown[1]):
-            return Signature(server_id, nonce, fields, shown[1], key)
+    for name, value in fields.items():
+        lines = f'{lines}"{name}": {value}\n'
+    text, signature = f'{lines}"@signature-params": {parameters}', shown[1]
+    for key in keys:
+        if compare_digest(key.sign(text), signature):
+            return Signature(server_id, nonce, fields, signature, key)
     return None
 
 
-@lru_cache(maxsize=16)  # three roles, and a few secrets while one is replaced
-def _keyed(secret: bytes) -> hmac.HMAC:
-    """Return an HMAC to copy, which is faster than setting up its key again."""
-    return hmac.new(secret, digestmod="sha256")
-
-
-def _mac(secret: bytes, lines: str, parameters: str) -> str:
-    """Sign the lines (RFC 9421 §2.5 and §3.3.3)."""
-    # Latin-1 is what headers are on the wire; a signer never sends more than ASCII.
-    text = f'{lines}"@signature-params": {parameters}'.encode("latin-1", "replace")
-    mac = _keyed(secret).copy()
-    mac.update(text)
-    return f":{b2a_base64(mac.digest(), newline=False).decode('ascii')}:"
+@lru_cache(maxsize=64)  # members send about a dozen different lists
+def _covered_fields(covered: str, required: str) -> tuple[str, ...] | None:
+    """Return the header fields in a list of signed parts, None if members send no such list."""
+    names = tuple(name[1:-1] for name in covered.removeprefix(required).split())
+    expected = required + "".join(f' "{name}"' for name in names)
+    return names if covered == expected and _SIGNED_FIELDS.issuperset(names) else None

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ipaddress
 import re
+from functools import lru_cache
 from typing import Final
 
 from rafthttp.raft.config import check_advertised
@@ -53,6 +54,7 @@ def parse_id(text: str) -> ServerID:
     return ServerID(text)
 
 
+@lru_cache(maxsize=256)  # each dial needs it, and a cluster has far fewer members
 def split_address(text: str) -> tuple[str, int]:
     """Return the host, without brackets, and the port of `HOST:PORT` or `[IPV6]:PORT`.
 

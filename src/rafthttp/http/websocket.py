@@ -19,13 +19,13 @@ from typing import Final
 from websockets.frames import CloseCode, Frame, Opcode
 from websockets.protocol import CLIENT, OPEN, SERVER, Protocol
 
-from rafthttp.http.handshake import HEAD_SIZE_BYTES_MAX as HANDSHAKE_SIZE_BYTES_MAX
 from rafthttp.http.handshake import (
     RAFT_PROTOCOL,
     ClientHandshake,
     check_upgrade,
     switching_protocols,
 )
+from rafthttp.http.heads import HEAD_SIZE_BYTES_MAX as HANDSHAKE_SIZE_BYTES_MAX
 from rafthttp.http.messages import HeaderFields, Headers, Request
 from rafthttp.http.signatures import SIGNATURE_HEADER
 from rafthttp.raft.errors import HandshakeError, RequestRefusedError

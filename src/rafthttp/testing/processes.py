@@ -26,7 +26,8 @@ import msgspec
 from rafthttp.http.administrator import Administrator
 from rafthttp.http.client import MemberClient
 from rafthttp.http.dial import dial_tcp
-from rafthttp.http.identity import Identity, Role, role_key
+from rafthttp.http.identity import Identity
+from rafthttp.http.roles import Role, role_key
 from rafthttp.http.secret_files import read_lines, write_secret
 from rafthttp.http.validation import parse_address
 from rafthttp.node.agreement import STATE, WHOLE

@@ -19,8 +19,9 @@ from harness.servers.table import SERVERS, TlsFiles
 from rafthttp.http import token_headers
 from rafthttp.http.bodies import LARGEST_BODIES_MAX
 from rafthttp.http.handshake import ClientHandshake, request_head
-from rafthttp.http.identity import NOBODY, Identity, Role
+from rafthttp.http.identity import NOBODY, Identity
 from rafthttp.http.messages import HeaderFields
+from rafthttp.http.roles import Role
 from rafthttp.http.signatures import digest
 from rafthttp.http.websocket import WebSocketHandshake
 from rafthttp.raft.errors import MembershipError, TransportError

@@ -23,8 +23,8 @@ from harness.servers.endpoints import (
 )
 from harness.waiting import until
 from rafthttp.http.handler import ForwardRequest, Handler
-from rafthttp.http.identity import Role
 from rafthttp.http.messages import ForwardResponse
+from rafthttp.http.roles import Role
 from rafthttp.http.servers import accepting
 from rafthttp.http.servers import standalone as listener_module
 from rafthttp.http.servers.standalone import Listener

@@ -14,6 +14,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+if sys.platform != "win32":
+    import resource
+
 HEAD_SECONDS: Final = 5.0
 """How long a client may take for its TLS handshake, and then for a whole request head."""
 
@@ -90,8 +93,6 @@ def descriptors_max() -> int:
     """Return how many files and sockets this process may have open."""
     if sys.platform == "win32":
         return 1 << 24  # its limit of handles
-    import resource
-
     return resource.getrlimit(resource.RLIMIT_NOFILE)[0]
 
 
@@ -154,7 +155,6 @@ class Acceptor:
             loop.remove_reader(self.listening)
             loop.call_later(_PAUSE_SECONDS, self._listen)
             return
-        connection.setblocking(False)
         task = loop.create_task(self._open(connection))
         self._opening[task] = connection
         task.add_done_callback(self._opening.pop)

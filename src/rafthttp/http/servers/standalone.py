@@ -18,7 +18,8 @@ from typing import Final, Self
 import h11
 
 from rafthttp.http.handler import Handler
-from rafthttp.http.handshake import HEAD_SIZE_BYTES_MAX, printable
+from rafthttp.http.handshake import printable
+from rafthttp.http.heads import HEAD_SIZE_BYTES_MAX, RequestHead, usual_upgrade
 from rafthttp.http.messages import Headers, Request, Response, text_response
 from rafthttp.http.servers.accepting import Acceptor, Client
 from rafthttp.http.validation import parse_path
@@ -217,7 +218,9 @@ class _Connection:
         self._stream = stream
         self._handler = handler
         self._path = path
-        self._http = ServerConnection()
+        self._parser: ServerConnection | None = None
+        self._upgrade = b""
+        """The first request, if it is a usual upgrade. Only its refusal needs the parser."""
         self._chunks: list[bytes] = []
         self._ended = False
         self._wakeup: asyncio.Future[None] | None = None
@@ -225,7 +228,16 @@ class _Connection:
         stream.add_lost_callback(self._client.end)
         self._taken = False
         self._body_read = False
-        self._served = False
+
+    @property
+    def _http(self) -> ServerConnection:
+        if self._parser is None:
+            self._parser = ServerConnection()
+            if self._upgrade:
+                self._parser.receive(self._upgrade)
+                while self._parser.next_event() is not None:
+                    pass
+        return self._parser
 
     # -- StreamReceiver
 
@@ -254,7 +266,7 @@ class _Connection:
 
     async def run(self) -> None:
         """Serve requests until the connection ends or becomes a stream."""
-        self._stream.start(self)
+        self._stream.start_handshake(self)
         try:
             while await self._serve_one():
                 pass
@@ -281,38 +293,48 @@ class _Connection:
         self._stream.write(self._http.respond(response))
         return not response.close and self._http.start_next()
 
-    async def _read_head(self) -> h11.Request:
-        if self._served and not self._http.leftover:
+    async def _read_head(self) -> RequestHead:
+        self._body_read = False
+        if self._parser is None:
+            data = await self._read()
+            if (head := usual_upgrade(data)) is not None:
+                self._upgrade, self._body_read = data, True
+                self._client.answer()
+                return head
+            self._http.receive(data)
+        elif not self._http.leftover:
             self._client.wait()
             async with asyncio.timeout(IDLE_SECONDS):
-                await self._more()
-        self._served = True
-        self._client.wait_for_head()  # for a new connection, also for its first byte
+                self._http.receive(await self._read())
+        self._client.wait_for_head()
         event = await self._next_event()
         self._client.answer()
         if not isinstance(event, h11.Request):
             raise ConnectionResetError("the client has disconnected")
-        return event
+        return RequestHead(
+            event.method.decode("ascii"),
+            event.target.decode("ascii"),
+            event.http_version.decode("ascii"),
+            Headers(event.headers.raw_items()),
+        )
 
-    async def _answer(self, head: h11.Request) -> Response | None:
-        path, _, query = head.target.decode("ascii").partition("?")
-        self._body_read = False
+    async def _answer(self, head: RequestHead) -> Response | None:
+        path, _, query = head.target.partition("?")
         if path != self._path:
             return text_response(404, "not found", close=True)
-        headers = Headers(list(head.headers))
         request = Request(
-            method=head.method.decode("ascii"),
+            method=head.method,
             scheme="https" if self._stream.is_tls else "http",
             path=path,
             query=query,
-            http_version=head.http_version.decode("ascii"),
-            headers=headers,
+            http_version=head.http_version,
+            headers=head.headers,
             client=self._stream.client,
             certificate=self._stream.certificate,
             read_chunk=self._read_chunk,
             take=self._take,
         )
-        if not request.has_body:
+        if not self._body_read and not request.has_body:
             await self._read_chunk()  # to the end of the request
         return await self._handler.handle(request)
 
@@ -337,7 +359,8 @@ class _Connection:
         self._taken = True
         self._client.end()
         stream.write(head)
-        stream.rewind(self._http.leftover + b"".join(self._chunks))
+        leftover = b"" if self._parser is None else self._parser.leftover
+        stream.rewind(leftover + b"".join(self._chunks))
         return stream
 
     async def _next_event(
@@ -347,16 +370,14 @@ class _Connection:
             event = self._http.next_event()
             if event is not None:
                 return event
-            await self._more()
+            self._http.receive(await self._read())
 
-    async def _more(self) -> None:
-        """Pass the next bytes to the parser; wait for them if there are none."""
+    async def _read(self) -> bytes:
+        """Wait for the next bytes; return none at the end of the connection."""
         while not self._chunks and not self._ended:
             self._stream.resume_reading()
             self._wakeup = asyncio.get_running_loop().create_future()
             await self._wakeup
-        if not self._chunks:
-            self._http.receive(b"")
-            return
-        self._http.receive(b"".join(self._chunks))
+        data = b"".join(self._chunks)
         self._chunks.clear()
+        return data

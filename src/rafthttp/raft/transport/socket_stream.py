@@ -55,6 +55,8 @@ _OPTIONS: Final = [
     if hasattr(socket, name)
 ]
 
+_NO_DELAY: Final[list[tuple[int, int, int]]] = [(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)]
+
 # What the methods of a closed socket raise; uvloop raises ValueError.
 _SOCKET_CLOSED: Final = (OSError, ValueError)
 
@@ -98,10 +100,24 @@ def send_at_once(transport: asyncio.BaseTransport) -> None:
 
     Without it, the second part of an answer waits up to 40 ms for an acknowledgement of the first.
     """
+    _set_options(transport, _NO_DELAY)
+
+
+def _set_options(transport: asyncio.BaseTransport, options: list[tuple[int, int, int]]) -> None:
+    """Set options of a transport's socket, if it is an open TCP socket."""
     raw: Any = transport.get_extra_info("socket")
-    with contextlib.suppress(*_SOCKET_CLOSED, AttributeError):
-        if raw is not None and raw.family in (socket.AF_INET, socket.AF_INET6):
-            raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    if raw is None or transport.is_closing():
+        return
+    try:
+        # For each call of `raw.setsockopt`, uvloop would create an object like this one.
+        borrowed = socket.SocketType(socket.AF_INET, socket.SOCK_STREAM, 0, raw.fileno())
+        try:
+            for option in options:
+                borrowed.setsockopt(*option)
+        finally:
+            borrowed.detach()
+    except _SOCKET_CLOSED:
+        pass  # or it is a Unix socket
 
 
 class TransportStream(asyncio.Protocol):
@@ -133,7 +149,7 @@ class TransportStream(asyncio.Protocol):
         self._lost = False
         self._error: Exception | None = None
         self._linger: asyncio.TimerHandle | None = None
-        self._peer = "unknown"
+        self._peer: object = None
         self.peer_id: ServerID | None = None
 
     @classmethod
@@ -193,39 +209,37 @@ class TransportStream(asyncio.Protocol):
         This sets several socket options, which takes about ten microseconds. It happens in the
         next event-loop iteration, so that opening the stream does not wait for it.
         """
-        asyncio.get_running_loop().call_soon(self._keep_alive)
+        asyncio.get_running_loop().call_soon(_set_options, self.transport, _OPTIONS)
 
-    def _keep_alive(self) -> None:
-        sock: Any = self.transport.get_extra_info("socket")
-        if sock is not None and sock.family in (socket.AF_INET, socket.AF_INET6):
-            with contextlib.suppress(*_SOCKET_CLOSED):
-                for option in _OPTIONS:
-                    sock.setsockopt(*option)
+    def start_handshake(self, receiver: StreamReceiver) -> None:
+        """Like `start`, until `rewind`. It keeps the transport's protocol: a change is costly."""
+        self._deliver_to(receiver)
 
     def rewind(self, leftover: bytes) -> None:
-        """Undo `start` after a handshake. `leftover` is what arrived behind the handshake."""
+        """Undo `start_handshake`. `leftover` is what arrived behind the handshake."""
         self._receiver = None
         self._backlog.clear()
         self._backlog_size_bytes = 0
         self.keep_alive()
-        if self._lost:
-            if leftover:
-                self._backlog.append(leftover)
-            return
         if leftover:
             self.data_received(leftover)
-        # If the transport is closing, only `connection_lost` will come, which any protocol handles.
-        self.transport.set_protocol(self)
 
     # -- Stream
 
     @property
     def peer(self) -> str:
         """The peer's socket address, for log lines (`Stream`)."""
-        return self._peer
+        return format_address(self._peer)
 
     def start(self, receiver: StreamReceiver) -> None:
         """Deliver what has arrived during this call, and the rest as it arrives (`Stream`)."""
+        if not self._lost:
+            # uvloop looks up `data_received` only here, so `_Delivery` has it from the beginning.
+            # The next read comes after this call, so the backlog is delivered first.
+            self.transport.set_protocol(_Delivery(self, receiver))
+        self._deliver_to(receiver)
+
+    def _deliver_to(self, receiver: StreamReceiver) -> None:
         assert self._receiver is None, "a stream is started once"
         self._receiver = receiver
         backlog = b"".join(self._backlog)
@@ -236,9 +250,6 @@ class TransportStream(asyncio.Protocol):
                 receiver.data_received(backlog)
             asyncio.get_running_loop().call_soon(receiver.closed, self._error)
             return
-        # uvloop looks up `data_received` only here, so `_Delivery` has it from the beginning. The
-        # next read comes after this call, so the backlog is delivered first.
-        self.transport.set_protocol(_Delivery(self, receiver))
         if self._writing_paused:
             receiver.pause_writing()
         self.resume_reading()
@@ -355,8 +366,9 @@ class TransportStream(asyncio.Protocol):
 
     def _attach(self, transport: asyncio.Transport) -> None:
         self._transport = transport
-        send_at_once(transport)
-        self._peer = format_address(transport.get_extra_info("peername"))
+        if isinstance(cast("object", transport), asyncio.Transport):  # uvloop does it itself
+            send_at_once(transport)
+        self._peer = transport.get_extra_info("peername")
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Take the transport of a new connection."""
@@ -365,7 +377,10 @@ class TransportStream(asyncio.Protocol):
             self._on_connected(self)
 
     def data_received(self, data: bytes) -> None:
-        """Keep bytes that arrive before `start`."""
+        """Pass bytes to the handshake, or keep them until `start`."""
+        if self._receiver is not None:
+            self._receiver.data_received(data)
+            return
         self._backlog.append(data)
         self._backlog_size_bytes += len(data)
         if self._backlog_size_bytes > BACKLOG_SIZE_BYTES_MAX:
@@ -382,8 +397,11 @@ class TransportStream(asyncio.Protocol):
             self._linger.cancel()
         for callback in self._on_lost:
             callback()
-        if self._receiver is not None:
-            self._receiver.closed(exc)
+        # Callbacks and receiver refer to this stream; only the garbage collector frees a cycle.
+        self._on_lost.clear()
+        receiver, self._receiver = self._receiver, None
+        if receiver is not None:
+            receiver.closed(exc)
 
     def pause_writing(self) -> None:
         """Note that asyncio's write buffer is full."""

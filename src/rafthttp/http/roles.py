@@ -1,0 +1,25 @@
+"""The roles that sign requests, and the key of each."""
+
+from __future__ import annotations
+
+import hmac
+from enum import StrEnum
+
+
+class Role(StrEnum):
+    """Who signed a request."""
+
+    MEMBER = "member"
+    ADMIN = "admin"
+    CLIENT = "client"
+
+
+def role_key(secret: str, role: Role) -> str:
+    """Return the key by which a role signs: HKDF-SHA256 (RFC 5869) of a members' secret.
+
+    Nobody can compute the secret, or another role's key, from it. A new secret has new keys.
+    """
+    if role is Role.MEMBER:
+        return secret
+    extracted = hmac.digest(bytes(32), secret.encode("utf-8"), "sha256")
+    return hmac.digest(extracted, f"raft-http {role}".encode() + b"\x01", "sha256").hex()

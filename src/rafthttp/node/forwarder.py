@@ -30,6 +30,7 @@ from rafthttp.raft.errors import (
     ShutdownError,
     TimedOutError,
 )
+from rafthttp.raft.runtime.timeouts import Timeouts
 from rafthttp.raft.types import Leader
 
 _log = logging.getLogger("rafthttp.node")
@@ -76,8 +77,6 @@ class _Request:
     callers: int
     """How many callers still wait for it."""
     task: asyncio.Task[None] | None = None
-    timer: asyncio.TimerHandle | None = None
-    """Ends `is_recent`."""
     is_recent: bool = True
 
 
@@ -132,6 +131,8 @@ class Forwarder:
     """
 
     def __init__(self, send: Send, *, pending_bytes_max: int) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._timeouts = Timeouts()
         self._send = send
         self._pending_bytes_max = pending_bytes_max
         self._pending_bytes = 0
@@ -150,7 +151,7 @@ class Forwarder:
         """
         if self._pending_bytes and self._pending_bytes + len(data) > self._pending_bytes_max:
             raise OverloadedError("too many bytes wait to be forwarded", leader=leader)
-        loop = asyncio.get_running_loop()
+        loop = self._loop
         command = _Command(data, timeout, loop.create_future())
         self._pending_bytes += len(data)
         queue = self._queues.get(leader)
@@ -161,11 +162,13 @@ class Forwarder:
         if not self._is_scheduled:
             self._is_scheduled = True
             loop.call_soon(self._send_waiting)
-        timer = loop.call_later(timeout, self._time_out, queue, command)
+        self._timeouts.add(
+            command.answer, loop.time() + timeout, partial(self._time_out, queue, command)
+        )
         try:
             return await command.answer
         finally:
-            timer.cancel()
+            self._timeouts.remove(command.answer)
             command.answer.cancel()
             self._pending_bytes -= len(data)
             self._drop(queue, command)
@@ -204,11 +207,12 @@ class Forwarder:
         if request is None:
             queue.waiting.pop(command, None)
             return
+        command.request = None  # a reference cycle would keep the commands in memory
         request.callers -= 1
         if not request.callers and request.task is not None:
             request.task.cancel()  # no effect if it has ended
 
-    def _time_out(self, queue: _Queue, command: _Command) -> None:
+    def _time_out(self, queue: _Queue, command: _Command, _: object) -> None:
         queue.waiting.pop(command, None)  # now, or it could be sent before its caller runs again
         text = f"no answer from the leader {queue.leader.id} within {command.timeout:.3g} s"
         outcome = Outcome.DEFINITE if command.request is None else Outcome.UNKNOWN
@@ -220,19 +224,21 @@ class Forwarder:
             self._send_batches(queue)
 
     def _send_batches(self, queue: _Queue) -> None:
-        loop = asyncio.get_running_loop()
-        while queue.may_send and (batch := queue.take_batch()):
+        loop = self._loop
+        while queue.waiting and queue.may_send:
+            batch = queue.take_batch()
             request = _Request(batch, len(batch))
             for command in batch:
                 command.request = request
             queue.requests.add(request)
-            request.timer = loop.call_later(RECENT_SECONDS, self._let_pass, queue, request)
             request.task = loop.create_task(self._run(queue, request))
+            let_pass = partial(self._let_pass, queue, request)
+            self._timeouts.add(request.task, loop.time() + RECENT_SECONDS, let_pass)
             # This is a callback, and not a `finally` in the task: if the task is cancelled before
             # its first step, none of its code runs, and the request would count for ever.
             request.task.add_done_callback(partial(self._end, queue, request))
 
-    def _let_pass(self, queue: _Queue, request: _Request) -> None:
+    def _let_pass(self, queue: _Queue, request: _Request, _: object) -> None:
         """Let other requests overtake one that has taken long."""
         request.is_recent = False
         self._send_batches(queue)
@@ -272,10 +278,9 @@ class Forwarder:
             text = f"the answer of the leader {leader.id} cannot be read: {error}"
             return [ForwardError(text, leader=leader)] * len(commands)
 
-    def _end(self, queue: _Queue, request: _Request, _: asyncio.Task[None]) -> None:
+    def _end(self, queue: _Queue, request: _Request, task: asyncio.Task[None]) -> None:
         """Let another request take the place of one whose task has ended, for whatever reason."""
-        if request.timer is not None:
-            request.timer.cancel()
+        self._timeouts.remove(task)
         for command in request.commands:  # some callers still wait if `close` cancelled the task
             if not command.answer.done():
                 _fail(command, ShutdownError("the node was stopped", outcome=Outcome.UNKNOWN))

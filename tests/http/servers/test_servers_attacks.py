@@ -18,7 +18,8 @@ from harness.servers.served_nodes import ServedNode, served_nodes
 from harness.servers.table import SERVERS, TlsFiles
 from rafthttp.http import token_headers
 from rafthttp.http.bodies import LARGEST_BODIES_MAX
-from rafthttp.http.handshake import ClientHandshake, request_head
+from rafthttp.http.handshake import ClientHandshake
+from rafthttp.http.heads import request_head
 from rafthttp.http.identity import NOBODY, Identity
 from rafthttp.http.messages import HeaderFields
 from rafthttp.http.roles import Role

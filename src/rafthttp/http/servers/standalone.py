@@ -32,6 +32,9 @@ _BACKLOG: Final = 1024
 """Connections that wait in the kernel. With asyncio's default of 100, many dials at once are
 delayed by TCP retransmissions."""
 
+_CHUNKS_IN_A_ROW: Final = 64
+"""Chunks of a body after which other tasks run: about 1 ms. One read may have 40,000."""
+
 IDLE_SECONDS: Final = 75.0
 """How long a connection may be idle between requests; longer than `client.IDLE_SECONDS_MAX`."""
 
@@ -227,6 +230,7 @@ class _Connection:
         self._client = Client(stream.abort)
         stream.add_lost_callback(self._client.end)
         self._taken = False
+        self._body_chunks = 0
         self._body_read = False
 
     @property
@@ -345,6 +349,9 @@ class _Connection:
         self._client.wait()
         event = await self._next_event()
         if isinstance(event, h11.Data):
+            self._body_chunks += 1
+            if self._body_chunks % _CHUNKS_IN_A_ROW == 0:
+                await asyncio.sleep(0)
             return bytes(event.data)
         if not isinstance(event, h11.EndOfMessage):
             raise ConnectionResetError("the client has disconnected")

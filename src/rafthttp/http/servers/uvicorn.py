@@ -12,6 +12,7 @@ import asyncio
 import importlib.util
 import socket
 import ssl
+import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, cast
 
@@ -24,6 +25,7 @@ from rafthttp.http.messages import PeerCertificate, SocketAddress
 from rafthttp.http.servers.accepting import Acceptor, Client
 from rafthttp.http.servers.asgi import EXTENSION
 from rafthttp.http.servers.joined_writes import JoinedWrites
+from rafthttp.http.servers.uvicorn_pacing import PARSE_SECONDS, PacedFlow, slice_size
 from rafthttp.http.websocket import WEBSOCKET
 from rafthttp.raft.transport.socket_stream import (
     TransportStream,
@@ -48,6 +50,9 @@ PIPELINED_SIZE_BYTES_MAX: Final = 1 << 20
 """Requests, and unparsed bytes, that may wait behind an unanswered request; load testers send 16.
 uvicorn reads on after each response, so pausing is no limit. With more, the connection is closed
 without a response, which the client would take for that of its first request (RFC 9112 §9.3.2)."""
+
+_PIPELINED_LINES_MAX: Final = 32 * PIPELINED_MAX
+"""h11 parses a request that has waited in one step, however many chunks its body has."""
 
 _ORDINARY_SIZE_BYTES_MAX: Final = 2048
 """To search more bytes for an upgrade would cost more than to parse head and body one by one."""
@@ -97,6 +102,7 @@ class HandOver(_Base):
         """Count the connection."""
         super().connection_made(transport)
         send_at_once(transport)
+        self.flow = self._paced = PacedFlow(transport)
         self._writes = JoinedWrites(transport, self.loop)
         self._client = Client(transport.abort)
 
@@ -127,6 +133,9 @@ class HandOver(_Base):
 
     def data_received(self, data: bytes) -> None:
         """Pass data to the parser, but not beyond the head of an upgrade request."""
+        if self._paced.postponed is not None:  # TLS may deliver bytes after a pause
+            self._paced.postpone(data)
+            return
         if self._held is not None:
             self._held += data
             if len(self._held) > PIPELINED_SIZE_BYTES_MAX:
@@ -139,15 +148,23 @@ class HandOver(_Base):
             super().data_received(data)
             self._note_progress()
             return
-        pieces = 0
+        self._parse_in_pieces(data)
+
+    def _parse_in_pieces(self, data: bytes) -> None:
+        """Parse each head by itself, and a body in slices."""
+        heads, until = 0, time.perf_counter() + PARSE_SECONDS
         while data:
-            pieces += 1
-            if pieces > PIPELINED_MAX + 1 or self._unparsed_size() > PIPELINED_SIZE_BYTES_MAX:
+            cycle: Any = self.cycle
+            cut = slice_size(data)  # of a head, too: h11 also ends one at two bare line feeds
+            if not self._is_in_body():
+                cut = self._head_end(data[:cut])
+                heads += 0 if self._tail else 1
+            else:
+                self._tail = b""
+            piece, data = data[:cut], data[cut:]
+            if heads > PIPELINED_MAX + 1:
                 self.transport.abort()
                 return
-            cut = self._head_end(data)
-            piece, data = data[:cut], data[cut:]
-            before = self.cycle
             if self._is_too_much(len(piece)):
                 self._refuse_head()
                 return
@@ -163,27 +180,31 @@ class HandOver(_Base):
                 if data:
                     protocol.data_received(data)
                 return
-            alone = cast("Any", before) is None or before.response_complete
-            if self.cycle is not before and alone and self._asks_for_raft():
+            alone = cycle is None or cycle.response_complete
+            if self.cycle is not cycle and alone and self._asks_for_raft():
                 self._held = bytearray(data)
                 break
+            if data and self._is_in_body() and time.perf_counter() > until:
+                self._paced.postpone(data)
+                break
+        if self._keeps_too_much():
+            self.transport.abort()
+            return
         self._note_progress()
         self._pace_unread_body()
+
+    def _is_in_body(self) -> bool:
+        cycle: Any = self.cycle
+        return cycle is not None and bool(cycle.more_body)
 
     def _pace_unread_body(self) -> None:
         """Read the body of an answered request only once in each event-loop iteration.
 
-        uvicorn drops such a body without a pause, and uvloop reads 8 MB in a row. In chunks of one
-        byte, they would block the event loop for a second.
+        uvicorn drops such a body without a pause, and uvloop reads 8 MB in a row.
         """
         cycle: Any = self.cycle
         if cycle is not None and cycle.response_complete and cycle.more_body:
-            self.flow.pause_reading()
-            self.loop.call_soon(self._read_on, cycle)
-
-    def _read_on(self, cycle: object) -> None:
-        if self.cycle is cycle and not self.transport.is_closing():
-            self.flow.resume_reading()
+            self._paced.postpone(b"")
 
     def on_response_complete(self) -> None:
         """Continue with the bytes kept, if the application refused an upgrade."""
@@ -268,11 +289,7 @@ class HandOver(_Base):
         )
 
     def _head_end(self, data: bytes) -> int:
-        """Return how many bytes to parse at once: up to the end of a head, or all of a body."""
-        cycle: Any = self.cycle
-        if cycle is not None and cycle.more_body:
-            self._tail = b""
-            return len(data)
+        """Return how many bytes to parse at once: up to the end of a head."""
         joined = self._tail + data
         end = joined.find(b"\r\n\r\n")
         if end < 0:
@@ -285,9 +302,9 @@ class HandOver(_Base):
     def _head_is_incomplete(self) -> bool:
         raise NotImplementedError
 
-    def _unparsed_size(self) -> int:
-        """Return how many bytes the parser keeps for later; httptools parses all at once."""
-        return 0
+    def _keeps_too_much(self) -> bool:
+        """Return whether too much waits in the parser; httptools parses all at once."""
+        return False
 
     def _is_too_much(self, size: int) -> bool:
         """Return whether `size` more bytes make a head too large; h11 checks that itself."""
@@ -343,8 +360,11 @@ class RaftH11Protocol(HandOver, H11Protocol):
     def _head_is_incomplete(self) -> bool:
         return self.conn.their_state is h11.IDLE and bool(self.conn.trailing_data[0])
 
-    def _unparsed_size(self) -> int:
-        return len(self.conn.trailing_data[0])
+    def _keeps_too_much(self) -> bool:
+        if self.conn.their_state in (h11.IDLE, h11.SEND_BODY):
+            return False  # no request waits
+        kept = self.conn.trailing_data[0]
+        return len(kept) > PIPELINED_SIZE_BYTES_MAX or kept.count(b"\r\n") > _PIPELINED_LINES_MAX
 
 
 class _Connection:

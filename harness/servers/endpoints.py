@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import AsyncGenerator, Callable, Coroutine
+from collections.abc import AsyncGenerator, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import uvicorn
 
@@ -19,8 +19,6 @@ from rafthttp.raft.transport.socket_stream import TransportStream
 
 PATIENCE_SECONDS: Final = 30.0
 """How long a response may take on a busy machine."""
-
-T = TypeVar("T")
 
 
 class RecordingReceiver:
@@ -162,17 +160,12 @@ class ServerKind:
     Attributes:
         name: For test ids.
         http: uvicorn's protocol class; None for `Listener`.
-        loop_factory: Makes the event loop.
+        loop_factory: Makes the event loop of a test that has this as an argument.
     """
 
     name: str
     http: type[asyncio.Protocol] | None
     loop_factory: Callable[[], asyncio.AbstractEventLoop]
-
-    def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """Run a coroutine function on this kind of event loop."""
-        with asyncio.Runner(loop_factory=self.loop_factory) as runner:
-            return runner.run(main())
 
     @asynccontextmanager
     async def serve(self, handler: Handler) -> AsyncGenerator[int]:

@@ -42,8 +42,8 @@ async def test_a_cancellation_at_the_deadline_stays_a_cancellation() -> None:
         await task
 
 
-def test_an_owner_may_move_to_another_event_loop() -> None:
+async def test_an_owner_may_move_to_another_event_loop() -> None:
     deadlines = Deadlines()
     for seconds in (0, 1.2 * SWEEP_SECONDS):
         with pytest.raises(TimeoutError):
-            asyncio.run(hang(deadlines, seconds))
+            await hang(deadlines, seconds)

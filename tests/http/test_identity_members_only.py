@@ -56,163 +56,140 @@ def local(port: int) -> ServerAddress:
 
 
 @pytest.mark.parametrize("carrier", ["raw", "websocket"])
-def test_both_ends_of_a_stream_know_who_the_other_is(kind: ServerKind, carrier: str) -> None:
-    async def scenario() -> None:
-        n2 = member("n2")
-        layer = Layer("/raft", "127.0.0.1:1", member("n1"), dial_tcp(), carrier)
-        async with kind.serve(n2) as port:
-            accepting = asyncio.create_task(n2.accept())
-            dialled = await layer.dial(local(port), 10)
-            accepted = await accepting
-            assert (dialled.peer_id, accepted.peer_id) == ("n2", "n1")
-            EchoReceiver(accepted)
-            receiver = RecordingReceiver(dialled)
-            dialled.write(b"hello")
-            await receiver.until_data(b"hello")
-            dialled.abort()
-        await layer.close()
-
-    kind.run(scenario)
+async def test_both_ends_of_a_stream_know_who_the_other_is(kind: ServerKind, carrier: str) -> None:
+    n2 = member("n2")
+    layer = Layer("/raft", "127.0.0.1:1", member("n1"), dial_tcp(), carrier)
+    async with kind.serve(n2) as port:
+        accepting = asyncio.create_task(n2.accept())
+        dialled = await layer.dial(local(port), 10)
+        accepted = await accepting
+        assert (dialled.peer_id, accepted.peer_id) == ("n2", "n1")
+        EchoReceiver(accepted)
+        receiver = RecordingReceiver(dialled)
+        dialled.write(b"hello")
+        await receiver.until_data(b"hello")
+        dialled.abort()
+    await layer.close()
 
 
-def test_members_prove_themselves_through_every_web_server(websocket_server: str) -> None:
+async def test_members_prove_themselves_through_every_web_server(websocket_server: str) -> None:
     """Some of them drop headers of the response, and some turn a refusal into a 403."""
-
-    async def scenario() -> None:
-        n2 = member("n2")
-        async with served(websocket_server, n2) as port, a_layer("n1") as n1:
-            accepting = asyncio.create_task(n2.accept())
-            dialled = await n1.dial(local(port), 10)
-            accepted = await accepting
-            assert (dialled.peer_id, accepted.peer_id) == ("n2", "n1")
-            n2.identity = Identity("n2", [SECRET])  # as if it had restarted
-            accepting = asyncio.create_task(n2.accept())
-            again = await n1.dial(local(port), 10)
-            EchoReceiver(await accepting)
-            receiver = RecordingReceiver(again)
-            again.write(b"hello")
-            await receiver.until_data(b"hello")
-            for stream in (dialled, accepted, again):
-                stream.abort()
-            async with a_layer("n3", OTHER_SECRET) as stranger:
-                with pytest.raises(PeerUnreachableError):
-                    await stranger.dial(local(port), 10)
-
-    asyncio.run(scenario())
+    n2 = member("n2")
+    async with served(websocket_server, n2) as port, a_layer("n1") as n1:
+        accepting = asyncio.create_task(n2.accept())
+        dialled = await n1.dial(local(port), 10)
+        accepted = await accepting
+        assert (dialled.peer_id, accepted.peer_id) == ("n2", "n1")
+        n2.identity = Identity("n2", [SECRET])  # as if it had restarted
+        accepting = asyncio.create_task(n2.accept())
+        again = await n1.dial(local(port), 10)
+        EchoReceiver(await accepting)
+        receiver = RecordingReceiver(again)
+        again.write(b"hello")
+        await receiver.until_data(b"hello")
+        for stream in (dialled, accepted, again):
+            stream.abort()
+        async with a_layer("n3", OTHER_SECRET) as stranger:
+            with pytest.raises(PeerUnreachableError):
+                await stranger.dial(local(port), 10)
 
 
-def test_a_member_at_anothers_address_does_not_pass_for_it(on_loop: ServerKind) -> None:
+async def test_a_member_at_anothers_address_does_not_pass_for_it(on_loop: ServerKind) -> None:
     """Else its acknowledgements would count for both, and an acknowledged write could be lost."""
-
-    async def scenario() -> None:
-        n3 = member("n3")
-        async with on_loop.serve(n3) as port, a_layer("n1") as n1:
-            accepting = asyncio.create_task(n3.accept())
-            transport = NetworkTransport(n1)
-            address = transport.address_of(Server(ServerID("n2"), local(port)))
-            with pytest.raises(PeerUnreachableError, match="leads to n3, not to n2"):
-                await transport._dial(address, 10)
-            (await accepting).abort()
-
-    on_loop.run(scenario)
+    n3 = member("n3")
+    async with on_loop.serve(n3) as port, a_layer("n1") as n1:
+        accepting = asyncio.create_task(n3.accept())
+        transport = NetworkTransport(n1)
+        address = transport.address_of(Server(ServerID("n2"), local(port)))
+        with pytest.raises(PeerUnreachableError, match="leads to n3, not to n2"):
+            await transport._dial(address, 10)
+        (await accepting).abort()
 
 
-def test_a_stranger_gets_nothing(kind: ServerKind) -> None:
-    async def scenario() -> None:
-        async with kind.serve(member("n2")) as port:
-            for line in (
-                "GET /raft HTTP/1.1\r\nUpgrade: raft\r\nConnection: Upgrade",
-                "GET /raft HTTP/1.1",
-                "POST /raft?id=n2&address=10.0.0.9:1 HTTP/1.1\r\nContent-Length: 0",
-                "DELETE /raft?id=n2 HTTP/1.1\r\nAuthorization: Bearer client\r\nContent-Length: 0",
-                "PUT /raft?op=apply HTTP/1.1\r\nContent-Length: 0",
-            ):
-                async with raw_connection(port) as raw:
-                    raw.send(f"{line}\r\nHost: a\r\n\r\n".encode())
-                    status, _, body = await raw.response()
-                    assert (status, body[:13]) == (403, b"members only:")
-            async with a_layer("n1", OTHER_SECRET) as stranger:
-                with pytest.raises(PeerUnreachableError, match="same secret"):
-                    await stranger.dial(local(port), 10)
-                with pytest.raises(ForwardError, match="same secret") as caught:
-                    await stranger.forward(local(port), "apply", b"x", 10)
-                assert caught.value.outcome is Outcome.DEFINITE
-
-    kind.run(scenario)
+async def test_a_stranger_gets_nothing(kind: ServerKind) -> None:
+    async with kind.serve(member("n2")) as port:
+        for line in (
+            "GET /raft HTTP/1.1\r\nUpgrade: raft\r\nConnection: Upgrade",
+            "GET /raft HTTP/1.1",
+            "POST /raft?id=n2&address=10.0.0.9:1 HTTP/1.1\r\nContent-Length: 0",
+            "DELETE /raft?id=n2 HTTP/1.1\r\nAuthorization: Bearer client\r\nContent-Length: 0",
+            "PUT /raft?op=apply HTTP/1.1\r\nContent-Length: 0",
+        ):
+            async with raw_connection(port) as raw:
+                raw.send(f"{line}\r\nHost: a\r\n\r\n".encode())
+                status, _, body = await raw.response()
+                assert (status, body[:13]) == (403, b"members only:")
+        async with a_layer("n1", OTHER_SECRET) as stranger:
+            with pytest.raises(PeerUnreachableError, match="same secret"):
+                await stranger.dial(local(port), 10)
+            with pytest.raises(ForwardError, match="same secret") as caught:
+                await stranger.forward(local(port), "apply", b"x", 10)
+            assert caught.value.outcome is Outcome.DEFINITE
 
 
-def test_the_key_of_clients_opens_calls_and_nothing_else(kind: ServerKind) -> None:
+async def test_the_key_of_clients_opens_calls_and_nothing_else(kind: ServerKind) -> None:
     calls: list[tuple[str, str | None]] = []
 
     async def note(request: ForwardRequest) -> ForwardResponse:
         calls.append((request.op, request.client))
         return ForwardResponse(200, request.body)
 
-    async def scenario() -> None:
-        n2 = Handler(identity=Identity("n2", [SECRET]), forward=note, cluster_id="c1")
-        async with kind.serve(n2) as port, a_layer("n1") as n1, a_layer("n1") as app:
-            app._client._identity = Identity("n1", [role_key(SECRET, Role.CLIENT)])
-            assert (await app.forward(local(port), "call", b"x", 10)).body == b"x"
-            assert (await n1.forward(local(port), "call", b"y", 10)).body == b"y"
-            refused = await app.forward(local(port), "apply", b"x", 10)
-            assert (refused.status, refused.body) == (
-                403,
-                b"the key of clients does not allow this request\n",
-            )
-            for change in (app.join, app.leave, app.readmit):
-                with pytest.raises(MembershipError, match="the key of clients"):
-                    await change(ServerID("n1"), local(port), 10)
-            with pytest.raises(PeerUnreachableError, match="the key of clients"):
-                await app.dial(local(port), 10)
-        assert calls == [("call", "n1"), ("call", None)]
-
-    kind.run(scenario)
+    n2 = Handler(identity=Identity("n2", [SECRET]), forward=note, cluster_id="c1")
+    async with kind.serve(n2) as port, a_layer("n1") as n1, a_layer("n1") as app:
+        app._client._identity = Identity("n1", [role_key(SECRET, Role.CLIENT)])
+        assert (await app.forward(local(port), "call", b"x", 10)).body == b"x"
+        assert (await n1.forward(local(port), "call", b"y", 10)).body == b"y"
+        refused = await app.forward(local(port), "apply", b"x", 10)
+        assert (refused.status, refused.body) == (
+            403,
+            b"the key of clients does not allow this request\n",
+        )
+        for change in (app.join, app.leave, app.readmit):
+            with pytest.raises(MembershipError, match="the key of clients"):
+                await change(ServerID("n1"), local(port), 10)
+        with pytest.raises(PeerUnreachableError, match="the key of clients"):
+            await app.dial(local(port), 10)
+    assert calls == [("call", "n1"), ("call", None)]
 
 
-def test_a_request_is_answered_once_and_only_as_it_was_signed(on_loop: ServerKind) -> None:
-    async def scenario() -> None:
-        n1, n2 = Identity("n1", [SECRET]), member("n2")
+async def test_a_request_is_answered_once_and_only_as_it_was_signed(on_loop: ServerKind) -> None:
+    n1, n2 = Identity("n1", [SECRET]), member("n2")
+    assert n2.identity is not None
+
+    def request(body: bytes, signed_body: bytes = b"") -> bytes:
         assert n2.identity is not None
+        signed = (("Content-Digest", digest(signed_body or body)),)
+        proof = n1.sign_request(n2.identity.run_id, "PUT", "op=apply", signed)
+        lines = "".join(f"{name}: {value}\r\n" for name, value in (*signed, *proof))
+        head = f"PUT /raft?op=apply HTTP/1.1\r\nHost: a\r\nContent-Length: {len(body)}\r\n"
+        return f"{head}{lines}\r\n".encode() + body
 
-        def request(body: bytes, signed_body: bytes = b"") -> bytes:
-            assert n2.identity is not None
-            signed = (("Content-Digest", digest(signed_body or body)),)
-            proof = n1.sign_request(n2.identity.run_id, "PUT", "op=apply", signed)
-            lines = "".join(f"{name}: {value}\r\n" for name, value in (*signed, *proof))
-            head = f"PUT /raft?op=apply HTTP/1.1\r\nHost: a\r\nContent-Length: {len(body)}\r\n"
-            return f"{head}{lines}\r\n".encode() + body
+    async def send(data: bytes) -> tuple[int, str | None]:
+        async with raw_connection(port) as raw:
+            raw.send(data)
+            status, headers, _ = await raw.response()
+            assert "signature" in headers
+            return status, headers.get("raft-outcome")
 
-        async def send(data: bytes) -> tuple[int, str | None]:
-            async with raw_connection(port) as raw:
-                raw.send(data)
-                status, headers, _ = await raw.response()
-                assert "signature" in headers
-                return status, headers.get("raft-outcome")
+    async with on_loop.serve(n2) as port:
+        stolen = request(b"hello")
+        assert await send(stolen) == (200, None)
+        assert await send(stolen) == (409, None), "its outcome is that of the first"
+        assert await send(request(b"hello", b"other")) == (400, "definite")
+        n2.identity = Identity("n2", [SECRET])
+        assert await send(stolen) == (401, "definite"), "the member has restarted"
 
-        async with on_loop.serve(n2) as port:
-            stolen = request(b"hello")
-            assert await send(stolen) == (200, None)
-            assert await send(stolen) == (409, None), "its outcome is that of the first"
-            assert await send(request(b"hello", b"other")) == (400, "definite")
+
+async def test_a_call_finds_a_member_that_has_restarted(on_loop: ServerKind) -> None:
+    n2 = member("n2")
+    async with on_loop.serve(n2) as port, a_layer("n1") as n1:
+        for _ in range(2):
+            answer = await n1.forward(local(port), "apply", b"x", 10)
+            assert (answer.status, answer.body) == (200, b"x")
             n2.identity = Identity("n2", [SECRET])
-            assert await send(stolen) == (401, "definite"), "the member has restarted"
-
-    on_loop.run(scenario)
 
 
-def test_a_call_finds_a_member_that_has_restarted(on_loop: ServerKind) -> None:
-    async def scenario() -> None:
-        n2 = member("n2")
-        async with on_loop.serve(n2) as port, a_layer("n1") as n1:
-            for _ in range(2):
-                answer = await n1.forward(local(port), "apply", b"x", 10)
-                assert (answer.status, answer.body) == (200, b"x")
-                n2.identity = Identity("n2", [SECRET])
-
-    on_loop.run(scenario)
-
-
-def test_calls_at_a_time_ask_once_who_the_member_is_also_while_it_restarts(
+async def test_calls_at_a_time_ask_once_who_the_member_is_also_while_it_restarts(
     on_loop: ServerKind,
 ) -> None:
     asked = 0
@@ -230,17 +207,13 @@ def test_calls_at_a_time_ask_once_who_the_member_is_also_while_it_restarts(
     n2 = Handler(
         identity=Identity("n2", [SECRET]), forward=echo, cluster_id="c1", introduction=introduction
     )
-
-    async def scenario() -> None:
-        async with on_loop.serve(n2) as port, a_layer("n1") as n1:
-            calls = [n1.forward(local(port), "apply", b"x", 30) for _ in range(64)]
-            assert {answer.status for answer in await asyncio.gather(*calls)} == {200}
-            assert asked == 3
-
-    on_loop.run(scenario)
+    async with on_loop.serve(n2) as port, a_layer("n1") as n1:
+        calls = [n1.forward(local(port), "apply", b"x", 30) for _ in range(64)]
+        assert {answer.status for answer in await asyncio.gather(*calls)} == {200}
+        assert asked == 3
 
 
-def test_an_impostor_at_a_dead_members_address_is_not_believed(on_loop: ServerKind) -> None:
+async def test_an_impostor_at_a_dead_members_address_is_not_believed(on_loop: ServerKind) -> None:
     """It took over the address after the member had proved who it is."""
 
     async def impostor(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -261,56 +234,43 @@ def test_an_impostor_at_a_dead_members_address_is_not_believed(on_loop: ServerKi
 
     seen: list[bytes] = []
     open_connections: list[asyncio.StreamWriter] = []
-
-    async def scenario() -> None:
-        async with on_loop.serve(member("n2")) as port, a_layer("n1") as n1:
+    async with on_loop.serve(member("n2")) as port, a_layer("n1") as n1:
+        await n1.forward(local(port), "apply", b"x", 10)
+    async with a_layer("n1") as n1:
+        server = await asyncio.start_server(impostor, "127.0.0.1", 0)
+        port = server.sockets[0].getsockname()[1]
+        n1._client._run_ids[local(port)] = "0123456789abcdef"
+        with pytest.raises(ForwardError, match="without a member's signature") as caught:
             await n1.forward(local(port), "apply", b"x", 10)
-        async with a_layer("n1") as n1:
-            server = await asyncio.start_server(impostor, "127.0.0.1", 0)
-            port = server.sockets[0].getsockname()[1]
-            n1._client._run_ids[local(port)] = "0123456789abcdef"
-            with pytest.raises(ForwardError, match="without a member's signature") as caught:
-                await n1.forward(local(port), "apply", b"x", 10)
-            assert caught.value.outcome is Outcome.UNKNOWN
-            assert "ok" not in str(caught.value)
-            with pytest.raises(MembershipError, match="without a member's signature"):
-                await n1.join(ServerID("n1"), local(port), 0.3)
-            assert SECRET.encode() not in b"".join(seen)
-            server.close()
-        await until(lambda: not open_connections)
-
-    on_loop.run(scenario)
+        assert caught.value.outcome is Outcome.UNKNOWN
+        assert "ok" not in str(caught.value)
+        with pytest.raises(MembershipError, match="without a member's signature"):
+            await n1.join(ServerID("n1"), local(port), 0.3)
+        assert SECRET.encode() not in b"".join(seen)
+        server.close()
+    await until(lambda: not open_connections)
 
 
-def test_a_member_cannot_join_as_another(on_loop: ServerKind) -> None:
-    async def scenario() -> None:
-        async with on_loop.serve(member("n2")) as port, a_layer("n3") as n3:
-            with pytest.raises(MembershipError, match="n3 cannot join as n1"):
-                await n3.join(ServerID("n1"), local(port), 10)
-
-    on_loop.run(scenario)
+async def test_a_member_cannot_join_as_another(on_loop: ServerKind) -> None:
+    async with on_loop.serve(member("n2")) as port, a_layer("n3") as n3:
+        with pytest.raises(MembershipError, match="n3 cannot join as n1"):
+            await n3.join(ServerID("n1"), local(port), 10)
 
 
-def test_members_at_trusted_addresses_need_no_proof(on_loop: ServerKind) -> None:
+async def test_members_at_trusted_addresses_need_no_proof(on_loop: ServerKind) -> None:
     """As members in Go, which run the package as it is; not through a proxy."""
-
-    async def scenario() -> None:
-        trusting = Identity("n2", [SECRET], trust=["127.0.0.0/8"])
-        n2 = Handler(identity=trusting, forward=echo)
-        go = Layer("/raft", "127.0.0.1:1", Handler(), dial_tcp())
-        n1 = Layer("/raft", "127.0.0.1:2", n2, dial_tcp())
-        async with on_loop.serve(n2) as port:
-            for layer in (go, n1):
-                answer = await layer.forward(local(port), "apply", b"x", 10)
-                assert answer.body == b"x"
-            async with raw_connection(port) as raw:
-                raw.send(
-                    b"PUT /raft?op=a HTTP/1.1\r\nHost: a\r\nX-Forwarded-For: 127.0.0.1\r\n\r\n"
-                )
-                assert (await raw.response())[0] == 403
-        await go.close()
-
-    on_loop.run(scenario)
+    trusting = Identity("n2", [SECRET], trust=["127.0.0.0/8"])
+    n2 = Handler(identity=trusting, forward=echo)
+    go = Layer("/raft", "127.0.0.1:1", Handler(), dial_tcp())
+    n1 = Layer("/raft", "127.0.0.1:2", n2, dial_tcp())
+    async with on_loop.serve(n2) as port:
+        for layer in (go, n1):
+            answer = await layer.forward(local(port), "apply", b"x", 10)
+            assert answer.body == b"x"
+        async with raw_connection(port) as raw:
+            raw.send(b"PUT /raft?op=a HTTP/1.1\r\nHost: a\r\nX-Forwarded-For: 127.0.0.1\r\n\r\n")
+            assert (await raw.response())[0] == 403
+    await go.close()
 
 
 async def test_a_trusted_node_with_another_secret_is_not_taken_for_a_member_in_go() -> None:
@@ -386,7 +346,7 @@ async def test_clients_that_use_up_their_budget_leave_room_for_members_and_admin
         assert (await call(Role.CLIENT, b"x")).status == 200
 
 
-def test_a_call_that_the_application_refused_is_not_sent_again(on_loop: ServerKind) -> None:
+async def test_a_call_that_the_application_refused_is_not_sent_again(on_loop: ServerKind) -> None:
     """Its 401 does not say that nothing was done."""
     calls: list[bytes] = []
 
@@ -394,11 +354,8 @@ def test_a_call_that_the_application_refused_is_not_sent_again(on_loop: ServerKi
         calls.append(request.body)
         return ForwardResponse(401)
 
-    async def scenario() -> None:
-        n2 = Handler(identity=Identity("n2", [SECRET]), forward=refuse)
-        async with on_loop.serve(n2) as port, a_layer("n1") as n1:
-            for body in (b"1", b"2"):
-                assert (await n1.forward(local(port), "apply", body, 10)).status == 401
-            assert calls == [b"1", b"2"]
-
-    on_loop.run(scenario)
+    n2 = Handler(identity=Identity("n2", [SECRET]), forward=refuse)
+    async with on_loop.serve(n2) as port, a_layer("n1") as n1:
+        for body in (b"1", b"2"):
+            assert (await n1.forward(local(port), "apply", body, 10)).status == 401
+        assert calls == [b"1", b"2"]

@@ -14,7 +14,7 @@ import pytest
 
 ROOT = Path(__file__).parents[1]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-# Measured: 680 KB, with the documentation in the code (docs/adr/0018).
+# Measured: 691 KB, with the documentation in the code (docs/adr/0018).
 WHEEL_SIZE_BYTES_MAX = 700_000
 
 

@@ -80,11 +80,11 @@ def test_a_batch_equals_its_entries_encoded_one_by_one(
 @pytest.mark.parametrize("first", [120, 250, 65_530, 2**32 - 5])
 def test_a_batch_may_have_indexes_of_different_widths(first: int) -> None:
     datas = [b"x" * size for size in (0, 1, 31, 32, 255, 256, 65_535, 65_536, 5, 5, 5)]
-    records = encode_logs(first, 3, datas, _NS, LogType.BARRIER)
+    records = encode_logs(first, 3, datas, _NS)
     logs = decode_records(records)
     assert [log.index for log in logs] == list(range(first, first + len(datas)))
     assert [log.data for log in logs] == datas
-    assert {log.type for log in logs} == {LogType.BARRIER}
+    assert {log.type for log in logs} == {LogType.COMMAND}
     assert [encode_log(*_fields(log)) for log in logs] == records
 
 

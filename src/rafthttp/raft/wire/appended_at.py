@@ -7,6 +7,7 @@ dropped. Go's zero time (year 1) is None.
 
 from __future__ import annotations
 
+import struct
 from typing import Final
 
 from rafthttp.raft.errors import ProtocolError
@@ -14,8 +15,10 @@ from rafthttp.raft.errors import ProtocolError
 # Seconds from 0001-01-01 to 1970-01-01, both UTC (Go's time.go: unixToInternal).
 _EPOCH_SECONDS: Final = 62_135_596_800
 _NS: Final = 1_000_000_000
-_UTC: Final = b"\xff\xff"
-ZERO_TIME: Final = b"\x01" + bytes(12) + _UTC
+_BINARY: Final = struct.Struct(">Bqih")
+"""`time.MarshalBinary`: version, seconds, nanoseconds, and the time zone in minutes."""
+_UTC: Final = -1
+ZERO_TIME: Final = _BINARY.pack(1, 0, 0, _UTC)
 
 
 def encode_time(ns: int | None, *, new_format: bool = False) -> bytes:
@@ -29,13 +32,7 @@ def encode_time(ns: int | None, *, new_format: bool = False) -> bytes:
         return _encode_timestamp(-_EPOCH_SECONDS * _NS if ns is None else ns)
     if ns is None:
         return ZERO_TIME
-    seconds, nanos = divmod(ns, _NS)
-    return (
-        b"\x01"
-        + (seconds + _EPOCH_SECONDS).to_bytes(8, "big", signed=True)
-        + nanos.to_bytes(4, "big")
-        + _UTC
-    )
+    return _BINARY.pack(1, ns // _NS + _EPOCH_SECONDS, ns % _NS, _UTC)
 
 
 def _encode_timestamp(ns: int) -> bytes:
@@ -75,8 +72,8 @@ def decode_time(raw: bytes) -> int | None:
         seconds = int.from_bytes(raw[4:], "big", signed=True)
         nanos = int.from_bytes(raw[:4], "big")
     else:
-        seconds = int.from_bytes(raw[1:9], "big", signed=True) - _EPOCH_SECONDS
-        nanos = int.from_bytes(raw[9:13], "big", signed=True)
+        _, seconds, nanos, _ = _BINARY.unpack_from(raw)
+        seconds -= _EPOCH_SECONDS
     if seconds == -_EPOCH_SECONDS and not nanos:
         return None
     return seconds * _NS + nanos

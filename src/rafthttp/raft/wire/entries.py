@@ -19,7 +19,7 @@ from rafthttp.raft.errors import ProtocolError
 from rafthttp.raft.types import Configuration, Index, Log, LogType, Term
 from rafthttp.raft.wire.appended_at import ZERO_TIME, decode_time, encode_time, is_time
 from rafthttp.raft.wire.configuration import decode_configuration
-from rafthttp.raft.wire.dialect import pack_raw, pack_uint, raw_head
+from rafthttp.raft.wire.dialect import NIL, pack_raw, pack_uint, raw_head
 from rafthttp.raft.wire.reader import BYTES, TIME, UINT, Reader, Steps
 from rafthttp.raft.wire.records import Entries
 
@@ -38,6 +38,7 @@ _INDEX: Final = b"\xa5Index"
 _TERM: Final = b"\xa4Term"
 _TYPE: Final = b"\xa4Type"
 _TYPES: Final = tuple(LogType)
+_COMMAND: Final = LogType.COMMAND
 _TYPE_OF: Final = {int(kind): kind for kind in LogType}
 # How many elements a missing field counts as; see `WireLimits.elements_max`.
 _MISSING_FIELD_COST: Final = 8
@@ -57,7 +58,7 @@ class _Width(NamedTuple):
     width: int
 
 
-_WIDTHS: Final = (
+_WIDTHS: Final[tuple[_Width, ...]] = (
     _Width(0x80, b"", 1),
     _Width(0x100, b"\xcc", 1),
     _Width(0x10000, b"\xcd", 2),
@@ -105,30 +106,23 @@ def encode_log(
 
 
 def encode_logs(
-    first: Index,
-    term: Term,
-    datas: Sequence[bytes],
-    appended_at_ns: int | None = None,
-    type: LogType = LogType.COMMAND,  # noqa: A002 - hashicorp/raft's field name
+    first: Index, term: Term, datas: list[bytes], appended_at_ns: int | None = None
 ) -> list[bytes]:
-    """Encode consecutive entries of one term and one time, with the result of `encode_log`."""
+    """Encode consecutive commands of one term and one time, with the result of `encode_log`."""
     prefix = _LEAD + pack_raw(encode_time(appended_at_ns)) + _DATA
-    tail = _TERM + pack_uint(term) + _TYPE + pack_uint(type)
-    heads = {size: prefix + raw_head(size) for size in set(map(len, datas))}
-    if 0 in heads:
-        heads[0] = prefix + b"\xc0"
+    tail = _TERM + pack_uint(term) + _TYPE + pack_uint(_COMMAND)
     records: list[bytes] = []
-    done = 0
-    while done < len(datas):
-        width = _width_of(first + done)
-        count = min(len(datas) - done, width.end - first - done)
-        middle = _EXTENSIONS + b"\xc0" + _INDEX + width.head
-        size = width.width
-        records += [
-            b"".join((heads[len(data)], data, middle, index.to_bytes(size, "big"), tail))
-            for index, data in enumerate(datas[done : done + count], first + done)
-        ]
-        done += count
+    head = middle = b""
+    index, data_size, end, size = first, -1, 0, 0
+    for data in datas:
+        if len(data) != data_size:
+            data_size = len(data)
+            head = prefix + (raw_head(data_size) if data_size else NIL)
+        if index >= end:
+            end, index_head, size = _width_of(index)
+            middle = _EXTENSIONS + NIL + _INDEX + index_head
+        records.append(b"".join((head, data, middle, index.to_bytes(size, "big"), tail)))
+        index += 1
     return records
 
 
@@ -253,7 +247,6 @@ class EntriesDecoder:
         """Decode `count` entries if all have arrived and are as predicted, else read nothing."""
         if len(reader.buf) - reader.pos < count * self._size_bytes:
             return False  # only part of a large frame has arrived
-        self.clear()
         start, first, prefix = reader.pos, self._next, self._prefix
         time_ns = self._appended_at_ns
         if self._decode_predicted(reader, count) == count:
@@ -328,19 +321,17 @@ class EntriesDecoder:
         middle, tail = self._middle + width.head, self._tail
         prefix_size, rest_size = len(prefix), len(middle) + size + len(tail)
         term, extensions, time_ns = self._term, self._extensions, self._appended_at_ns
-        command = LogType.COMMAND
         logs, records = self._logs, self._records
         last = min(index + count_max, width.end)
         tries_bulk = self._bulk_paused_frames == 0
         self._bulk_paused_frames -= not tries_bulk
-        startswith = buf.startswith
         try:
             while index < last:
                 at = start + prefix_size
-                if not startswith(prefix, start):
+                if buf[start:at] != prefix:
                     # Only the time may differ.
                     time_end = at - len(_DATA)
-                    if not (startswith(self._lead, start) and startswith(_DATA, time_end)):
+                    if buf[time_end:at] != _DATA or not buf[start:at].startswith(self._lead):
                         break
                     time_ns = decode_time(buf[start + self._time_at : time_end])
                     prefix = buf[start:at]
@@ -356,14 +347,14 @@ class EntriesDecoder:
                     at += 5
                 else:
                     break
-                if not startswith(middle + index.to_bytes(size, "big") + tail, end):
+                if buf[end : end + rest_size] != middle + index.to_bytes(size, "big") + tail:
                     break
-                logs.append(Log(index, term, command, buf[at:end], extensions, time_ns))
+                logs.append(Log(index, term, _COMMAND, buf[at:end], extensions, time_ns))
                 end += rest_size
                 records.append(buf[start:end])
                 start = end
                 index += 1
-                if tries_bulk and startswith(prefix, start):
+                if tries_bulk and index < last and buf.startswith(prefix, start):
                     more = self._decode_bulk(buf, start, last - index)
                     tries_bulk = more > 0
                     start += more * len(records[-1])

@@ -95,6 +95,37 @@ class Reader:
         self.pos = 0
         self._elements_left = limits.elements_max
 
+    def skip_if(self, expected: bytes) -> bool:
+        """Skip these bytes if they come next, and return whether they did. Never waits."""
+        end = self.pos + len(expected)
+        if self.buf[self.pos : end] != expected:
+            return False
+        self.pos = end
+        return True
+
+    def uint_before(self, expected: bytes) -> int:
+        """Read an unsigned integer and the bytes behind it. Never waits.
+
+        Returns:
+            The integer; or -1 if the buffer has something else, and the caller must reset `pos`.
+        """
+        buf, start = self.buf, self.pos + 1
+        if start > len(buf):
+            return -1
+        byte = buf[start - 1]
+        if byte < 0x80:
+            self.pos = start
+            return byte if self.skip_if(expected) else -1
+        if not 0xCC <= byte <= 0xCF:
+            return -1
+        self.pos = end = start + (1 << (byte - 0xCC))
+        if not self.skip_if(expected):
+            return -1
+        value = 0
+        for at in range(start, end):
+            value = value << 8 | buf[at]
+        return value
+
     def head(self) -> Steps[tuple[int, int]]:
         """Read the kind of the next value, and its number, size or count."""
         while self.pos >= len(self.buf):

@@ -328,12 +328,12 @@ def encode_text(text: str) -> bytes:
 
 
 @lru_cache(maxsize=16)
-def _append_response_parts(
-    header: RPCHeader, no_retry_backoff: bool, success: bool
+def append_response_parts(
+    header: RPCHeader, term: Term, success: bool, no_retry_backoff: bool
 ) -> tuple[bytes, bytes]:
-    """Return the bytes before the last index, and those between it and the term."""
+    """Return the bytes of a response to an AppendEntries before and behind its last index."""
     head = b"\x87\xa4Addr" + pack_name(header.address) + b"\xa2ID" + pack_name(header.id)
-    middle = (
+    tail = (
         b"\xaeNoRetryBackoff"
         + pack_bool(no_retry_backoff)
         + b"\xafProtocolVersion"
@@ -341,14 +341,15 @@ def _append_response_parts(
         + b"\xa7Success"
         + pack_bool(success)
         + b"\xa4Term"
+        + pack_uint(term)
     )
-    return head + b"\xa7LastLog", middle
+    return head + b"\xa7LastLog", tail
 
 
-def _append_response(response: Any) -> bytes:
+def _append_response(response: AppendEntriesResponse) -> bytes:
     header, term, last_log, success, no_retry_backoff = response
-    head, middle = _append_response_parts(header, no_retry_backoff, success)
-    return head + pack_uint(last_log) + middle + pack_uint(term)
+    head, tail = append_response_parts(header, term, success, no_retry_backoff)
+    return head + pack_uint(last_log) + tail
 
 
 def _vote_response(response: Any) -> bytes:

@@ -7,7 +7,6 @@ frame still needs, so small pieces are not parsed again. No I/O, no clock.
 
 from __future__ import annotations
 
-import re
 from collections import deque
 from collections.abc import Generator
 from typing import Any, Final, NamedTuple
@@ -15,7 +14,7 @@ from typing import Any, Final, NamedTuple
 from rafthttp.raft.errors import FrameTooLargeError, ProtocolError
 from rafthttp.raft.types import ServerAddress
 from rafthttp.raft.wire.configuration import decode_configuration
-from rafthttp.raft.wire.dialect import pack_name
+from rafthttp.raft.wire.dialect import pack_int, pack_name, pack_uint
 from rafthttp.raft.wire.entries import EntriesDecoder
 from rafthttp.raft.wire.limits import DEFAULT_LIMITS, WireLimits
 from rafthttp.raft.wire.reader import BIN, INT, NIL, RAW, Reader, Steps
@@ -32,31 +31,11 @@ from rafthttp.raft.wire.rpc import (
     REQUEST_FIELDS,
     RESPONSE_FIELDS,
     append_request_of,
-    header_of,
+    append_response_parts,
     request_of,
     response_of,
 )
 
-_UINT: Final = rb"([\x00-\x7f]|\xcc.|\xcd..|\xce.{4}|\xcf.{8})"
-# What follows the constant part of an AppendEntries request and of its response, as Go encodes
-# them.
-_APPEND_TAIL: Final = re.compile(
-    _UINT
-    + rb"\xacPrevLogEntry"
-    + _UINT
-    + rb"\xabPrevLogTerm"
-    + _UINT
-    + rb"\xafProtocolVersion([\x00-\x7f])\xa4Term"
-    + _UINT,
-    re.DOTALL,
-)
-_APPEND_RESPONSE_TAIL: Final = re.compile(
-    _UINT
-    + rb"\xaeNoRetryBackoff([\xc2\xc3])\xafProtocolVersion([\x00-\x7f])"
-    + rb"\xa7Success([\xc2\xc3])\xa4Term"
-    + _UINT,
-    re.DOTALL,
-)
 # A peer may send one byte per packet. After this number of small pieces they are joined, because
 # each takes 33 bytes of memory beyond its own: 28 times the data, for pieces of two bytes.
 _PIECES_MAX: Final = 64
@@ -220,6 +199,8 @@ class RequestDecoder(_Decoder):
         self._leader = ServerAddress("")
         self._append_head = b""
         self._append_middle = b""
+        self._append_tail = b""
+        self._term = self._prev_term = 0
 
     def close(self) -> None:
         """Release everything held, including the entries of an incomplete frame."""
@@ -282,45 +263,48 @@ class RequestDecoder(_Decoder):
 
     def _next_predicted(self) -> AppendEntriesRequest | None:
         """Return an AppendEntries that has the same constant bytes as the previous one."""
-        reader, head = self._reader, self._append_head
-        buf, start = reader.buf, reader.pos
-        if not head or not buf.startswith(head, start):
-            return None
-        at = start + len(head)
-        try:
-            byte = buf[at]
-            if byte == 0xDC:
-                count = buf[at + 1] << 8 | buf[at + 2]
-                reader.pos = at + 3
-            elif 0x90 <= byte < 0xA0 or byte == 0xC0:
-                count = byte - 0x90 if byte < 0xA0 else 0
-                reader.pos = at + 1
-            else:
-                return None
-        except IndexError:
-            return None
-        entries = self._entries
-        if (not count or entries.decode_predicted(reader, count)) and count <= self._entries_max:
-            at = reader.pos
-            if buf.startswith(self._append_middle, at):
-                match = _APPEND_TAIL.match(buf, at + len(self._append_middle))
-                if match is not None and match[4][0] == self._header.protocol_version:
-                    commit, prev, prev_term, _, term = match.groups()
-                    reader.pos = end = match.end()
-                    if end - start <= self._limits.frame_size_bytes_max:
-                        prev_index = _number(prev)
-                        return AppendEntriesRequest(
-                            self._header,
-                            _number(term),
-                            self._leader,
-                            prev_index,
-                            _number(prev_term),
-                            entries.finish(prev_index),
-                            _number(commit),
-                        )
+        reader, entries = self._reader, self._entries
+        start = reader.pos
+        if (
+            self._append_head
+            and reader.skip_if(self._append_head)
+            and self._decode_predicted_entries()
+            and reader.skip_if(self._append_middle)
+            and (commit := reader.uint_before(b"\xacPrevLogEntry")) >= 0
+            and (prev_index := reader.uint_before(self._append_tail)) >= 0
+            and reader.pos - start <= self._limits.frame_size_bytes_max
+        ):
+            return AppendEntriesRequest(
+                self._header,
+                self._term,
+                self._leader,
+                prev_index,
+                self._prev_term,
+                entries.finish(prev_index),
+                commit,
+            )
         entries.clear()
         reader.pos = start
         return None
+
+    def _decode_predicted_entries(self) -> bool:
+        """Decode the array of entries, and return whether it is complete and as predicted."""
+        reader = self._reader
+        buf, at = reader.buf, reader.pos
+        if at + 3 > len(buf):
+            return False
+        byte = buf[at]
+        if byte == 0xDC:
+            count = buf[at + 1] << 8 | buf[at + 2]
+            reader.pos = at + 3
+        elif 0x90 <= byte < 0xA0 or byte == 0xC0:
+            count = byte - 0x90 if byte < 0xA0 else 0
+            reader.pos = at + 1
+        else:
+            return False
+        return not count or (
+            count <= self._entries_max and self._entries.decode_predicted(reader, count)
+        )
 
     def _append(self) -> Steps[AppendEntriesRequest]:
         """Decode an AppendEntries in any form."""
@@ -340,7 +324,7 @@ class RequestDecoder(_Decoder):
             else:
                 values[key] = yield from reader.value(what, key)
         request = append_request_of(values, self._entries.finish(values.get(b"PrevLogEntry", 0)))
-        self._predict(request.header, request.leader)
+        self._predict(request)
         return request
 
     def _decode_entries(self) -> Steps[None]:
@@ -349,8 +333,20 @@ class RequestDecoder(_Decoder):
             raise FrameTooLargeError(f"{count} entries", option="WireLimits.entries_max")
         yield from self._entries.decode(self._reader, max(count, 0))
 
-    def _predict(self, header: RPCHeader, leader: ServerAddress) -> None:
-        """Predict that the next AppendEntries on this stream has the same header."""
+    def _predict(self, request: AppendEntriesRequest) -> None:
+        """Predict that the next AppendEntries on this stream has the same header and terms."""
+        header, leader = request.header, request.leader
+        self._term, self._prev_term = request.term, request.prev_log_term
+        self._append_tail = b"".join(
+            (
+                b"\xabPrevLogTerm",
+                pack_uint(request.prev_log_term),
+                b"\xafProtocolVersion",
+                pack_int(header.protocol_version),
+                b"\xa4Term",
+                pack_uint(request.term),
+            )
+        )
         if header == self._header and leader == self._leader and self._append_head:
             return
         self._header, self._leader = header, leader
@@ -372,8 +368,10 @@ class ResponseDecoder(_Decoder):
     def __init__(self, limits: WireLimits = DEFAULT_LIMITS) -> None:
         super().__init__(limits)
         self._awaited: deque[int] = deque()
-        self._header = RPCHeader(0)
+        # The last response to an AppendEntries, and its bytes before and behind the last index.
+        self._previous: AppendEntriesResponse | None = None
         self._append_head = b""
+        self._append_tail = b""
 
     def expect(self, rpc: int) -> None:
         """Note that a request of this type was sent; its response follows all earlier ones."""
@@ -403,30 +401,20 @@ class ResponseDecoder(_Decoder):
             yield answer
 
     def _next_predicted(self) -> Answer | None:
-        """Return a response to an AppendEntries that has the same header as the previous one."""
-        reader, head, awaited = self._reader, self._append_head, self._awaited
-        if not head or not awaited or awaited[0] != APPEND_ENTRIES:
+        """Return a response to an AppendEntries that is like the previous one but for its index."""
+        reader, previous, awaited = self._reader, self._previous, self._awaited
+        if previous is None or not awaited or awaited[0] != APPEND_ENTRIES:
             return None
-        if not reader.buf.startswith(head, reader.pos):
-            return None
-        match = _APPEND_RESPONSE_TAIL.match(reader.buf, reader.pos + len(head))
-        if match is None:
-            return None
-        last_log, no_retry_backoff, version, success, term = match.groups()
-        if version[0] != self._header.protocol_version:
+        start = reader.pos
+        last_log = (
+            reader.uint_before(self._append_tail) if reader.skip_if(self._append_head) else -1
+        )
+        if last_log < 0:
+            reader.pos = start
             return None
         awaited.popleft()
-        reader.pos = match.end()
-        return Answer(
-            "",
-            AppendEntriesResponse(
-                self._header,
-                _number(term),
-                _number(last_log),
-                success == b"\xc3",
-                no_retry_backoff == b"\xc3",
-            ),
-        )
+        header, term, _, success, no_retry_backoff = previous
+        return Answer("", AppendEntriesResponse(header, term, last_log, success, no_retry_backoff))
 
     def _error_text(self) -> Steps[str]:
         reader = self._reader
@@ -453,22 +441,13 @@ class ResponseDecoder(_Decoder):
         fields = RESPONSE_FIELDS[rpc]
         values = yield from reader.struct(fields)
         response = response_of(rpc, values)
-        if rpc == APPEND_ENTRIES and response.header != self._header:
-            self._header = header = header_of(values)
-            self._append_head = b"".join(
-                (
-                    b"\xa0\x87\xa4Addr",
-                    pack_name(header.address),
-                    b"\xa2ID",
-                    pack_name(header.id),
-                    b"\xa7LastLog",
-                )
+        if isinstance(response, AppendEntriesResponse):
+            self._previous = response
+            head, self._append_tail = append_response_parts(
+                response.header, response.term, response.success, response.no_retry_backoff
             )
+            self._append_head = b"\xa0" + head  # no error text
         return Answer(error, response)
-
-
-def _number(raw: bytes) -> int:
-    return raw[0] if len(raw) == 1 else int.from_bytes(raw[1:], "big")
 
 
 def check_append(request: AppendEntriesRequest) -> None:

@@ -37,6 +37,7 @@ _TIMERS: Final[Mapping[str, object]] = {
     "at_ns": NOW_NS,
     "beat_due": False,
     "batch_ns": 0,
+    "batch_ns_max": 0,
     "beat_ns": _NEVER_NS,
     "contact_ns": NOW_NS,
     "deadline_ns": _NEVER_NS,

@@ -137,3 +137,13 @@ def test_frequent_reads_do_not_keep_heartbeats_from_the_slower_follower() -> Non
         asked += C in leader.read(read)
         leader.confirm(B)
     assert 5 <= asked <= 11
+
+
+def test_entries_are_collected_for_five_intervals_while_commits_go_on() -> None:
+    leader = Leader()
+    for index in range(3, 13):
+        assert leader.propose() == {B: [index]}
+        leader.answer(B)
+        assert leader.core.deadline_ns <= leader.now + INTERVAL_NS, "in case that b stalls now"
+        leader.now += INTERVAL_NS // 2
+    assert leader.propose() == {B: [13], C: list(range(3, 14))}

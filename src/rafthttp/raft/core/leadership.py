@@ -5,6 +5,8 @@ A `Leadership` object exists for one term, and is dropped when the leadership en
 
 from __future__ import annotations
 
+from typing import Final
+
 from rafthttp.raft.core.commitment import leader_commit, quorum_index, shown_commit
 from rafthttp.raft.core.lease import (
     ReadLease,
@@ -23,8 +25,10 @@ from rafthttp.raft.core.replication import Progress
 from rafthttp.raft.core.server import Server
 from rafthttp.raft.types import Index, ServerID
 
-_REPLICATE = ProgressState.REPLICATE
-_PROBE = ProgressState.PROBE
+_REPLICATE: Final = ProgressState.REPLICATE
+_PROBE: Final = ProgressState.PROBE
+_BATCH_INTERVALS_MAX: Final = 5
+"""How long entries are collected for a peer while commits go on without it (ADR 24)."""
 
 
 class Leadership:
@@ -118,6 +122,10 @@ class Leadership:
         commit = leader_commit(server.commit_index, held, self.first_index)
         if commit > server.commit_index:
             server.commit(commit)
+            next_ns = server.now_ns + server.config.batch_interval_ns
+            for progress in peers.values():
+                if server.now_ns < progress.batch_ns:
+                    progress.batch_ns = min(next_ns, progress.batch_ns_max)
 
     def on_own_copy(self) -> bool:
         """Note that more of this server's own log is durable.
@@ -237,6 +245,7 @@ class Leadership:
         progress.next = last + 1
         if last == server.log.last_index:  # a peer that is catching up does not wait
             progress.batch_ns = server.now_ns + config.batch_interval_ns
+            progress.batch_ns_max = server.now_ns + _BATCH_INTERVALS_MAX * config.batch_interval_ns
         return True
 
     def _send(

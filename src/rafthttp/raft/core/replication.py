@@ -86,6 +86,7 @@ class Progress:
 
     __slots__ = (
         "batch_ns",
+        "batch_ns_max",
         "commit_shown",
         "contact_ns",
         "epoch",
@@ -114,6 +115,8 @@ class Progress:
         """Whether the entries that the peer last acknowledged were committed without it."""
         self.batch_ns = now_ns
         """Until this time, the leader collects new entries for a peer that `is_batched`."""
+        self.batch_ns_max = now_ns
+        """Commits without this peer postpone `batch_ns`, but not beyond this time."""
         self.commit_shown: Index = 0
         self.contact_ns = now_ns
         self.failures = 0

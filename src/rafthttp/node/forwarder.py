@@ -168,7 +168,6 @@ class Forwarder:
         try:
             return await command.answer
         finally:
-            self._timeouts.remove(command.answer)
             command.answer.cancel()
             self._pending_bytes -= len(data)
             self._drop(queue, command)
@@ -280,7 +279,6 @@ class Forwarder:
 
     def _end(self, queue: _Queue, request: _Request, task: asyncio.Task[None]) -> None:
         """Let another request take the place of one whose task has ended, for whatever reason."""
-        self._timeouts.remove(task)
         for command in request.commands:  # some callers still wait if `close` cancelled the task
             if not command.answer.done():
                 _fail(command, ShutdownError("the node was stopped", outcome=Outcome.UNKNOWN))

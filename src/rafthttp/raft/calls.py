@@ -104,17 +104,13 @@ class Calls:
         except TimeoutError:
             raise TimedOutError(text, outcome=Outcome.DEFINITE, leader=self.leader()) from None
 
-    async def within(
+    def within(
         self, future: asyncio.Future[_T], deadline: float | None, expire: Expire
-    ) -> _T:
-        """Wait for a proposal or a round of heartbeats; `expire` ends it at the deadline."""
-        if deadline is None:
-            return await future
-        self._timeouts.add(future, deadline, expire)
-        try:
-            return await future
-        finally:
-            self._timeouts.remove(future)
+    ) -> asyncio.Future[_T]:
+        """Return the future of a proposal or a round, which `expire` ends at the deadline."""
+        if deadline is not None:
+            self._timeouts.add(future, deadline, expire)
+        return future
 
     def not_applied(self, future: asyncio.Future[tuple[Index, Any]]) -> None:
         """Time a proposal out. The outcome is unknown once the command is in the log."""

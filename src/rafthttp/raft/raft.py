@@ -28,9 +28,10 @@ from rafthttp.raft.reading import ForwardRead, Reads
 from rafthttp.raft.refusals import refusable
 from rafthttp.raft.runtime import changes, transfer
 from rafthttp.raft.runtime.driver import Driver
+from rafthttp.raft.runtime.fsm_calls import COMMAND
 from rafthttp.raft.runtime.lifecycle import bootstrap_live, readmit, watch_removal
 from rafthttp.raft.runtime.metrics import Metrics
-from rafthttp.raft.runtime.proposals import COMMAND, check_command
+from rafthttp.raft.runtime.proposals import check_command
 from rafthttp.raft.runtime.startup import restore_and_load
 from rafthttp.raft.status import LatestConfiguration, PeerProgress
 from rafthttp.raft.storage.protocols import LogStore, SnapshotMeta, SnapshotStore
@@ -215,15 +216,12 @@ class Raft:
             TimedOutError, ShutdownError, StorageFailedError: see `outcome`.
         """
         check_command(data)
-        self._calls.check_loop()
         try:
-            deadline = None if timeout is None else self._calls.begin(timeout)
+            deadline = self._calls.begin(timeout)
             future = self._driver.propose(COMMAND, data, b"")
         except RaftError:
             await asyncio.sleep(0)  # what `refusable` does, without its coroutine a command
             raise
-        if deadline is None:
-            return (await future)[1]
         return (await self._calls.within(future, deadline, self._calls.not_applied))[1]
 
     @refusable

@@ -29,7 +29,7 @@ def results_of(fsm: FSM, logs: Sequence[Log]) -> list[Any]:
         BaseException: The state machine reports that it cannot continue (`FSM.apply`).
     """
     results: list[Any] = []
-    apply_entries(fsm, configuration_store(fsm), logs, results)
+    apply_entries(fsm, configuration_store(fsm), list(logs), results)
     return [result.error if isinstance(result, Raised) else result for result in results]
 
 

@@ -297,15 +297,20 @@ async def test_after_an_earlier_state_was_restored_all_later_entries_are_applied
     assert [log.index for log in fsm.logs] == list(range(1, 31))
 
 
-async def test_a_follower_lets_the_event_loop_send_its_reply_before_it_applies() -> None:
-    loop = asyncio.get_running_loop()
-    applied: list[Index] = []
+async def test_a_follower_writes_before_it_applies_but_does_not_wait_for_a_disk_that_hangs() -> (
+    None
+):
+    disk_works = threading.Event()
 
     class Store(MemoryStore):
+        @property
+        def blocking(self) -> bool:
+            return True
+
         def write(self, writes: Sequence[LogWrite]) -> None:
-            super().write(writes)
             if self is watched:
-                loop.call_soon(lambda: applied.append(follower.applied_index))
+                disk_works.wait(60)
+            super().write(writes)
 
     watched = None
     config = replace(PATIENT, commit_timeout=60)  # only new entries bring the commit index
@@ -314,6 +319,17 @@ async def test_a_follower_lets_the_event_loop_send_its_reply_before_it_applies()
         (follower,) = (raft for raft in cluster.rafts.values() if raft is not leader)
         index = await leader.barrier()
         watched = cluster.stores[follower.id]
-        await leader.barrier()
+        applied: list[Index] = []
+
+        def has_heard_of_commit() -> bool:
+            applied.append(follower.applied_index)
+            return follower.commit_index == index
+
+        heard = follower._driver.watch(has_heard_of_commit)
+        waiting = asyncio.create_task(leader.barrier())
+        await heard
         await until(lambda: follower.applied_index == index)
-        assert applied[0] < index
+        assert not waiting.done()
+        disk_works.set()
+        await waiting
+        assert applied[-1] < index

@@ -69,7 +69,7 @@ RESULTS = [None, None, 1, 2, None, None, 3, None]
 
 def applied(fsm: FSM, logs: Sequence[Log], ends: float = inf) -> list[Any]:
     results: list[Any] = []
-    apply_entries(fsm, configuration_store(fsm), logs, results, ends)
+    apply_entries(fsm, configuration_store(fsm), list(logs), results, ends)
     return results
 
 

@@ -20,7 +20,7 @@ def test_a_call_expires_at_its_deadline_unless_it_has_ended(timeout: float, take
         future, begin = loop.create_future(), loop.time()
         timeouts.add(future, begin + timeout, lambda _: expired.append(loop.time() - begin))
         await asyncio.sleep(takes)
-        timeouts.remove(future)
+        future.set_result(None)
 
     async def run() -> None:
         timeouts = Timeouts()

@@ -232,10 +232,10 @@ class Ready:
     The caller does the following, in this order and before any `await`:
 
     1. If `noop` is set, encode a no-op entry with that index and append it to the cache.
-    2. Pass `persist` to the disk, with a copy of the entries in the cache.
-    3. Send `sends`, `heartbeats`, `votes`, `timeout_now` and `snapshots` at once, without waiting
+    2. Send `sends`, `heartbeats`, `votes`, `timeout_now` and `snapshots` at once, without waiting
        for the disk (Raft thesis §10.2.1). The core itself delays requests for votes until this
        server's own vote is durable.
+    3. Pass `persist` to the disk, with a copy of the entries in the cache.
     4. Send each reply when the write `after` is durable.
     5. Fail proposals from `aborted_from` on with an *unknown* outcome, apply the entries of
        `apply`, and answer reads.

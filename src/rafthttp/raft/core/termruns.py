@@ -9,7 +9,6 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
-from itertools import accumulate
 from typing import Final
 
 from rafthttp.raft.types import Index, Term
@@ -108,9 +107,11 @@ class SizeWindow:
 
     def extend(self, sizes: Sequence[int]) -> None:
         """Add the sizes of new entries."""
-        sums = accumulate(sizes, initial=self._sums[-1])
-        next(sums)
-        self._sums.extend(sums)
+        sums = self._sums
+        total = sums[-1]
+        for size in sizes:
+            total += size
+            sums.append(total)
         if len(self._sums) > 2 * SIZES_KEPT:
             drop = len(self._sums) - SIZES_KEPT
             del self._sums[:drop]

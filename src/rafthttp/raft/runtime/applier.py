@@ -81,16 +81,19 @@ class Applier:
 
     def advance(self, to: Index) -> None:
         """Apply everything up to `to`, which is committed."""
-        if to > self._target:
-            self._target = to
-            if self._slice is None and self._task is None:
-                self._run()
+        self._target = max(self._target, to)
+        self.resume()
 
-    def advance_soon(self, to: Index) -> None:
-        """Like `advance`, but begin in the next event-loop iteration."""
-        if self._slice is None and not self.waits:
-            self._slice = self._loop.call_soon(self._run)
-        self.advance(to)
+    def postpone(self, to: Index) -> None:
+        """Like `advance`, but begin only at `resume`, unless a reader waits."""
+        self._target = max(self._target, to)
+        if self._waiters:
+            self.resume()
+
+    def resume(self) -> None:
+        """Apply what was postponed."""
+        if self.applied < self._target and self._slice is None and self._task is None:
+            self._run()
 
     @property
     def waits(self) -> bool:
@@ -138,6 +141,7 @@ class Applier:
             return
         future = self._loop.create_future()
         heapq.heappush(self._waiters, (index, next(self._count), future))
+        self._loop.call_soon(self.resume)
         await future
 
     def close(self, error: RaftHttpError) -> None:
@@ -214,7 +218,7 @@ class Applier:
             logs = logs[:count]
         self.applied += count
         if self.on_applied is not None:
-            self.on_applied(self.applied, sum([len(log.data) for log in logs]))
+            self.on_applied(self.applied, sum(len(log.data) for log in logs))
         self._pending.answer(logs, results)
         # An exception in `results` refers to this frame, which refers to `results`. Break the
         # cycle.

@@ -21,6 +21,14 @@ UNAPPLIED_BYTES_MAX: Final = 128 << 20
 _OBJECTS_BYTES: Final = 300
 
 
+def size_of(records: list[bytes]) -> int:
+    """Return the size of records together. Compiled, this is much faster than `sum` and `map`."""
+    size = 0
+    for record in records:
+        size += len(record)
+    return size
+
+
 class LogCache:
     """Consecutive records `first..last`. Empty if `last == first - 1`.
 
@@ -82,7 +90,7 @@ class LogCache:
         """Add records and their decoded entries after `last`."""
         self._records += records
         self._logs += logs
-        self._bytes += sum(map(len, records))
+        self._bytes += size_of(records)
 
     def replace_from(self, index: Index, records: list[bytes], logs: list[Log]) -> None:
         """Replace all records from `index` on."""
@@ -90,7 +98,7 @@ class LogCache:
             self.reset(index - 1)
         elif index <= self.last:
             count = self.last - index + 1
-            self._bytes -= sum(map(len, self._records[-count:]))
+            self._bytes -= size_of(self._records[-count:])
             del self._records[-count:], self._logs[max(len(self._logs) - count, 0) :]
         self.append(records, logs)
 

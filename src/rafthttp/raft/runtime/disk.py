@@ -12,9 +12,10 @@ import logging
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, NamedTuple, Protocol, TypeAlias, TypeVar
+from typing import Any, Final, Protocol, TypeAlias, TypeVar
 
 from rafthttp.raft.runtime import threads
+from rafthttp.raft.runtime.cache import size_of
 from rafthttp.raft.runtime.metrics import Histogram
 from rafthttp.raft.runtime.starvation import StarvationGuard
 from rafthttp.raft.storage.protocols import LogStore, MaintainedStore
@@ -29,9 +30,10 @@ _BYTES_A_FLUSH_MAX: Final = 8 << 20
 _CLOSE_TIMEOUT_S: Final = 5.0
 
 
-class _Write(NamedTuple):
-    seq: int
-    write: LogWrite
+class _Write:
+    def __init__(self, seq: int, write: LogWrite) -> None:
+        self.seq = seq
+        self.write = write
 
 
 # A write, a call of a store's method, or None to end the thread.
@@ -165,7 +167,7 @@ class ThreadDiskQueue:
             if isinstance(item, _Write):
                 writes.append(item)
                 for batch in item.write.batches:
-                    size += sum(map(len, batch.records))
+                    size += size_of(batch.records)
                 if size < _BYTES_A_FLUSH_MAX:
                     continue
             self._flush(writes)

@@ -152,7 +152,7 @@ class Driver:
 
     def now_ns(self) -> int:
         """Return the event loop's monotonic clock."""
-        return round(self._loop.time() * 1e9)
+        return int(self._loop.time() * 1e9 + 0.5)
 
     def wake(self) -> None:
         """Schedule a turn. All inputs of one event-loop iteration share it."""
@@ -283,6 +283,7 @@ class Driver:
 
     def _turn(self) -> None:
         self._turn_handle = None
+        self.applier.resume()  # a slow disk postpones entries only until the next turn
         if self.closed:
             return
         try:
@@ -330,8 +331,8 @@ class Driver:
         wall = self._wall_ns()
         term = self.core.term
         logs = [
-            Log(index, term, p.type, p.data, p.extensions, wall)
-            for index, p in enumerate(proposals, first)
+            Log(first + at, term, p.type, p.data, p.extensions, wall)
+            for at, p in enumerate(proposals)
         ]
         if [p for p in proposals if not p.is_plain]:
             records = [
@@ -340,7 +341,7 @@ class Driver:
             ]
         else:
             records = encode_logs(first, term, [p.data for p in proposals], wall)
-        index = self.core.clients.propose(list(map(len, records)), now)
+        index = self.core.clients.propose([len(record) for record in records], now)
         assert index == first, "the core appends the proposals at the end of the log"
         self.cache.append(records, logs)
         self.pending.proposed(first, term, proposals)
@@ -355,11 +356,11 @@ class Driver:
         if ready.noop is not None:
             record = encode_log(ready.noop, self.core.term, LogType.NOOP, b"", b"", self._wall_ns())
             self.cache.append([record], [decode_log(record)])
-        if ready.persist is not None and self._persist(ready.persist, now):
-            again = True
         if ready.soft_state is not None or ready.configuration_changed:
             self._outbound.sync_senders()
         self._outbound.execute(ready)
+        if ready.persist is not None and self._persist(ready.persist, now):
+            again = True
         for reply in ready.replies:
             self.inbound.reply(reply)
         if ready.soft_state is not None:
@@ -368,9 +369,9 @@ class Driver:
             self._abort(ready.aborted_from)
         if ready.configuration_changed:
             self.notifier.configuration(self.core.configuration)
-        if ready.apply is not None and ready.persist is not None and ready.replies:
+        if ready.apply is not None and ready.replies and self._durable_index < self.core.last_index:
             # The leader waits for the write and the reply, so they go before the state machine.
-            self.applier.advance_soon(ready.apply[1])
+            self.applier.postpone(ready.apply[1])
         elif ready.apply is not None:
             self.applier.advance(ready.apply[1])
         for read in ready.reads:
@@ -430,6 +431,7 @@ class Driver:
             self._turn()
         elif self.pending.queued:
             self.wake()  # the queued commands may have waited for this write
+        self.applier.resume()
 
     def on_write_failed(self, seq: int, error: Exception) -> None:
         """Stop using the disk after a failed write, and tell the core."""

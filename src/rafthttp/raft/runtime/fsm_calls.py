@@ -9,13 +9,14 @@ from __future__ import annotations
 import errno
 import sqlite3
 import time
-from collections.abc import Sequence
 from typing import Any, Final
 
 from rafthttp.raft.errors import CommandError, RaftError, ReplicaFailedError, describe_error
 from rafthttp.raft.fsm import FSM, ConfigurationStore
 from rafthttp.raft.types import Log, LogType
 from rafthttp.raft.wire.configuration import decode_configuration
+
+COMMAND: Final = LogType.COMMAND  # Python 3.11 is slow to look up a member of an enum
 
 # Errors of the operating system that the values of a command cause, and so on every server alike.
 _COMMAND_ERRNOS: Final = frozenset(
@@ -109,7 +110,7 @@ def configuration_store(fsm: FSM) -> ConfigurationStore | None:
 def apply_entries(
     fsm: FSM,
     configurations: ConfigurationStore | None,
-    logs: Sequence[Log],
+    logs: list[Log],
     results: list[Any],
     ends: float = float("inf"),
 ) -> None:
@@ -129,10 +130,9 @@ def apply_entries(
     """
     apply = fsm.apply
     clock = time.perf_counter
-    command = LogType.COMMAND
     others = 0
     for log in logs:
-        if log.type is command:
+        if log.type is COMMAND:
             try:
                 results.append(apply(log))
             except BaseException as error:  # noqa: BLE001 - a result, or raised again

@@ -6,7 +6,6 @@ the write that it depends on is durable.
 
 from __future__ import annotations
 
-import itertools
 import logging
 from collections import defaultdict
 from collections.abc import Callable
@@ -80,7 +79,7 @@ class Inbound:
         self._header = header
         self._now_ns = now_ns
         self._wake = wake
-        self._ids = itertools.count(1)
+        self._last_id: RpcId = 0
         self._waiting: dict[RpcId, tuple[InboundRpc, bool]] = {}
         self._held: defaultdict[Seq, list[Reply]] = defaultdict(list)
         self._durable: Seq = 0
@@ -131,7 +130,7 @@ class Inbound:
                 request.prev_log_index,
                 request.prev_log_term,
                 entries.terms,
-                list(map(len, entries.records)),
+                [len(record) for record in entries.records],
                 request.leader_commit,
                 entries.configurations,
                 self._now_ns(),
@@ -272,7 +271,7 @@ class Inbound:
         return self.refuses_all
 
     def _accept(self, rpc: InboundRpc, *, pre_vote: bool = False) -> RpcId:
-        number = next(self._ids)
+        self._last_id = number = self._last_id + 1
         self._waiting[number] = (rpc, pre_vote)
         return number
 

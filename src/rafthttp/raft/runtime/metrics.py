@@ -11,7 +11,7 @@ from rafthttp.raft.core.reasons import RoleCause
 from rafthttp.raft.runtime.leader_history import LeaderHistory
 from rafthttp.raft.types import State
 
-BOUNDS: Final = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5)
+BOUNDS: Final = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5]
 """The upper bounds of the buckets in seconds: from a flush of a fast disk to a failover."""
 
 

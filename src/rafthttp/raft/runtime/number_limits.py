@@ -41,5 +41,6 @@ def check_numbers(core: Consensus, term: Term, *indexes: Index) -> None:
     """
     if not is_plausible_term(core, term):
         raise ProtocolError(f"term {term} is out of range for a server in term {core.term}")
-    if max(indexes) > NUMBER_MAX:
-        raise ProtocolError(f"index {max(indexes)} is out of range")
+    for index in indexes:
+        if index > NUMBER_MAX:
+            raise ProtocolError(f"index {index} is out of range")

@@ -12,7 +12,7 @@ from typing import Final, Protocol
 
 from rafthttp.raft.core.ready import Heartbeat, Send
 from rafthttp.raft.errors import PeerUnreachableError
-from rafthttp.raft.runtime.cache import LogCache
+from rafthttp.raft.runtime.cache import LogCache, size_of
 from rafthttp.raft.transport.outbound import AppendFrame
 from rafthttp.raft.transport.protocols import AppendPipeline, Transport
 from rafthttp.raft.types import Index, Server, ServerID
@@ -147,7 +147,7 @@ class PeerSender:
             self._append = self._transport.pipeline(
                 self.server, self._on_append_response, self._on_append_closed
             )
-        size = sum(map(len, records))
+        size = size_of(records)
         self._inflight_bytes += size
         self._inflight.append((send, size, is_part))
         self._append.send(

@@ -8,8 +8,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import deque
-from collections.abc import Sequence
-from typing import Any, Final
+from typing import Any
 
 from rafthttp.raft.errors import (
     DifferentLeaderError,
@@ -19,11 +18,9 @@ from rafthttp.raft.errors import (
     RaftError,
     UnknownLeaderError,
 )
-from rafthttp.raft.runtime.fsm_calls import Raised
+from rafthttp.raft.runtime.fsm_calls import COMMAND, Raised
 from rafthttp.raft.runtime.metrics import Histogram
 from rafthttp.raft.types import Index, Leader, Log, LogType, Term, id_and_address
-
-COMMAND: Final = LogType.COMMAND  # Python 3.11 is slow to look up a member of an enum
 
 
 def check_command(data: object) -> None:
@@ -154,19 +151,19 @@ class Pending:
         """Return whether this command is not proposed yet."""
         return future in self.queued
 
-    def proposed(self, first: Index, term: Term, proposals: Sequence[Proposal]) -> None:
+    def proposed(self, first: Index, term: Term, proposals: list[Proposal]) -> None:
         """Note that the leader of `term` has written these commands to its log, from `first` on."""
         waiting = self._waiting
         assert not waiting or next(reversed(waiting)) < first, (
             "commands that another leader has overwritten were aborted"
         )
-        for index, proposal in enumerate(proposals, first):
+        for at, proposal in enumerate(proposals):
             proposal.term = term
-            waiting[index] = proposal
+            waiting[first + at] = proposal
         count = len(proposals)
         self._batches.append((first + count - 1, count, time.monotonic()))
 
-    def answer(self, logs: Sequence[Log], results: Sequence[Any]) -> None:
+    def answer(self, logs: list[Log], results: list[Any]) -> None:
         """Give the results of applied entries to the clients that wait for them.
 
         Args:
@@ -180,7 +177,7 @@ class Pending:
         while batches and batches[0][0] <= logs[-1].index:
             _, count, began = batches.popleft()
             self.commit_time.observe(time.monotonic() - began, count)
-        for log, result in zip(logs, results, strict=True):
+        for at, log in enumerate(logs):
             proposal = waiting.pop(log.index, None)
             if proposal is None:
                 continue
@@ -189,6 +186,7 @@ class Pending:
             future = proposal.future
             if future.done():
                 continue
+            result = results[at]
             if type(result) is Raised:
                 future.set_exception(result.error)
             else:

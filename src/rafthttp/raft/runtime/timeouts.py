@@ -7,6 +7,7 @@ waiting at the next sweep gets a timer of its own.
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
@@ -21,27 +22,34 @@ class Timeouts:
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
-        self._recent: dict[asyncio.Future[Any], tuple[float, Expire]] = {}
-        self._timers: dict[asyncio.Future[Any], asyncio.TimerHandle] = {}
+        self._recent: deque[tuple[asyncio.Future[Any], float, Expire]] = deque()
         self._sweep_at: float | None = None
 
     def add(self, future: asyncio.Future[Any], deadline: float, expire: Expire) -> None:
-        """Call `expire(future)` at the deadline. The caller calls `remove` once, in any case."""
+        """Call `expire(future)` at the deadline, unless the future is done by then."""
+        recent = self._recent
+        while recent and recent[0][0].done():  # their results may be large
+            recent.popleft()
         if self._sweep_at is None:
             self._sweep_at = self._loop.time() + _SWEEP_SECONDS
             self._loop.call_at(self._sweep_at, self._sweep)
         if deadline > self._sweep_at:
-            self._recent[future] = deadline, expire
+            recent.append((future, deadline, expire))
         else:
-            self._timers[future] = self._loop.call_at(deadline, expire, future)
-
-    def remove(self, future: asyncio.Future[Any]) -> None:
-        """Forget the deadline of a future."""
-        if self._recent.pop(future, None) is None:
-            self._timers.pop(future).cancel()
+            self._set_timer(future, deadline, expire)
 
     def _sweep(self) -> None:
         self._sweep_at = None
-        for future, (deadline, expire) in self._recent.items():
-            self._timers[future] = self._loop.call_at(deadline, expire, future)
+        for future, deadline, expire in self._recent:
+            if not future.done():
+                self._set_timer(future, deadline, expire)
         self._recent.clear()
+
+    def _set_timer(self, future: asyncio.Future[Any], deadline: float, expire: Expire) -> None:
+        timer = self._loop.call_at(deadline, _expire_unless_done, expire, future)
+        future.add_done_callback(lambda _: timer.cancel())
+
+
+def _expire_unless_done(expire: Expire, future: asyncio.Future[Any]) -> None:
+    if not future.done():  # its timer is cancelled only in the next event-loop iteration
+        expire(future)

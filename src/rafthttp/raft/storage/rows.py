@@ -257,7 +257,7 @@ def _check_follows(batch: LogBatch, last: Index, last_term: Term) -> None:
     """Raise `ValueError` unless the batch may follow the entry at `last`."""
     if batch.first != last + 1:
         raise ValueError(f"entries from {batch.first} do not follow the last entry, {last}")
-    if not 0 <= batch.term <= NUMBER_MAX or batch.last > NUMBER_MAX:
+    if not 0 <= batch.term <= NUMBER_MAX or last + len(batch.records) > NUMBER_MAX:
         raise ValueError(f"term {batch.term} or index {batch.last} is out of range")
     if batch.term < last_term:
         raise ValueError(

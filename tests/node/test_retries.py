@@ -12,7 +12,7 @@ from rafthttp import (
     ShutdownError,
     TimedOutError,
 )
-from rafthttp.node.retries import retry
+from rafthttp.node.retries import Retries
 from rafthttp.raft import LeadershipLostError
 from rafthttp.raft.errors import UnknownLeaderError
 
@@ -43,7 +43,7 @@ async def _no_change() -> None:
 async def tried(
     script: Script, timeout: float = 5.0, *, ended: bool = False, **options: bool
 ) -> object:
-    return await retry(script, timeout, has_ended=lambda: ended, wait_changed=_no_change, **options)
+    return await Retries(lambda: ended, _no_change).run(script, timeout, **options)
 
 
 async def test_a_call_is_repeated_after_a_definite_refusal() -> None:
@@ -78,7 +78,7 @@ async def test_there_is_no_attempt_without_time_for_an_answer() -> None:
         raise DEFINITE if remaining > 0.001 else UNKNOWN
 
     with pytest.raises(TimedOutError, match="no leader is known") as caught:
-        await retry(once, 0.05, has_ended=lambda: False, wait_changed=_no_change)
+        await Retries(lambda: False, _no_change).run(once, 0.05)
     assert caught.value.outcome is Outcome.DEFINITE
 
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Awaitable, Callable
-from typing import Any, Final, TypeVar
+from collections.abc import Awaitable
+from typing import Any, Final
 
 from rafthttp.node.leader_client import LeaderClient
-from rafthttp.node.retries import retry
+from rafthttp.node.retries import Retries
 from rafthttp.raft.errors import ConfigError, EntryTooLargeError, Outcome, RaftError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime.proposals import check_command
@@ -26,8 +26,6 @@ _ATTEMPT_SECONDS_MIN: Final = 1.0
 _DEPOSED_SECONDS: Final = 0.1
 """How long a former leader may still answer commands once another leader is known. A healthy one
 answers within a round trip, a frozen one never. With sessions, commands can then be sent again."""
-
-_T = TypeVar("_T")
 
 
 class Requests:
@@ -61,6 +59,7 @@ class Requests:
         self._command_size_bytes_max = command_size_bytes_max
         self._timeout = timeout
         self._leader_changed = asyncio.Event()
+        self._retry = Retries(lambda: raft.state is State.SHUTDOWN, self._wait_leader_changed).run
         self._session_client = OnceClient(self._attempt, self._retry, timeout) if sessions else None
 
     async def apply(
@@ -88,7 +87,7 @@ class Requests:
             envelope = plain(command)
             return await self._retry(
                 lambda remaining: self._leader_client.apply(self._raft, envelope, remaining),
-                timeout,
+                self._seconds(timeout),
             )
         except RaftError as error:
             self.failures[error.outcome] += 1
@@ -103,7 +102,9 @@ class Requests:
     def read_index(self, timeout: float | None) -> Awaitable[Index]:
         """Wait until a local read is linearizable; see `Node.read_index`."""
         return self._retry(
-            lambda remaining: self._raft.read_index(timeout=remaining), timeout, repeatable=True
+            lambda remaining: self._raft.read_index(timeout=remaining),
+            self._seconds(timeout),
+            repeatable=True,
         )
 
     async def watch_leader(self) -> None:
@@ -122,23 +123,6 @@ class Requests:
 
     async def _wait_leader_changed(self) -> None:
         await self._leader_changed.wait()
-
-    def _retry(
-        self,
-        attempt: Callable[[float], Awaitable[_T]],
-        timeout: float | None,
-        *,
-        repeatable: bool = False,
-        applies_once: bool = False,
-    ) -> Awaitable[_T]:
-        return retry(
-            attempt,
-            self._seconds(timeout),
-            repeatable=repeatable,
-            applies_once=applies_once,
-            has_ended=lambda: self._raft.state is State.SHUTDOWN,
-            wait_changed=self._wait_leader_changed,
-        )
 
     def _seconds(self, timeout: float | None) -> float:
         if timeout is None:

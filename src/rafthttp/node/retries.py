@@ -39,64 +39,76 @@ _FINAL: Final = (
 _T = TypeVar("_T")
 
 
-async def retry(
-    attempt: Callable[[float], Awaitable[_T]],
-    timeout: float,
-    *,
-    repeatable: bool = False,
-    applies_once: bool = False,
-    has_ended: Callable[[], bool],
-    wait_changed: Callable[[], Awaitable[Any]],
-) -> _T:
-    """Call `attempt` until it succeeds or may not be repeated, and return its result.
+class Retries:
+    """Repeats the calls of one server.
 
     Args:
-        attempt: called with the seconds that are left.
-        timeout: seconds for all attempts together.
-        repeatable: whether the call may be repeated after an unknown outcome because it changes
-            nothing.
-        applies_once: whether it may be repeated because the replicas recognise the repetition. An
-            unknown outcome stays unknown if no later attempt is answered.
         has_ended: returns whether the server has stopped, so that waiting is useless.
         wait_changed: returns once the leader has changed.
-
-    Raises:
-        RaftError: the error of the last attempt, or `TimedOutError`. The outcome is unknown if any
-            attempt may have had an effect.
     """
-    loop = asyncio.get_running_loop()
-    deadline = loop.time() + timeout
-    pause, pause_max = _PAUSES
-    is_unknown = False
-    remaining = max(timeout, _ATTEMPT_SECONDS_MIN)
-    while True:
-        try:
-            return await attempt(remaining)
-        except RaftError as error:
-            if error.outcome is Outcome.UNKNOWN:
-                if not (repeatable or applies_once):
+
+    def __init__(
+        self, has_ended: Callable[[], bool], wait_changed: Callable[[], Awaitable[Any]]
+    ) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._has_ended = has_ended
+        self._wait_changed = wait_changed
+
+    async def run(
+        self,
+        attempt: Callable[[float], Awaitable[_T]],
+        timeout: float,
+        *,
+        repeatable: bool = False,
+        applies_once: bool = False,
+    ) -> _T:
+        """Call `attempt` until it succeeds or may not be repeated, and return its result.
+
+        Args:
+            attempt: called with the seconds that are left.
+            timeout: seconds for all attempts together.
+            repeatable: whether the call may be repeated after an unknown outcome because it
+                changes nothing.
+            applies_once: whether it may be repeated because the replicas recognise the repetition.
+                An unknown outcome stays unknown if no later attempt is answered.
+
+        Raises:
+            RaftError: the error of the last attempt, or `TimedOutError`. The outcome is unknown if
+                any attempt may have had an effect.
+        """
+        loop = self._loop
+        deadline = loop.time() + timeout
+        pause, pause_max = _PAUSES
+        is_unknown = False
+        remaining = max(timeout, _ATTEMPT_SECONDS_MIN)
+        while True:
+            try:
+                return await attempt(remaining)
+            except RaftError as error:
+                if error.outcome is Outcome.UNKNOWN:
+                    if not (repeatable or applies_once):
+                        raise
+                    is_unknown = is_unknown or applies_once
+                remaining = deadline - loop.time()
+                if isinstance(error, _FINAL) or self._has_ended():
+                    if is_unknown and error.outcome is Outcome.DEFINITE:
+                        # Only the last attempt had no effect for sure.
+                        raise type(error)(
+                            f"an earlier attempt may have been applied: {error}",
+                            outcome=Outcome.UNKNOWN,
+                            leader=error.leader,
+                        ) from error
                     raise
-                is_unknown = is_unknown or applies_once
-            remaining = deadline - loop.time()
-            if isinstance(error, _FINAL) or has_ended():
-                if is_unknown and error.outcome is Outcome.DEFINITE:
-                    # Only the last attempt had no effect for sure.
-                    raise type(error)(
-                        f"an earlier attempt may have been applied: {error}",
-                        outcome=Outcome.UNKNOWN,
+                if remaining > _ATTEMPT_SECONDS_MIN:
+                    with suppress(TimeoutError):
+                        jittered = pause * random.uniform(0.5, 1.0)  # noqa: S311 - jitter
+                        async with asyncio.timeout(min(jittered, remaining)):
+                            await self._wait_changed()
+                    remaining = deadline - loop.time()
+                if remaining <= _ATTEMPT_SECONDS_MIN:
+                    raise TimedOutError(
+                        f"not done within {timeout:.3g} s: {error}",
+                        outcome=Outcome.UNKNOWN if is_unknown else Outcome.DEFINITE,
                         leader=error.leader,
                     ) from error
-                raise
-            if remaining > _ATTEMPT_SECONDS_MIN:
-                with suppress(TimeoutError):
-                    jittered = pause * random.uniform(0.5, 1.0)  # noqa: S311 - jitter
-                    async with asyncio.timeout(min(jittered, remaining)):
-                        await wait_changed()
-                remaining = deadline - loop.time()
-            if remaining <= _ATTEMPT_SECONDS_MIN:
-                raise TimedOutError(
-                    f"not done within {timeout:.3g} s: {error}",
-                    outcome=Outcome.UNKNOWN if is_unknown else Outcome.DEFINITE,
-                    leader=error.leader,
-                ) from error
-        pause = min(pause * 2, pause_max)
+            pause = min(pause * 2, pause_max)

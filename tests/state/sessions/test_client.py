@@ -1,13 +1,12 @@
 """The client of sessions: which number each request gets, and when a session is replaced."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
 
 from rafthttp import Outcome, SessionExpiredError, TimedOutError
-from rafthttp.node.retries import retry
+from rafthttp.node.retries import Retries
 from rafthttp.raft import ForwardError
 from rafthttp.raft.errors import UnknownLeaderError
 from rafthttp.state.sessions.client import ClientSession, OnceClient
@@ -38,16 +37,8 @@ async def no_change() -> None:
     await asyncio.Event().wait()
 
 
-async def repeated(
-    attempt: Callable[[float], Awaitable[Any]], timeout: float | None, **options: bool
-) -> Any:
-    return await retry(
-        attempt, timeout or 5.0, has_ended=lambda: False, wait_changed=no_change, **options
-    )
-
-
 async def applied(replicas: Replicas) -> Any:
-    client = OnceClient(replicas.attempt, repeated, 5.0)
+    client = OnceClient(replicas.attempt, Retries(lambda: False, no_change).run, 5.0)
     try:
         return await client.apply(b"", 5.0, None, None)
     finally:
@@ -88,7 +79,7 @@ async def test_a_timeout_before_the_command_is_sent_is_definite() -> None:
             pass
         return answer
 
-    client = OnceClient(attempt, repeated, 5.0)
+    client = OnceClient(attempt, Retries(lambda: False, no_change).run, 5.0)
     long = asyncio.ensure_future(client.apply(b"", 5.0, None, None))
     short = asyncio.ensure_future(client.apply(b"", 0.05, None, None))
     with pytest.raises(TimedOutError) as caught:

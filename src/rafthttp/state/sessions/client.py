@@ -32,12 +32,12 @@ Attempt: TypeAlias = Callable[[bytes, float], Awaitable[Any]]
 
 
 class Retry(Protocol):
-    """Repeats a call until it succeeds; see `rafthttp.node.retries.retry`."""
+    """Repeats a call until it succeeds; see `rafthttp.node.retries.Retries`."""
 
     def __call__(
         self,
         attempt: Callable[[float], Awaitable[_T]],
-        timeout: float | None,
+        timeout: float,
         *,
         repeatable: bool = False,
         applies_once: bool = False,

@@ -197,3 +197,12 @@ async def test_a_waiter_whose_claim_was_removed_goes_to_the_end_of_the_queue() -
         await until(lambda: len(held) == 1)
         for waiter in waiters:
             waiter.cancel()
+
+
+async def test_a_lock_that_is_taken_again_is_released_first() -> None:
+    """Otherwise a follower would wait in the queue until it hears of the release's commit."""
+    async with Node(Empty) as node:
+        async with node.lock("x"):
+            pass
+        async with node.lock("x") as again:
+            assert again.fence == node.raft.last_index

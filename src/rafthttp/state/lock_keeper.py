@@ -130,6 +130,8 @@ class LockKeeper:
         """
         if block.timeout == 0:
             await self.wait_released(block.name)
+        elif self._releases:
+            await asyncio.sleep(0)  # a release that was just begun is sent first, in the same batch
         deadline = math.inf
         while True:
             lease = await self._acquire(block)

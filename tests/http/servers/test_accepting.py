@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 
 import pytest
 
@@ -51,3 +52,25 @@ async def test_the_connection_that_has_waited_longest_makes_room(
             for waiting in (answered, newest):
                 assert (await waiting.response())[2] == b"done"
     await until(lambda: not accepting._clients)
+
+
+async def test_a_burst_of_connections_is_accepted_in_few_event_loop_iterations() -> None:
+    accepted: list[asyncio.BaseTransport] = []
+
+    class Refuses(asyncio.Protocol):
+        def connection_made(self, transport: asyncio.BaseTransport) -> None:
+            accepted.append(transport)
+            transport.close()
+
+    listening = socket.create_server(("127.0.0.1", 0), backlog=100)
+    listening.setblocking(False)
+    for _ in range(60):
+        socket.create_connection(listening.getsockname()).close()
+    acceptor = accepting.Acceptor(listening, Refuses, lambda: None)
+    iterations = 0
+    while len(accepted) < 60:
+        await asyncio.sleep(0)
+        iterations += 1
+    acceptor.close()
+    await acceptor.wait_closed()
+    assert iterations < 40

@@ -27,6 +27,10 @@ from other members. With the usual limit of 1024 that is enough for 25 members."
 CLIENTS_MAX: Final = 16_384
 """Connections of clients where the process may open more files. Each takes about 10 kB."""
 
+_BURST_MAX: Final = 64
+"""Further connections to accept in one event-loop iteration. Under load an iteration takes many
+milliseconds, and with one connection in each, the last of 256 clients would wait for seconds."""
+
 _PAUSE_SECONDS: Final = 0.05
 """After an error of `accept`, such as too many open files."""
 
@@ -123,6 +127,9 @@ class Acceptor:
         self._make_protocol = make_protocol
         self._context = context
         self._opening: dict[asyncio.Task[None], socket.socket] = {}
+        # A connection is counted only after a few event-loop iterations. Until then it takes a
+        # descriptor of the node's share.
+        self._burst_max = min(clients_max() // 100, _BURST_MAX)
         self._closed = False
         self._listen()
 
@@ -142,22 +149,29 @@ class Acceptor:
 
     def _listen(self) -> None:
         if not self._closed:
-            asyncio.get_running_loop().add_reader(self.listening, self._accept)
+            asyncio.get_running_loop().add_reader(self.listening, self._accept_some)
 
-    def _accept(self) -> None:
-        """Accept one connection. For the next one, the event loop calls this again."""
+    def _accept_some(self) -> None:
+        """Accept one connection, and more during a burst. The event loop calls this again."""
+        for _ in range(1 + min(len(self._opening), self._burst_max)):
+            if not self._accept():
+                break
+
+    def _accept(self) -> bool:
+        """Accept one connection, and return whether there was one."""
         loop = asyncio.get_running_loop()
         try:
             connection, _ = self.listening.accept()
         except (BlockingIOError, InterruptedError, ConnectionAbortedError):
-            return  # the client has left
+            return False  # no client waits, or it has left
         except OSError:
             loop.remove_reader(self.listening)
             loop.call_later(_PAUSE_SECONDS, self._listen)
-            return
+            return False
         task = loop.create_task(self._open(connection))
         self._opening[task] = connection
         task.add_done_callback(self._opening.pop)
+        return True
 
     async def _open(self, connection: socket.socket) -> None:
         context = self._context()

@@ -10,6 +10,7 @@ import argparse
 import os
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 from tools.pythons import ROOT, THIS_VERSION, find_pythons
@@ -33,9 +34,11 @@ def build(directory: Path, pythons: dict[str, str]) -> None:
 
 def _step(what: str, module: list[str | Path], *, compiled: bool = False) -> None:
     print(f"building {what}", flush=True)
+    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["cibuildwheel"]
+    flags: dict[str, str] = settings["linux"]["environment"] if sys.platform == "linux" else {}
     done = subprocess.run(
         [sys.executable, "-m", *module],
-        env={**os.environ, "HATCH_BUILD_HOOK_ENABLE_MYPYC": str(int(compiled))},
+        env={**flags, **os.environ, "HATCH_BUILD_HOOK_ENABLE_MYPYC": str(int(compiled))},
         capture_output=True,
         text=True,
         check=False,

@@ -8,9 +8,9 @@ items of each field, as many commands return nothing.
 from __future__ import annotations
 
 import struct
-import zlib
 from bisect import bisect_left
 from typing import BinaryIO, Final, NamedTuple
+from zlib import crc32
 
 from rafthttp.state.sessions.snapshot import read_up_to
 
@@ -86,7 +86,7 @@ class History:
             answer: What is the same on every member if the states are.
         """
         self.index = index
-        self.checksum = checksum = zlib.crc32(answer, self.checksum)
+        self.checksum = checksum = crc32(answer, self.checksum)
         self._indexes.append(index)
         self._checksums.append(checksum)
         self._datas.append(data)
@@ -110,7 +110,7 @@ class History:
             sample: See `newest_items`.
             time_ns: The time of the log entry.
         """
-        self.checksum = zlib.crc32(sample, self.checksum)
+        self.checksum = crc32(sample, self.checksum)
         pause_ns = max(_SAMPLE_INTERVAL_NS, _SAMPLE_INTERVAL_NS * len(sample) // _SAMPLE_BYTES)
         self.next_sample_ns = time_ns + pause_ns
 

@@ -23,9 +23,9 @@ MAGIC: Final = b"\xf7RHCAL\x01"
 decode_call: Final = msgspec.msgpack.Decoder(tuple[str, msgspec.Raw]).decode
 """Decodes a command without its `MAGIC`: its name, and the arguments for `Method.decode`."""
 
-HEAD_SIZES: Final = {bytes([0xA0 + size]): len(MAGIC) + 2 + size for size in range(32)}
-"""The size of `Method.head`, by the byte at `NAME_BYTE` with which msgpack begins a short name."""
-NAME_BYTE: Final = slice(len(MAGIC) + 1, len(MAGIC) + 2)
+NAME_AT: Final = len(MAGIC) + 1
+HEAD_SIZES: Final = [NAME_AT + 1 + (byte & 0x1F) for byte in range(256)]
+"""The size of `Method.head` if its name is short, by the byte with which the name begins."""
 
 _ARRAY_OF_TWO: Final = b"\x92"
 _IMMUTABLE: Final = (type(None), bool, int, float, str, bytes)

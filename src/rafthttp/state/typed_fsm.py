@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import struct
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from operator import itemgetter
 from types import MethodType
 from typing import Any, BinaryIO, Final, Generic, TypeVar
 
@@ -20,7 +21,7 @@ from rafthttp.state.active_rules import ACTIVATE, ActiveRules
 from rafthttp.state.cluster import ClusterState
 from rafthttp.state.history import History
 from rafthttp.state.machine import StateMachine
-from rafthttp.state.methods import HEAD_SIZES, MAGIC, NAME_BYTE, Method, decode_call
+from rafthttp.state.methods import HEAD_SIZES, MAGIC, NAME_AT, Method, decode_call
 from rafthttp.state.schema import Schemas, digest
 from rafthttp.state.sessions.snapshot import read_up_to
 from rafthttp.state.unusual_values import encode_piece
@@ -120,9 +121,10 @@ class TypedFSM(FSM, Generic[_S]):
     def apply(self, log: Log) -> bytes:
         """Run one command (`FSM.apply`). One that cannot be read is answered with an error."""
         data = log.data
-        size = HEAD_SIZES.get(data[NAME_BYTE], 0)
+        size = HEAD_SIZES[data[NAME_AT]] if len(data) > NAME_AT else 0
         arguments: bytes | msgspec.Raw = data[size:]
-        if found := self.rules.by_head.get(data[:size]):
+        found = self.rules.by_head.get(data[:size])
+        if found is not None:
             machine, method, function = found
         else:  # a long name, or no active command
             called = self._called(data, is_query=False)
@@ -243,7 +245,8 @@ class TypedFSM(FSM, Generic[_S]):
         restored = [machine._definition.initial_values() for machine in self._machines]
         for number, pieces in itertools.groupby(_read_pieces(source), lambda piece: piece[0]):
             machine = self._machines[number]
-            fields = ((name, data) for _, name, data in pieces)
+            # Not a generator expression: compiled, it would read all pieces into a list.
+            fields = map(itemgetter(1, 2), pieces)
             restored[number] = machine._definition.decode_fields(fields)
             if machine is self.cluster:  # it comes first, and says what follows
                 rules = ActiveRules(self._machines, self.program, restored[number]["schemas"])

@@ -64,9 +64,10 @@ class _Client(asyncio.Transport):
 async def measure(arguments: argparse.Namespace) -> float:
     """Return the seconds of processor time for one request in the best run."""
     node = Node(KeyValues, id="n1", address="127.0.0.1:9")
-    protocol_class: Any = raft_protocol()
+    app = create_app(node)
+    protocol_class: Any = raft_protocol(app.state.answer_small)
     config = uvicorn.Config(
-        create_app(node),
+        app,
         http=protocol_class,
         ws="none",
         access_log=False,

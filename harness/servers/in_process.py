@@ -38,11 +38,11 @@ def address_of(listener: socket.socket) -> str:
 
 @asynccontextmanager
 async def served(app: Any, listener: socket.socket) -> AsyncGenerator[None]:
-    """Serve an application and its lifespan, with `raft_protocol()`."""
+    """Serve an application and its lifespan, with `raft_protocol` as `rafthttp serve` does."""
     server = _Server(
         uvicorn.Config(
             app,
-            http=raft_protocol(),
+            http=raft_protocol(getattr(getattr(app, "state", None), "answer_small", None)),
             ws="none",
             lifespan="auto",
             log_config=None,

@@ -98,15 +98,16 @@ class Guard:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve one ASGI connection."""
         if scope["type"] == "http" and route_path(scope) not in self._open_paths:
-            refusal = self._refusal(scope)
+            refusal = self.refusal(scope)
             if refusal is not None:
                 await refusal(scope, receive, send)
                 return
         await self._app(scope, receive, send)
 
-    def _refusal(self, scope: Scope) -> JSONResponse | None:
+    def refusal(self, scope: Scope) -> JSONResponse | None:
+        """Return the response that refuses a request, or None after noting the client's name."""
         headers = dict(scope["headers"])
-        if not self._is_allowed(scope):
+        if self._allow and not self._is_allowed(scope):
             return error_response(403, "this address may not use the service")
         if self._tokens is None:
             host = _host_name(headers.get(b"host", b""))
@@ -139,8 +140,6 @@ class Guard:
             return "localhost"
 
     def _is_allowed(self, scope: Scope) -> bool:
-        if not self._allow:
-            return True
         client = scope.get("client")
         if client is None or any(_is_forwarding(name) for name, _ in scope["headers"]):
             return False  # this is the address of a proxy, not of the client

@@ -134,7 +134,7 @@ async def _serve_node(
     )
     config = uvicorn.Config(
         app,
-        http=raft_protocol(),
+        http=raft_protocol(app.state.answer_small),
         ws="none",
         lifespan="off",
         log_config=None,

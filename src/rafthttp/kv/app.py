@@ -22,6 +22,7 @@ from rafthttp import Node
 from rafthttp.admin.access import Guard, JSONLine, Network
 from rafthttp.admin.app import PROBES, admin_routes
 from rafthttp.http import Tokens
+from rafthttp.kv.bodies import Bodies
 from rafthttp.kv.consistency import read_state
 from rafthttp.kv.keys import Keys
 from rafthttp.kv.model import BadRequestError
@@ -52,7 +53,7 @@ def create_app(
 ) -> Starlette:
     """Make the application of one node: the key-value API and the endpoint for members.
 
-    It starts and stops the node with itself.
+    It starts and stops the node with itself. Its `state.answer_small` is for `raft_protocol`.
 
     Args:
         node: the node that keeps the keys.
@@ -65,13 +66,14 @@ def create_app(
     """
     path = node.path if path is None else path
     open_paths = [below + probe for below in ("", path) for probe in PROBES]
-    guard = Middleware(
+    guard = partial(
         Guard,
         address=lambda: node.address,
         token=token,
         allow=allow,
         open_paths=[path, *open_paths],
     )
+    bodies = Bodies(node.command_size_bytes_max, node.config.pending_bytes_max)
     routes = [
         Route("/kv", partial(_list_or_watch, node, Watches(node)), methods=["GET"]),
         Route("/sessions", partial(_open_session, node), methods=["POST"]),
@@ -84,9 +86,10 @@ def create_app(
 
     app = _Application(
         routes=routes,
-        middleware=[guard, Middleware(Keys, node=node)],
+        middleware=[Middleware(guard), Middleware(Keys, node, bodies)],
         exception_handlers=dict.fromkeys(REFUSED, refuse),
     )
+    app.state.answer_small = partial(Keys(app, node, bodies).answer_small, guard(app))
     return node.mount(app, path)
 
 

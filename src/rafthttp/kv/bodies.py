@@ -63,6 +63,14 @@ class Bodies:
             self._total_bytes -= size
             self._deadlines.pop(task, None)
 
+    def admits(self, body: bytes) -> bool:
+        """Count a body that has arrived, if it is within the limits. Then call `release`."""
+        size = len(body)
+        if size > self._size_bytes_max or self._total_bytes + size > self._total_bytes_max:
+            return False
+        self._total_bytes += size
+        return True
+
     def release(self, body: bytes) -> None:
         """Count a body no longer."""
         self._total_bytes -= len(body)

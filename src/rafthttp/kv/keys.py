@@ -12,7 +12,16 @@ from typing import Final, TypeAlias
 from urllib.parse import unquote_to_bytes
 
 from rafthttp import Node
-from rafthttp.admin.access import CLIENT, App, Receive, Scope, Send, error_response, route_path
+from rafthttp.admin.access import (
+    CLIENT,
+    App,
+    Guard,
+    Receive,
+    Scope,
+    Send,
+    error_response,
+    route_path,
+)
 from rafthttp.kv.bodies import Bodies
 from rafthttp.kv.consistency import read_state
 from rafthttp.kv.idempotency import HEADER, parse
@@ -40,10 +49,10 @@ _Answer: TypeAlias = tuple[int, list[tuple[bytes, bytes]], bytes]
 class Keys:
     """Reads, stores and deletes single keys, and passes all other requests to `app`."""
 
-    def __init__(self, app: App, node: Node[KeyValues]) -> None:
+    def __init__(self, app: App, node: Node[KeyValues], bodies: Bodies) -> None:
         self._app = app
         self._node = node
-        self._bodies = Bodies(node.command_size_bytes_max, node.config.pending_bytes_max)
+        self._bodies = bodies
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve one ASGI connection."""
@@ -56,25 +65,44 @@ class Keys:
             await error_response(405, text, headers={"Allow": allow})(scope, receive, send)
             return
         try:
-            key = check_key(_key_of(scope))
-            if method == "PUT":
-                value = await self._bodies.read(scope, receive)
-                try:
-                    await self._write(scope, KeyValues.put, key, value)
-                finally:
-                    self._bodies.release(value)
-                status, headers, body = 204, [(b"etag", etag(value).encode())], b""
-            elif method == "DELETE":
-                await self._write(scope, KeyValues.delete, key)
-                status, headers, body = 204, [], b""
-            else:
-                state = await read_state(self._node, scope["query_string"])
-                status, headers, body = _answer_read(scope, state.values.get(key))
+            value = await self._bodies.read(scope, receive) if method == "PUT" else b""
         except REFUSED as error:
-            await refusal(error, self._node.leader)(scope, receive, send)
-            return
+            status, headers, body = self._refuse(error)
+        else:
+            status, headers, body = await self._answer(scope, value)
         await send({"type": "http.response.start", "status": status, "headers": headers})
         await send({"type": "http.response.body", "body": body})
+
+    def answer_small(self, guard: Guard, scope: Scope, body: bytes) -> Awaitable[_Answer] | None:
+        """Answer a request that has arrived whole, if it is for a key and `guard` admits it."""
+        if (
+            scope["path"].startswith(_PREFIX)
+            and guard.refusal(scope) is None
+            and self._bodies.admits(body)
+        ):
+            return self._answer(scope, body)
+        return None
+
+    async def _answer(self, scope: Scope, value: bytes) -> _Answer:
+        """Carry a request out, and release its body."""
+        try:
+            key = check_key(_key_of(scope))
+            if scope["method"] == "PUT":
+                await self._write(scope, KeyValues.put, key, value)
+                return 204, [(b"etag", etag(value).encode())], b""
+            if scope["method"] == "DELETE":
+                await self._write(scope, KeyValues.delete, key)
+                return 204, [], b""
+            state = await read_state(self._node, scope["query_string"])
+            return _answer_read(scope, state.values.get(key))
+        except REFUSED as error:
+            return self._refuse(error)
+        finally:
+            self._bodies.release(value)
+
+    def _refuse(self, error: Exception) -> _Answer:
+        response = refusal(error, self._node.leader)
+        return response.status_code, response.raw_headers, bytes(response.body)
 
     def _write(self, scope: Scope, command: Callable[..., None], *args: object) -> Awaitable[None]:
         """Call a command with the condition and the `Idempotency-Key` of a request.

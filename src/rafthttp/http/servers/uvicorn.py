@@ -38,6 +38,8 @@ if TYPE_CHECKING:
     from uvicorn.config import Config
     from uvicorn.server import ServerState
 
+    from rafthttp.http.servers.uvicorn_small import AnswerSmall
+
 HELD_SIZE_BYTES_MAX: Final = 64 << 10
 """Bytes kept behind an upgrade request before reading pauses. Clients should not send any."""
 
@@ -212,9 +214,14 @@ class HandOver(_Base):
         super().on_response_complete()
         self._note_progress()
         if self._held is not None:
-            held, self._held = bytes(self._held), None
-            if held and not self.transport.is_closing():
-                self.loop.call_soon(self.data_received, held)
+            self.loop.call_soon(self._release_held)
+
+    def _release_held(self) -> None:
+        """Parse the bytes that were kept. Until this call, later bytes are kept behind them."""
+        held, self._held = self._held, None
+        if held and not self.transport.is_closing():
+            self.flow.resume_reading()
+            self.data_received(bytes(held))
 
     # -- handing over the connection
 
@@ -412,13 +419,24 @@ class _StreamEntry:
         self._stream.close()
 
 
-def raft_protocol() -> type[asyncio.Protocol]:
-    """Return the protocol class for uvicorn's option `http`: with httptools if it is installed."""
-    if importlib.util.find_spec("httptools") is None:
-        return RaftH11Protocol
-    from rafthttp.http.servers.uvicorn_httptools import RaftHttpToolsProtocol
+def raft_protocol(answer_small: AnswerSmall | None = None) -> type[asyncio.Protocol]:
+    """Return the protocol class for uvicorn's option `http`: with httptools if it is installed.
 
-    return RaftHttpToolsProtocol
+    Args:
+        answer_small: For the key-value service, which answers small requests without ASGI. No
+            middleware and no access log sees such a request.
+    """
+    protocol: type[asyncio.Protocol] = RaftH11Protocol
+    if importlib.util.find_spec("httptools") is not None:
+        from rafthttp.http.servers.uvicorn_httptools import RaftHttpToolsProtocol
+
+        protocol = RaftHttpToolsProtocol
+    if answer_small is None:
+        return protocol
+    from rafthttp.http.servers.uvicorn_small import SmallRequests
+
+    attributes = {"answer_small": staticmethod(answer_small)}
+    return type(protocol.__name__, (SmallRequests, protocol), attributes)
 
 
 class UvicornServer(uvicorn.Server):

@@ -1,10 +1,11 @@
 """Measure the processor time that signatures add to a forwarded call.
 
-    python -m bench.forwarded_call [--count N] [--pairs N]
+    python -m bench.forwarded_call [--count N] [--pairs N] [--allow-everybody]
 
 `Layer.forward` sends 64 bytes over loopback to a `Handler` behind uvicorn with `raft_protocol()`,
 which sends them back. Both run in this process, so the time is that of both members, the kernel's
 share included. Runs with and without signatures alternate; the result is the median of the pairs.
+Without signatures, a `Handler` checks that the peer is on loopback, unless it allows everybody.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from contextlib import asynccontextmanager
 import uvloop
 
 from bench.peers.stream_end import handler_of, uvicorn_served
-from rafthttp.http import ForwardRequest, ForwardResponse, Layer, dial_tcp
+from rafthttp.http import ForwardRequest, ForwardResponse, Handler, Layer, allow_everybody, dial_tcp
 from rafthttp.raft.types import ServerAddress
 
 
@@ -27,9 +28,9 @@ async def _echo(request: ForwardRequest) -> ForwardResponse:
 
 
 @asynccontextmanager
-async def _two_members(*, signed: bool) -> AsyncGenerator[Callable[[int], Awaitable[float]]]:
+async def _two_members(leader: Handler) -> AsyncGenerator[Callable[[int], Awaitable[float]]]:
     """Yield a function that makes some calls, and returns the microseconds for each."""
-    leader, follower = handler_of("n1", signed=signed), handler_of("n2", signed=signed)
+    follower = handler_of("n2", signed=leader.identity is not None)
     leader.forward = _echo
     leader.cluster_id = follower.cluster_id = "0" * 32
     layer = Layer("/raft", "127.0.0.1:1", follower, dial_tcp())
@@ -49,9 +50,12 @@ async def _two_members(*, signed: bool) -> AsyncGenerator[Callable[[int], Awaita
             await layer.close()
 
 
-async def measure(count: int, pairs: int) -> str:
+async def measure(count: int, pairs: int, unsigned: Handler) -> str:
     """Return the result as a line."""
-    async with _two_members(signed=False) as plain, _two_members(signed=True) as signed:
+    async with (
+        _two_members(unsigned) as plain,
+        _two_members(handler_of("n1", signed=True)) as signed,
+    ):
         runs = [(await plain(count), await signed(count)) for _ in range(pairs)]
     without, with_them = map(statistics.median, zip(*runs, strict=True))
     low, more, high = statistics.quantiles(second - first for first, second in runs)
@@ -65,5 +69,7 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
     parser.add_argument("--count", type=int, default=100)
     parser.add_argument("--pairs", type=int, default=41)
+    parser.add_argument("--allow-everybody", action="store_true")
     arguments = parser.parse_args()
-    print(uvloop.run(measure(arguments.count, arguments.pairs)))
+    handler = Handler(authorize=allow_everybody if arguments.allow_everybody else None)
+    print(uvloop.run(measure(arguments.count, arguments.pairs, handler)))

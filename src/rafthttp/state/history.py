@@ -14,8 +14,9 @@ from zlib import crc32
 
 from rafthttp.state.sessions.snapshot import read_up_to
 
-COMMANDS_MAX: Final = 10_000
-SIZE_BYTES_MAX: Final = 16 << 20
+# Not `Final`, so that tests can lower them in the compiled module, too.
+COMMANDS_MAX = 10_000
+SIZE_BYTES_MAX = 16 << 20
 """How much is kept. A browser that reconnects within a minute finds what it has missed."""
 
 _HEAD: Final = struct.Struct(">QIQ")

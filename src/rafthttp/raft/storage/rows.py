@@ -11,7 +11,7 @@ import struct
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate, pairwise
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 from zlib import crc32
 
 from rafthttp.raft.errors import CorruptLogError
@@ -89,8 +89,8 @@ def pack_batch(batch: LogBatch) -> list[Row]:
     return rows
 
 
-def check_head(first: Index, term: Term, entries: int, head_crc: int) -> Head:
-    """Check the head of a stored row.
+def check_head(first: Any, term: Any, entries: Any, head_crc: Any) -> Head:
+    """Check the head of a stored row. A damaged database may return values of any type.
 
     Raises:
         CorruptLogError: The checksum is wrong, or a value has the wrong type.
@@ -110,9 +110,9 @@ def unpack(row: Row) -> list[bytes]:
     Raises:
         CorruptLogError: A checksum is wrong, or a value has the wrong type.
     """
-    check_head(row.first, row.term, row.entries, row.head_crc)
-    data, entries = row.data, row.entries
-    try:
+    try:  # compiled code checks the type of each field as it reads it
+        check_head(row.first, row.term, row.entries, row.head_crc)
+        data, entries = row.data, row.entries
         if crc32(data, crc32(row.sizes, row.head_crc)) != row.data_crc:
             raise CorruptLogError(f"the log row at index {row.first} has a wrong checksum")
         if entries == 1 and not row.sizes:

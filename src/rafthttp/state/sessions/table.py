@@ -38,13 +38,14 @@ KEY_COST_BYTES: Final = 256
 SMALL_SIZE_BYTES_MAX: Final = 64
 """An answer up to this size is kept as long as its request is remembered. Larger ones are dropped
 first when space is short, so that the table still knows which requests were applied."""
-SESSION_ANSWERS_SIZE_BYTES_MAX: Final = 8 << 20
+# These four are not `Final`, so that tests can lower them in the compiled module, too.
+SESSION_ANSWERS_SIZE_BYTES_MAX = 8 << 20
 """Size of a session beyond which it keeps only small answers."""
-SESSION_SIZE_BYTES_MAX: Final = 16 << 20
+SESSION_SIZE_BYTES_MAX = 16 << 20
 """Size of a session beyond which it accepts no more requests."""
-SESSIONS_SIZE_BYTES_MAX: Final = 128 << 20
+SESSIONS_SIZE_BYTES_MAX = 128 << 20
 """Size of all sessions, beyond which the least recently used ones are forgotten."""
-KEYS_SIZE_BYTES_MAX: Final = 64 << 20
+KEYS_SIZE_BYTES_MAX = 64 << 20
 """Size of all keys, beyond which old ones are forgotten, then large answers."""
 
 _NEVER: Final = 1 << 80

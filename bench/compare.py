@@ -40,7 +40,7 @@ FIGURES = (
     "wide_area",
 )
 RESULTS = Path(__file__).parents[1] / "build" / "bench"
-MAIN_FIGURES = ("flush", "dial")
+MAIN_FIGURES = ("flush", "dial", "typed_calls")
 NOT_QUICK = ("growth", "failover")
 
 MEMORY = "memory, 64 B, against Go"
@@ -97,6 +97,12 @@ MAIN_TABLES = (
 )
 TABLES = (
     *MAIN_TABLES,
+    Table(
+        "a FastAPI route that stores nothing, against one that books in Redis",
+        partial(services.seats, client=services.requests("nothing.lua")),
+        services.redis("Redis", _book),
+        {1: None, 64: None},
+    ),
     Table(f"{MEMORY} tuned", _memory, go.make("Go", bolt=False, tuned=True), {64: 1.5, 512: 1.1}),
     Table(f"{FSYNC} tuned", _fsync, go.make("Go", bolt=True, tuned=True), {64: 3.0, 512: 2.0}),
     Table(

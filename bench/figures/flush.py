@@ -3,12 +3,15 @@
     python -m bench.figures.flush [--quick] [--directory DIR]
 
 The bare flush overwrites a part of a file, which is the fastest that a disk can do. It has the disk
-to itself, while the three members of the cluster share it.
+to itself, while the three members of the cluster share it. "Two bare copies" shows what no
+consensus server can beat here: two processes that flush at the same time, and one round trip.
 """
 
 from __future__ import annotations
 
+import multiprocessing
 import os
+import socket
 import statistics
 import time
 from collections.abc import Sequence
@@ -29,17 +32,23 @@ class BareFile:
     """A file that this process writes and flushes (`Cluster`)."""
 
     def __init__(self, directory: Path) -> None:
-        self._descriptor = os.open(directory / "file", os.O_WRONLY | os.O_CREAT, 0o600)
+        self._descriptor = os.open(directory / str(os.getpid()), os.O_WRONLY | os.O_CREAT, 0o600)
         os.write(self._descriptor, bytes(FILE_BYTES))
         os.fsync(self._descriptor)
+        self._offset = 0
+
+    def commit(self, data: bytes) -> None:
+        """Write and flush one value."""
+        os.pwrite(self._descriptor, data, self._offset)
+        os.fdatasync(self._descriptor)
+        self._offset = (self._offset + len(data)) % FILE_BYTES
 
     def bench(self, load: Load) -> Sample:
         """Write and flush one value after the other."""
         latencies: list[float] = []
         begin = time.perf_counter()
         while (started := time.perf_counter()) < begin + load.seconds:
-            os.pwrite(self._descriptor, b"x" * load.size, len(latencies) * load.size % FILE_BYTES)
-            os.fdatasync(self._descriptor)
+            self.commit(b"x" * load.size)
             latencies.append(time.perf_counter() - started)
         return Sample.of(latencies, time.perf_counter() - begin)
 
@@ -52,10 +61,43 @@ class BareFile:
         os.close(self._descriptor)
 
 
+class BareCopies(BareFile):
+    """A file here and one in another process, without event loop, thread or database."""
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__(directory)
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            self._other = multiprocessing.get_context("spawn").Process(
+                target=_copy, args=(listener.getsockname(), directory)
+            )
+            self._other.start()
+            self._connection, _ = listener.accept()
+
+    def commit(self, data: bytes) -> None:
+        """Flush one value in both processes."""
+        self._connection.sendall(data)
+        super().commit(data)
+        self._connection.recv(1)
+
+    def stop(self) -> None:
+        """End the other process."""
+        self._connection.close()
+        self._other.join()
+        super().stop()
+
+
+def _copy(address: tuple[str, int], directory: Path) -> None:
+    file = BareFile(directory)
+    with socket.create_connection(address) as connection:
+        while data := connection.recv(FILE_BYTES):
+            file.commit(data)
+            connection.sendall(b".")
+
+
 def measure(quick: bool, directory: Path | None) -> Figure:
     """Measure both builds and the bare flush in turn."""
     title = "One commit of 64 B, against a bare fdatasync"
-    builds = ours.builds(partial(ours.make, fsync=True))
+    builds = [*ours.builds(partial(ours.make, fsync=True)), Make("two bare copies", BareCopies)]
     loads = [(Load(clients=1, seconds=0.5, size=64), None)]
     lines: list[Line] = []
     for row in compare(title, builds, Make("", BareFile), loads, 1 if quick else 5, directory):

@@ -10,16 +10,20 @@ from __future__ import annotations
 
 import asyncio
 import json
+import subprocess
+import sys
 import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
 import msgpack
+import msgspec
 
 from bench.figures.figure import Figure, Line, main
+from bench.peers import ours
 from rafthttp import FSM, Log, Node, StateMachine, command
-from rafthttp.raft import LogType
+from rafthttp.raft import IS_COMPILED, LogType
 from rafthttp.state.typed_fsm import TypedFSM
 
 COMMANDS: Final = 2500
@@ -107,7 +111,7 @@ async def _compare(codec: str, runs: int) -> list[Line]:
     best = [min(column) for column in zip(*samples, strict=True)]
     return [
         Line(
-            f"{where}, against {codec}",
+            f"{where}, against {codec}, {'compiled' if IS_COMPILED else 'interpreted'}",
             f"{typed - plain:+.2f} µs ({typed:.2f} against {plain:.2f})",
             f"≤ {goal:g} µs",
             typed - plain <= goal,
@@ -117,9 +121,20 @@ async def _compare(codec: str, runs: int) -> list[Line]:
     ]
 
 
+def print_lines(runs: int) -> None:
+    """Compare the package that this process has imported with each codec, and print JSON."""
+    lines = [line for codec in CODECS for line in asyncio.run(_compare(codec, runs))]
+    print(msgspec.json.encode(lines).decode())
+
+
 def measure(quick: bool, _: Path | None) -> Figure:
-    """Compare with each codec."""
-    lines = [line for codec in CODECS for line in asyncio.run(_compare(codec, 15 if quick else 60))]
+    """Measure each build in a process of its own."""
+    code = f"from bench.figures.typed_calls import print_lines; print_lines({15 if quick else 60})"
+    lines: list[Line] = []
+    for compiled in (False, True) if ours.is_built() else (False,):
+        environment = ours.environment(compiled=compiled)
+        printed = subprocess.check_output([sys.executable, "-c", code], env=environment)
+        lines += msgspec.json.decode(printed, type=list[Line])
     return Figure("Typed commands against bytes", lines)
 
 

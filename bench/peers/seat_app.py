@@ -65,11 +65,15 @@ def application(
         await asyncio.gather(*(client(f"lock/{number}") for number in range(clients)))
         return Sample.of(latencies, time.perf_counter() - begin)
 
+    async def nothing(seat: str, user: str) -> None:
+        """Store nothing: no store can make the route faster than this."""
+
     async def status() -> dict[str, str]:
         return {"state": state()}
 
     app = FastAPI()
     app.post("/seats/{seat}")(seats)
+    app.post("/nothing/{seat}")(nothing)
     app.post("/locks")(locks)
     app.get("/status")(status)
     return app

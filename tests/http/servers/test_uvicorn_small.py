@@ -120,6 +120,8 @@ async def test_requests_of_both_kinds_share_a_connection_in_order(base: type) ->
         (protocol,) = echo.connections
         client.send(put(b"2") + put(b"3"))
         await until(lambda: protocol._held)
+        protocol._release_held()  # as after a refused upgrade, one event-loop iteration late
+        assert protocol._held
         echo.may_answer.set()
         first, second, third = [await client.response() for _ in range(3)]
         assert [each[2][-1:] for each in (first, second, third)] == [b"1", b"2", b"3"]
@@ -140,6 +142,16 @@ async def test_a_body_that_looks_like_a_request_is_no_request(base: type) -> Non
         client.send(inner)
         await client.response()
         assert (echo.small, echo.asgi) == ([], [inner, b"inner"])
+
+
+async def test_the_body_of_an_upgrade_request_is_no_request(base: type) -> None:
+    """A proxy passes it on as a body, without the headers that name the client."""
+    async with served(base) as echo, raw_connection(echo.port) as client:
+        client.send(put(put(b"inner"), b"Connection: upgrade\r\nUpgrade: x\r\n"))
+        client.send(put(b"last", b"Connection: close\r\n"))
+        await client.rest()
+        assert b"inner" not in echo.small + echo.asgi
+        assert b"" not in echo.asgi, "nor is the body dropped"
 
 
 async def test_a_client_that_does_not_read_gets_no_further_responses(base: type) -> None:

@@ -274,9 +274,13 @@ class HandOver(_Base):
             if name == b"upgrade":
                 tokens = value.lower().split(b",")
                 found = found or not protocols.isdisjoint(token.strip() for token in tokens)
-            elif name == b"transfer-encoding" or (name == b"content-length" and value != b"0"):
-                return False  # with a body it is refused
-        return found
+        return found and not self._announces_body()  # with a body it is refused
+
+    def _announces_body(self) -> bool:
+        return any(
+            name == b"transfer-encoding" or (name == b"content-length" and value != b"0")
+            for name, value in self.headers
+        )
 
     def _unsupported_upgrade_warning(self) -> None:
         if not self._asks_for_raft():

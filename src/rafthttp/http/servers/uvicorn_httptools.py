@@ -62,6 +62,10 @@ else:
             """Note the end of a head."""
             self._in_head = False
             self._held_size = 0
+            if self.parser.should_upgrade() and self._announces_body():
+                # httptools would take the body for the next request, which no proxy has seen.
+                self.send_400_response("A request with a body must not have an Upgrade header.")
+                raise ConnectionAbortedError
             super().on_headers_complete()
 
         def on_body(self, body: bytes) -> None:

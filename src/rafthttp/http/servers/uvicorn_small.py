@@ -151,6 +151,10 @@ class SmallRequests(HandOver):
         if self._answering is None:
             super().shutdown()
 
+    def _release_held(self) -> None:
+        if self._answering is None:  # a call that uvicorn's last response scheduled may be late
+            super()._release_held()
+
     def _note_progress(self) -> None:
         if self._answering is None:
             super()._note_progress()

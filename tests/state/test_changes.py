@@ -11,9 +11,9 @@ import httpx
 import pytest
 
 from harness.servers.ports import free_ports
-from harness.servers.typed_nodes import TypedNodes
+from harness.servers.typed_nodes import Empty, TypedNodes
 from harness.waiting import PROMPT_SECONDS_MAX, until
-from rafthttp import Change, Node, ShutdownError, StateMachine, command
+from rafthttp import Change, ConfigError, Node, ShutdownError, StateMachine, command
 from rafthttp.state import history
 
 
@@ -183,3 +183,9 @@ async def test_the_live_page_shows_bookings_and_does_not_hold_up_a_stop() -> Non
         if server.returncode is None:
             server.kill()
             await server.wait()
+
+
+async def test_progress_without_a_pause_is_refused() -> None:
+    async with Node(Empty) as node:
+        with pytest.raises(ConfigError, match="progress is 0"):
+            await anext(node.changes(progress=0))

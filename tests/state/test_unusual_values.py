@@ -9,7 +9,7 @@ from typing import Annotated, Any, NamedTuple, NewType, TypedDict
 
 import msgspec
 import pytest
-from pydantic import BaseModel, Field
+from pydantic import BaseModel, Field, RootModel
 
 from rafthttp import StateMachine
 from rafthttp.state.typed_fsm import TypedFSM
@@ -61,6 +61,22 @@ class Dog(Cat):
     pass
 
 
+Stocks = RootModel[list[Annotated[int, Field(ge=0)]]]
+
+
+@dataclass
+class Checked:
+    left: int
+    note: str | msgspec.UnsetType = msgspec.UNSET
+
+    def __post_init__(self) -> None:
+        assert self.left >= 0
+
+    def take(self, count: int) -> "Checked":
+        self.left -= count
+        return self
+
+
 def item(**changes: object) -> Item:
     return Item(Stock=0).model_copy(update=changes)
 
@@ -93,6 +109,9 @@ def restored(kind: Any, value: object) -> object:
         (tuple[Account, ...], (Account(-1),)),
         (list[Item], [item(stock=HUGE), item(picture=b"\xff")]),
         (list[Item], [item(stock=-1), item()]),
+        (Checked, Checked(0).take(1)),
+        (Checked, Checked(0).take(HUGE)),
+        (list[Stocks], [Stocks.model_construct([-1])]),
         (Point, Point(-1, Colour.RED)),
         (Page, Page(views=-1, colour=Colour.RED)),
         (list[Cat | Dog], [Dog(-1), Cat(HUGE)]),
@@ -102,6 +121,16 @@ def restored(kind: Any, value: object) -> object:
 )
 def test_a_value_comes_back_as_the_command_left_it(kind: Any, value: object) -> None:
     assert repr(restored(kind, value)) == repr(value)
+
+
+def test_a_snapshot_that_could_not_be_restored_is_not_completed() -> None:
+    class Machine(StateMachine):
+        days: list[date]
+
+    fsm = TypedFSM[Any](Machine)
+    fsm.application.days.append("soon")
+    with pytest.raises(TypeError, match="the field days of Machine"):
+        fsm.snapshot().persist(io.BytesIO())
 
 
 @pytest.mark.parametrize("number", [-1, HUGE])
@@ -116,5 +145,5 @@ def test_an_object_of_another_release_gets_the_fields_of_this_one() -> None:
 
 @pytest.mark.parametrize("kind", [int, Page, Item, list[int], Point])
 def test_an_object_of_another_class_is_not_guessed(kind: Any) -> None:
-    with pytest.raises(ValueError, match="the field content of Machine"):
+    with pytest.raises(TypeError, match="the field content of Machine"):
         restored(list[kind], [[Account(1)]] if kind is Item else [Account(1)])

@@ -92,7 +92,7 @@ class Calls:
             raise ShutdownError(f"server {self._id} is shut down{because}")
         if timeout is None:
             return None
-        if timeout <= 0:
+        if not timeout > 0:
             raise ConfigError(f"timeout is {timeout}; it must be above 0")
         return self._loop.time() + timeout
 

@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
+from rafthttp.raft.errors import ConfigError
 from rafthttp.state.methods import MAGIC, decode_call
 from rafthttp.state.shapes import decode_plain
 from rafthttp.state.typed_fsm import TypedFSM
@@ -51,6 +52,8 @@ class Changes:
         self, index: int | None, progress: float | None = None
     ) -> AsyncGenerator[Change]:
         """Yield all changes behind a log index; see `Node.changes`."""
+        if progress is not None and not progress > 0:
+            raise ConfigError(f"progress is {progress}; it must be above 0")
         fsm, ends = self._fsm, self._ends
         await self._read_index()
         now = asyncio.get_running_loop().time

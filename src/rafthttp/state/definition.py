@@ -11,11 +11,12 @@ from typing import Any, ClassVar, Final, get_args, get_origin, get_type_hints
 
 from msgspec.inspect import type_info
 
+from rafthttp.raft.errors import describe_error
 from rafthttp.state.methods import Method
 from rafthttp.state.pieces import can_split, capture
 from rafthttp.state.schema import Schema
 from rafthttp.state.shapes import describe_object, is_dict
-from rafthttp.state.unusual_values import UNFIT, decode_unusual
+from rafthttp.state.unusual_values import decode_unusual
 from rafthttp.state.values import ENCODER, check_type, make_decoder
 
 KIND: Final = "_raft_kind"
@@ -104,7 +105,7 @@ class Definition:
         for name, encoded in pieces:
             if name not in self.fields:
                 continue
-            piece = self._decode_piece(name, encoded)
+            piece = self.decode_piece(name, encoded)
             if is_dict(piece) and is_dict(values[name]):
                 if name not in seen:
                     values[name].clear()  # the field keeps its class
@@ -116,13 +117,14 @@ class Definition:
             seen.add(name)
         return values
 
-    def _decode_piece(self, name: str, encoded: bytes) -> Any:
-        with suppress(*UNFIT):
+    def decode_piece(self, name: str, encoded: bytes) -> Any:
+        """Decode one piece of a field, or raise `TypeError`."""
+        with suppress(Exception):  # a validator of the application may raise anything
             return self._decoders[name].decode(encoded)
         try:
             return decode_unusual(encoded, self.fields[name])
-        except UNFIT as error:
-            raise TypeError(f"the field {name} of {self.name}: {error}") from error
+        except Exception as error:
+            raise TypeError(f"the field {name} of {self.name}: {describe_error(error)}") from error
 
 
 def _is_dict_subclass(origin: object) -> bool:

@@ -19,6 +19,7 @@ from rafthttp.raft.types import Log
 from rafthttp.state import results
 from rafthttp.state.active_rules import ACTIVATE, ActiveRules
 from rafthttp.state.cluster import ClusterState
+from rafthttp.state.definition import Definition
 from rafthttp.state.history import History
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.methods import HEAD_SIZES, MAGIC, NAME_AT, Method, decode_call
@@ -205,6 +206,7 @@ class TypedFSM(FSM, Generic[_S]):
         """Capture both states (`FSM.snapshot`)."""
         return _Snapshot(
             self.history.head(),
+            [machine._definition for machine in self._machines],
             [
                 (number, name.encode(), piece)
                 for number, machine in reversed(list(enumerate(self._machines)))
@@ -265,8 +267,11 @@ class TypedFSM(FSM, Generic[_S]):
 class _Snapshot:
     """An `FSMSnapshot` of fields in pieces."""
 
-    def __init__(self, history: bytes, pieces: list[tuple[int, bytes, Any]]) -> None:
+    def __init__(
+        self, history: bytes, definitions: list[Definition], pieces: list[tuple[int, bytes, Any]]
+    ) -> None:
         self._history = history
+        self._definitions = definitions
         self._pieces = pieces
 
     def persist(self, sink: BinaryIO) -> None:
@@ -274,6 +279,8 @@ class _Snapshot:
         sink.write(_SNAPSHOT_MAGIC + self._history)
         for number, name, piece in self._pieces:
             data = encode_piece(piece)
+            # The snapshot replaces the log, so fail now if no process could start from it.
+            self._definitions[number].decode_piece(name.decode(), data)
             sink.write(_PIECE.pack(number, len(name), len(data)) + name)
             sink.write(data)
         sink.write(_END)

@@ -69,7 +69,8 @@ def _simpler(value: Any) -> object:
             return encode_model(value)
         return value.model_dump(by_alias=True, round_trip=True)
     if dataclasses.is_dataclass(value):
-        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+        items = [(field.name, getattr(value, field.name)) for field in dataclasses.fields(value)]
+        return {name: item for name, item in items if item is not msgspec.UNSET}
     return msgspec.to_builtins(value, builtin_types=(bytes, datetime), enc_hook=encode_model)
 
 
@@ -91,8 +92,16 @@ def _hashable(key: object) -> object:
 
 def _typed(value: Any, kind: Any) -> Any:
     """Convert the parts of a value that fit their types; keep None and numbers that do not."""
-    with suppress(*UNFIT):
+    with suppress(Exception):  # a validator of the application may raise anything
         return msgspec.convert(value, kind, builtin_types=(bytes,), dec_hook=decode_model)
+    if kind is msgspec.Raw:
+        return msgspec.Raw(ENCODER.encode(value))
+    if is_model(kind) and kind.__pydantic_root_model__:
+        return kind.model_construct(_model_field(value, kind.model_fields["root"].annotation))
+    return _typed_parts(value, kind)
+
+
+def _typed_parts(value: Any, kind: Any) -> Any:
     origin: Any = get_origin(kind)
     parts = get_args(kind)
     if origin is Annotated:
@@ -160,6 +169,6 @@ def _object(value: Any, kind: Any) -> Any:
 
 
 def _model_field(value: Any, kind: Any) -> Any:
-    with suppress(*UNFIT):  # pydantic has further types, and writes keys and bytes as text
+    with suppress(Exception):  # pydantic has further types, and writes keys and bytes as text
         return sys.modules["pydantic"].TypeAdapter(kind).validate_python(value)
     return _typed(value, kind)

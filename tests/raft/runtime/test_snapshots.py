@@ -22,6 +22,7 @@ from rafthttp.raft.errors import (
 )
 from rafthttp.raft.fsm import FSMSnapshot
 from rafthttp.raft.runtime import snapshots
+from rafthttp.raft.storage.memory import MemoryStore
 from rafthttp.raft.storage.protocols import SnapshotMeta
 from rafthttp.raft.types import Configuration, Log, ServerID, State
 from rafthttp.testing.cluster import fast_config
@@ -388,3 +389,31 @@ async def test_a_snapshot_waits_for_the_newest_committed_configuration() -> None
         meta = await raft.snapshot()
         assert meta.configuration_index == changed <= meta.index
         assert meta.configuration.get(N4) is not None
+
+
+@pytest.mark.parametrize("writers", [0, 200])
+async def test_compaction_is_faster_than_writes_also_if_each_deletion_is_slow(writers: int) -> None:
+    pieces: list[int] = []
+
+    class Store(MemoryStore):
+        def delete_prefix(self, last: int) -> None:
+            pieces.append(last + 1 - self.first_index())
+            assert len(pieces) < 100
+            time.sleep(0.006)  # one flush of a slow disk, however little is deleted
+            super().delete_prefix(last)
+
+    config = replace(fast_config("any"), trailing_logs=0)
+    async with MemoryCluster(1, make_store=lambda _: Store(), config=config) as cluster:
+        leader = await cluster.leader()
+        await asyncio.gather(*(leader.apply(b"") for _ in range(3000)))
+        taking = asyncio.create_task(leader.snapshot())
+
+        async def write() -> None:
+            while not taking.done():
+                await leader.apply(b"")
+
+        await until(lambda: pieces)
+        before, begun = leader.last_index, len(pieces)
+        await asyncio.gather(taking, *(write() for _ in range(writers)))
+        assert cluster.stores[leader.id].first_index() > 3000
+        assert leader.last_index - before <= sum(pieces[begun:]) + 2 * writers

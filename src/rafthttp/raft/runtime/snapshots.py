@@ -40,6 +40,8 @@ _log = logging.getLogger("rafthttp.raft.snapshots")
 # time.
 _PIECE_SECONDS: Final = 0.005
 _PIECE_ENTRIES: Final = 512
+# On a slow disk or a busy event loop, even the smallest deletion takes longer than that.
+_PIECE_ENTRIES_MIN: Final = 64
 _PIECE_ENTRIES_MAX: Final = 1 << 16
 # A snapshot that writes nothing for this time counts as hanging, as on the network
 # (send_snapshot.py). This is noticed after one to two such intervals.
@@ -444,13 +446,15 @@ class Snapshots:
         piece = _PIECE_ENTRIES
         while first <= last and not self._closed:
             upto = min(first + piece - 1, last)
-            began = time.perf_counter()
+            began, end = time.perf_counter(), self._owner.core.last_index
             await call(self._log_store.delete_prefix, upto)
             took = time.perf_counter() - began
             if took < _PIECE_SECONDS / 2:
                 piece = min(2 * piece, _PIECE_ENTRIES_MAX)
             elif took > _PIECE_SECONDS:
-                piece = max(piece // 2, 1)
+                piece = max(piece // 2, _PIECE_ENTRIES_MIN)
             first = upto + 1
             # Let writes that wait for the disk go first.
             await asyncio.sleep(0)
+            # Delete faster than the log grows, or it would fill the disk.
+            piece = max(piece, 2 * (self._owner.core.last_index - end))

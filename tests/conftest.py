@@ -18,6 +18,7 @@ import functools
 import gc
 import inspect
 import os
+import signal
 from collections.abc import Coroutine, Generator
 from typing import Any, Final
 
@@ -55,6 +56,12 @@ async def _run_to_the_end(test: Coroutine[Any, Any, None]) -> None:
     if left := asyncio.all_tasks() - {asyncio.current_task()}:
         _, left = await asyncio.wait(left, timeout=_TASKS_END_SECONDS)
     assert not left, f"the test leaves tasks running: {left}"
+
+
+def pytest_sessionstart() -> None:
+    """Let the programs that tests start react to Ctrl-C, which a shell's `&` would turn off."""
+    if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 def pytest_collection_finish() -> None:

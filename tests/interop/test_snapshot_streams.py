@@ -141,6 +141,8 @@ def test_a_follower_receives_a_snapshot_while_clients_write(
         writer.wait_acknowledged(500)
     assert cluster.wait_leader() is leader
     assert cluster.wait_converged()["applied"] >= len(writer.acknowledged) > 1000
+    cluster.apply(b"last")  # a slow member may have got all earlier commands in a snapshot
+    cluster.wait_converged()
     assert cluster.assert_logs_equal() > 0
     for member in cluster.members:
         writer.assert_kept(member)

@@ -277,7 +277,7 @@ class Forwarder:
             text = f"the answer of the leader {leader.id} cannot be read: {error}"
             return [ForwardError(text, leader=leader)] * len(commands)
 
-    def _end(self, queue: _Queue, request: _Request, task: asyncio.Task[None]) -> None:
+    def _end(self, queue: _Queue, request: _Request, _: asyncio.Task[None]) -> None:
         """Let another request take the place of one whose task has ended, for whatever reason."""
         for command in request.commands:  # some callers still wait if `close` cancelled the task
             if not command.answer.done():

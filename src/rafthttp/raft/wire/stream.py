@@ -195,8 +195,8 @@ class RequestDecoder(_Decoder):
         self._entries = EntriesDecoder()
         self._entries_max = limits.entries_max
         # The constant bytes of the AppendEntries requests on this stream, once one has arrived.
-        self._header = RPCHeader(0)
-        self._leader = ServerAddress("")
+        self._header: RPCHeader = RPCHeader(0)
+        self._leader: ServerAddress = ServerAddress("")
         self._append_head = b""
         self._append_middle = b""
         self._append_tail = b""

@@ -81,6 +81,8 @@ class Traffic:
         check_switching(replies[:reply_head])
         if recording.sent_before_reply > request_head:
             raise ViolationError("bytes after the head before the 101, which Go's server loses")
+        if b"\r\nRaft-Stream: calls\r\n" in replies[:reply_head]:
+            return  # forwarded calls between Python members
         address = sender_address(requests, request_head)
         if address is None:
             if len(replies) > reply_head:

@@ -1,4 +1,4 @@
-"""A relay in front of one server that loses replies to forwarded requests."""
+"""A relay in front of one server that loses replies on call streams, and those to clients."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 
 from harness.relays.server import RelayServer, connect, relay
+from rafthttp.http.call_frames import QUERY
 from rafthttp.testing.member_relay import CHUNK_BYTES, copy
 
 
@@ -38,8 +39,23 @@ class LosingRelay:
         target = await connect(self._target)
         first = await reader.read(CHUNK_BYTES)
         target[1].write(first)
-        is_forwarded = first.startswith(b"PUT ")
-        await relay((reader, writer), target, back=self._copy_replies if is_forwarded else copy)
+        back = copy
+        if QUERY.encode() in first.partition(b"\r\n")[0]:
+            back = self._copy_call_stream
+        elif first.startswith(b"PUT /raft?op=call "):
+            back = self._copy_replies
+        await relay((reader, writer), target, back=back)
+
+    async def _copy_call_stream(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        head = await reader.readuntil(b"\r\n\r\n")
+        writer.write(head)
+        is_accepted = head.startswith(b"HTTP/1.1 101")
+        if is_accepted and b"websocket" in head.lower():  # its first message is the proof
+            start = await reader.readexactly(4)
+            writer.write(start + await reader.readexactly(int.from_bytes(start[2:])))
+        await (self._copy_replies if is_accepted else copy)(reader, writer)
 
     async def _copy_replies(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter

@@ -19,6 +19,7 @@ from rafthttp import (
     ShutdownError,
     TimedOutError,
 )
+from rafthttp.http import ForwardResponse
 from rafthttp.node.forward_messages import decode_commands, encode_answers
 from rafthttp.node.forwarder import (
     BATCH_COMMANDS_MAX,
@@ -43,7 +44,9 @@ class FakeLeader:
         self.answer: Callable[[list[bytes]], bytes] = encode_answers
         self.under_way = 0
 
-    async def send(self, leader: Leader, body: bytes, timeout: float, size_bytes_max: int) -> bytes:
+    async def send(
+        self, leader: Leader, body: bytes, timeout: float, size_bytes_max: int
+    ) -> ForwardResponse:
         commands = [data for data, _ in decode_commands(body)]
         self.batches.append((leader, commands))
         self.under_way += 1
@@ -53,7 +56,7 @@ class FakeLeader:
             self.under_way -= 1
         if self.error is not None:
             raise self.error
-        return self.answer(commands)
+        return ForwardResponse(200, self.answer(commands))
 
     @property
     def batch_sizes(self) -> list[int]:
@@ -259,6 +262,7 @@ async def test_commands_for_a_deposed_leader_fail_once_another_one_is_known() ->
         with pytest.raises(DifferentLeaderError) as refused:
             await waits
         assert refused.value.outcome is Outcome.DEFINITE
+        assert leader.batches == [(LEADER, [b"sent"])]
 
 
 @pytest.mark.slow

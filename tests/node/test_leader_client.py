@@ -12,8 +12,7 @@ from rafthttp import (
     ServerAddress,
     ServerID,
 )
-from rafthttp.node.forward_messages import ForwardRefusedError
-from rafthttp.node.leader_client import raise_for_status
+from rafthttp.node.forward_messages import ForwardRefusedError, raise_for_status
 from rafthttp.raft import ForwardError
 from rafthttp.raft.errors import UnknownLeaderError
 

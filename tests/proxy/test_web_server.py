@@ -7,9 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from harness.servers.call_streams import listening
 from harness.servers.endpoints import EchoReceiver, RecordingReceiver, uvicorn_server
 from harness.servers.ports import free_ports
 from harness.servers.proxies import Kind, Proxy, Upstream
+from harness.waiting import until
 from rafthttp.http import allow_everybody
 from rafthttp.http.dial import dial_tcp
 from rafthttp.http.handler import Handler
@@ -46,3 +48,20 @@ async def test_websocket_pings_keep_a_stream_open_behind_a_proxy(
             await back.until_ended()
             await echo.until_ended()
             await handler.close()
+
+
+@pytest.mark.parametrize("carrier", ["raw", "websocket"])
+async def test_no_call_fails_after_nginx_closed_an_idle_stream(
+    carrier: str, tmp_path: Path
+) -> None:
+    template = (TEMPLATES / "nginx.conf").read_text()
+    async with listening(carrier=carrier) as pair:
+        leader, (pair.port,) = pair.address, free_ports(1)
+        upstreams = [Upstream("n1", pair.address, leader)]
+        with closing(Proxy("nginx", tmp_path / "proxy", template, upstreams, {"IDLE": "1s"})) as p:
+            await asyncio.to_thread(p.start)
+            assert (await pair.call(b"first")).body == b"first"
+            await until(lambda: pair.streams[0].is_closing, "nginx closes the stream")
+            assert (await pair.call(b"next")).body == b"next"
+            assert len(pair.streams) == 2
+            pair.calls.close()

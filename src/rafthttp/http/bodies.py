@@ -34,7 +34,7 @@ class CallBudget:
 
     Attributes:
         calls: Calls in progress.
-        size_bytes: What has arrived of their bodies.
+        size_bytes: What has arrived of their bodies, or was announced on a call stream.
     """
 
     def __init__(self, calls_max: int, body_size_bytes_max: int) -> None:
@@ -57,18 +57,15 @@ class CallBudget:
                 large; 408, it is too slow; 400, it is not the body that was signed.
             ConnectionError: The client has disconnected.
         """
-        if self.calls >= self.calls_max:
-            raise RequestRefusedError(503, "too many forwarded calls", headers=NOTHING_DONE)
-        self.calls += 1
+        self.reserve(0)
         received = bytearray()  # a list would take 40 bytes for each chunk of one byte
         size_bytes = 0
         try:
             try:
                 with self._deadlines.after(timeout):
                     while chunk := await request.read_chunk():
+                        self._add_bytes(len(chunk), size_bytes + len(chunk))
                         size_bytes += len(chunk)
-                        self.size_bytes += len(chunk)
-                        self._check_size(size_bytes)
                         received += chunk
                 body = bytes(received)
             except TimeoutError:
@@ -79,15 +76,31 @@ class CallBudget:
                 raise RequestRefusedError(400, "the body was changed", headers=NOTHING_DONE)
             return await answer(body)
         finally:
-            self.calls -= 1
-            self.size_bytes -= size_bytes
+            self.release(size_bytes)
 
-    def _check_size(self, body_size_bytes: int) -> None:
+    def reserve(self, size_bytes: int) -> None:
+        """Count a call with a body of this size, until `release`.
+
+        Raises:
+            RequestRefusedError: 503 or 413, as `run`. The call does not count.
+        """
+        if self.calls >= self.calls_max:
+            raise RequestRefusedError(503, "too many forwarded calls", headers=NOTHING_DONE)
+        self._add_bytes(size_bytes, size_bytes)
+        self.calls += 1
+
+    def release(self, size_bytes: int) -> None:
+        """Count a call no longer."""
+        self.calls -= 1
+        self.size_bytes -= size_bytes
+
+    def _add_bytes(self, more_bytes: int, body_size_bytes: int) -> None:
         largest = self._body_size_bytes_max
         if body_size_bytes > largest:
             raise RequestRefusedError(413, f"the body is larger than {largest} bytes")
-        if self.size_bytes > LARGEST_BODIES_MAX * largest:
+        if self.size_bytes + more_bytes > LARGEST_BODIES_MAX * largest:
             raise RequestRefusedError(503, "too much data is under way", headers=NOTHING_DONE)
+        self.size_bytes += more_bytes
 
 
 async def drain(request: Request) -> None:

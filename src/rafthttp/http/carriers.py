@@ -21,12 +21,16 @@ from rafthttp.http.websocket import (
 from rafthttp.http.websocket_stream import WebSocketStream
 from rafthttp.raft.errors import RequestRefusedError
 from rafthttp.raft.transport.protocols import Stream
+from rafthttp.raft.transport.socket_stream import TransportStream
 
 CARRIERS: Final = ("auto", "raw", "websocket")
 """The values of the option `carrier`."""
 
 ADDRESSES_MAX: Final = 1024
 """Addresses that `CarrierMemory` keeps: far more than a cluster has members."""
+
+OwnStream: TypeAlias = TransportStream | WebSocketStream
+"""A stream whose socket this package reads and writes, and not a web server."""
 
 AcceptUpgrade: TypeAlias = Callable[[HeaderFields], Stream]
 """Sends the 101 with these headers and returns the stream; ConnectionError if the client left."""

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from rafthttp.http.access import HeadersFactory, ip_address
+from rafthttp.http.call_frames import CONFIRMATION, QUERY, NoCallStreamError
 from rafthttp.http.connection import ClientConnection, ClientResponse, HandshakeReceiver
 from rafthttp.http.deadlines import Deadlines
 from rafthttp.http.dial import Dial, guarded
@@ -113,13 +114,18 @@ class MemberClient:
         self._closed = False
 
     async def upgrade(
-        self, address: ServerAddress, handshake_type: type[ClientHandshake], timeout: float
+        self,
+        address: ServerAddress,
+        handshake_type: type[ClientHandshake],
+        query: str,
+        timeout: float,
     ) -> TransportStream:
         """Open a connection and upgrade it. The caller enforces the timeout, and starts the stream.
 
-        The stream's `peer_id` is the id that the member proved.
+        The stream's `peer_id` is the id that the member proved. A Raft stream has no `query`.
 
         Raises:
+            NoCallStreamError: The query asks for a call stream, and the member has none.
             HandshakeError: The member refused, or did not respond properly.
             PeerUnreachableError: The member cannot be reached, or belongs to another cluster.
             OSError: The connection broke.
@@ -127,7 +133,7 @@ class MemberClient:
         while True:
             receiver_id = await self._receiver(address, timeout)
             try:
-                return await self._upgrade(address, receiver_id, handshake_type, timeout)
+                return await self._upgrade(address, receiver_id, handshake_type, query, timeout)
             except HandshakeError as refusal:
                 # Some web servers turn every refusal of a WebSocket into a 403.
                 if refusal.status not in (401, 403):
@@ -168,13 +174,15 @@ class MemberClient:
         address: ServerAddress,
         receiver_id: str,
         handshake_type: type[ClientHandshake],
+        query: str,
         timeout: float,
     ) -> TransportStream:
         headers = await self._request_headers(address)
         stream = await self._dial(address, timeout)
         try:
-            proof = self._sign(address, receiver_id, stream.client, "GET", "", headers)
-            handshake = handshake_type(self.path, headers + proof)
+            proof = self._sign(address, receiver_id, stream.client, "GET", query, headers)
+            target = f"{self.path}?{query}" if query else self.path
+            handshake = handshake_type(target, headers + proof)
             receiver = HandshakeReceiver(handshake, is_tls=stream.is_tls)
             stream.start_handshake(receiver)
             stream.write(handshake.request())
@@ -196,6 +204,9 @@ class MemberClient:
         except BaseException:
             stream.abort()
             raise
+        if query == QUERY and established.headers.get(CONFIRMATION[0]) != CONFIRMATION[1]:
+            stream.abort()
+            raise NoCallStreamError(f"{address} has no call streams")
         return stream
 
     async def call(

@@ -8,7 +8,7 @@ application itself. The requests on the other side are sent by `MemberClient`.
 
 An upgrade waits in a bounded queue until `Layer.accept` takes it, and the 101 is sent at that
 moment. So a server that is busy or closed refuses an upgrade before the 101, with a 503, and never
-after it.
+after it. A call stream does not wait: `CallServer` gets it at once.
 """
 
 from __future__ import annotations
@@ -33,6 +33,8 @@ from rafthttp.http.access import (
 )
 from rafthttp.http.admission import asks_who_this_is, check_signature
 from rafthttp.http.bodies import CallBudget, drain
+from rafthttp.http.call_frames import CONFIRMATION, QUERY
+from rafthttp.http.call_server import CallServer
 from rafthttp.http.carriers import AcceptUpgrade, check_stream_request
 from rafthttp.http.closable_queue import ClosableQueue, QueueClosedError
 from rafthttp.http.conflict import Conflict
@@ -45,9 +47,9 @@ from rafthttp.http.messages import (
     NOTHING_DONE,
     READMITTED_HEADER,
     RETRY_AFTER,
+    ForwardRequest,
     ForwardResponse,
     HeaderFields,
-    Headers,
     Request,
     Response,
     text_response,
@@ -80,26 +82,6 @@ limit is hypercorn's default grace period. A running member accepts an upgrade a
 
 _PURPOSES_OF_GO: Final = {"GET": Purpose.STREAM, "POST": Purpose.JOIN, "DELETE": Purpose.LEAVE}
 _PURPOSES: Final = {**_PURPOSES_OF_GO, "PUT": Purpose.FORWARD}
-
-
-@dataclass(frozen=True, slots=True)
-class ForwardRequest:
-    """A call that another member forwarded, or that a client sent.
-
-    Attributes:
-        op: What to do: the field `op` of the query.
-        headers: As received.
-        body: The whole body.
-        principal: Who sent it, from `authorize`.
-        client: The name that an administrator or a client gave itself (`admission.OPERATIONS`);
-            None for a member.
-    """
-
-    op: str
-    headers: Headers
-    body: bytes
-    principal: Principal
-    client: str | None = None
 
 
 ForwardHandler: TypeAlias = Callable[[ForwardRequest], Awaitable[ForwardResponse]]
@@ -194,6 +176,7 @@ class Handler:
         self._unanswered: set[ChangeRequest] = set()
         self._deadlines = Deadlines()
         self._budgets = {role: CallBudget(forwards_max, forward_size_bytes_max) for role in Role}
+        self._calls = CallServer(self._budgets[Role.MEMBER])
 
     # -- for the server's owner
 
@@ -249,19 +232,24 @@ class Handler:
                 continue  # it has timed out
             try:
                 self._check_cluster(upgrade.request)  # the cluster id may have been set meanwhile
-                signature = upgrade.request.signature
-                stream = upgrade.accept(self._signed(signature, 101, self._response_headers()))
-                if signature is not None:
-                    stream.peer_id = ServerID(signature.server_id)
+                stream = self._open(upgrade.request, upgrade.accept)
             except Exception as error:  # noqa: BLE001 - raised in `handle`; only this client is affected
                 upgrade.done.set_exception(error)
                 continue
-            theirs = upgrade.request.headers.get(CLUSTER_ID_HEADER)
-            if self._cluster_id is None and theirs is not None:
-                self._unchecked[stream] = theirs
             upgrade.done.set_result(None)
-            log.debug("accepted a stream from %s", stream.peer)
             return stream
+
+    def _open(self, request: Request, accept: AcceptUpgrade, *fields: tuple[str, str]) -> Stream:
+        """Send the 101, and bind the stream to the member and its cluster."""
+        signature = request.signature
+        stream = accept(self._signed(signature, 101, self._response_headers() + fields))
+        if signature is not None:
+            stream.peer_id = ServerID(signature.server_id)
+        theirs = request.headers.get(CLUSTER_ID_HEADER)
+        if self._cluster_id is None and theirs is not None:
+            self._unchecked[stream] = theirs
+        log.debug("accepted a stream from %s", stream.peer)
+        return stream
 
     async def close(self) -> None:
         """Refuse all further requests, and end `requests()` and `accept()`. Idempotent."""
@@ -271,6 +259,7 @@ class Handler:
         self._requests.close()
         for request in list(self._unanswered):
             request.fail(ShutdownError("the server is shutting down"))
+        await self._calls.close()
 
     # -- for web servers
 
@@ -316,6 +305,8 @@ class Handler:
         is_get = request.method == "GET"
         if request.method == "DELETE" and "address" in request.query_fields():
             purpose = Purpose.JOIN  # a readmission, the first half of a join
+        elif is_get and request.query == QUERY and self.forward is not None:
+            purpose = Purpose.FORWARD
         seconds = self.timeout
         if is_get and request.take is None:
             seconds = min(seconds, ASGI_UPGRADE_SECONDS_MAX)
@@ -326,6 +317,9 @@ class Handler:
             raise self._shutting_down()
         if is_get and asks_who_this_is(request):
             return Response(200, self._introduction(), self._response_headers())
+        if is_get and purpose is Purpose.FORWARD:
+            self._serve_calls(request, principal)
+            return None
         if is_get:
             await self._upgrade(request, deadline)
             return None
@@ -396,6 +390,18 @@ class Handler:
             raise self._busy("this server did not accept the stream in time") from None
         finally:
             self._upgrades.discard(upgrade)
+
+    def _serve_calls(self, request: Request, principal: Principal) -> None:
+        """Accept a call stream, and pass its calls to the function `forward`."""
+        accept, headers = check_stream_request(request, self._ping_seconds), request.headers
+        if self._calls.is_full:
+            raise self._busy("too many call streams are open")
+
+        def answer(op: str, body: bytes) -> Awaitable[ForwardResponse]:
+            assert self.forward is not None, "checked by _dispatch"
+            return self.forward(ForwardRequest(op, headers, body, principal))
+
+        self._calls.serve(self._open(request, accept, CONFIRMATION), answer, self.timeout)
 
     async def _change(self, purpose: Purpose, request: Request, fields: dict[str, str]) -> Response:
         """Wait until `handle_change_requests` has made a membership change."""

@@ -10,7 +10,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from rafthttp.http.access import HeadersFactory
-from rafthttp.http.carriers import CARRIERS, CarrierMemory
+from rafthttp.http.call_frames import QUERY
+from rafthttp.http.carriers import CARRIERS, CarrierMemory, OwnStream
 from rafthttp.http.client import MemberClient
 from rafthttp.http.deadlines import Deadlines
 from rafthttp.http.dial import Dial
@@ -123,6 +124,17 @@ class Layer:
             PeerUnreachableError: There is no stream. The cause is a HandshakeError if the member
                 refused it.
         """
+        return await self._dial(address, "", timeout)
+
+    async def dial_calls(self, address: ServerAddress, timeout: float) -> OwnStream:
+        """Open a stream for forwarded commands and reads. Otherwise like `dial`.
+
+        Raises:
+            NoCallStreamError: The member runs Go or an earlier version; use `forward`.
+        """
+        return await self._dial(address, QUERY, timeout)
+
+    async def _dial(self, address: ServerAddress, query: str, timeout: float) -> OwnStream:
         if self._closed:
             raise PeerUnreachableError("this server is shutting down")
         if not timeout > 0:
@@ -130,18 +142,18 @@ class Layer:
         try:
             with self._deadlines.after(timeout):
                 if self._carrier == "auto":
-                    return await self._dial_either(address, timeout)
-                return await self._dial_over(self._carrier, address, timeout)
+                    return await self._dial_either(address, query, timeout)
+                return await self._dial_over(self._carrier, address, query, timeout)
         except TimeoutError as error:
             raise PeerUnreachableError(f"{address} did not answer within {timeout:g} s") from error
         except (HandshakeError, OSError) as error:
             raise PeerUnreachableError(f"no stream to {address}: {error}") from error
 
-    async def _dial_either(self, address: ServerAddress, timeout: float) -> Stream:
+    async def _dial_either(self, address: ServerAddress, query: str, timeout: float) -> OwnStream:
         memory = self._over_websocket
         if address in memory:
             try:
-                stream = await self._dial_over("websocket", address, timeout)
+                stream = await self._dial_over("websocket", address, query, timeout)
                 memory.remember(address)
                 return stream
             except HandshakeError:
@@ -150,18 +162,20 @@ class Layer:
                 memory.forget(address)  # another web server may start at this address
                 raise
         try:
-            return await self._dial_over("raw", address, timeout)
+            return await self._dial_over("raw", address, query, timeout)
         except HandshakeError as refusal:
             if not (refusal.status == 426 and WEBSOCKET in refusal.upgrade):
                 raise
-        stream = await self._dial_over("websocket", address, timeout)
+        stream = await self._dial_over("websocket", address, query, timeout)
         memory.remember(address)
         return stream
 
-    async def _dial_over(self, carrier: str, address: ServerAddress, timeout: float) -> Stream:
+    async def _dial_over(
+        self, carrier: str, address: ServerAddress, query: str, timeout: float
+    ) -> OwnStream:
         if carrier == "raw":
-            return await self._client.upgrade(address, ClientHandshake, timeout)
-        stream = await self._client.upgrade(address, WebSocketHandshake, timeout)
+            return await self._client.upgrade(address, ClientHandshake, query, timeout)
+        stream = await self._client.upgrade(address, WebSocketHandshake, query, timeout)
         return WebSocketStream(stream, is_client=True, ping_seconds=self._ping_seconds)
 
     async def close(self) -> None:

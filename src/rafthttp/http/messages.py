@@ -17,6 +17,7 @@ from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.transport.socket_stream import TransportStream
 
 if TYPE_CHECKING:
+    from rafthttp.http.access import Principal
     from rafthttp.http.signatures import Signature
 
 CLUSTER_ID_HEADER: Final = "Raft-Cluster-Id"
@@ -230,6 +231,26 @@ def text_response(
     """Make a response of one line of plain text; it ends with a newline, as Go's `http.Error`."""
     fields = (("Content-Type", "text/plain; charset=utf-8"), *headers)
     return Response(status, f"{text}\n".encode(), fields, close)
+
+
+@dataclass(frozen=True, slots=True)
+class ForwardRequest:
+    """A call that another member forwarded, or that a client sent.
+
+    Attributes:
+        op: What to do: the field `op` of the query.
+        headers: As received; on a call stream, those of its handshake.
+        body: The whole body.
+        principal: Who sent it, from `authorize`.
+        client: The name that an administrator or a client gave itself (`admission.OPERATIONS`);
+            None for a member.
+    """
+
+    op: str
+    headers: Headers
+    body: bytes
+    principal: Principal
+    client: str | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,7 +25,14 @@ SIGNATURE_HEADER: Final = "Signature"
 DIGEST_HEADER: Final = "Content-Digest"
 
 _SIGNED_FIELDS: Final = frozenset(
-    ("content-digest", "location", "raft-cluster-id", "raft-readmitted", "raft-outcome")
+    (
+        "content-digest",
+        "location",
+        "raft-cluster-id",
+        "raft-readmitted",
+        "raft-outcome",
+        "raft-stream",
+    )
 )
 """The fields that a signature covers when a message has them. A reader believes no other field."""
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable
 from typing import Final
 
 from rafthttp.http.handshake import printable
@@ -47,6 +48,15 @@ class WebSocketStream:
         self._writing_paused = False
         self._closing = False
         self._error: Exception | None = None
+
+    @property
+    def is_closing(self) -> bool:
+        """Whether the stream is closed or closing."""
+        return self._closing or self._stream.is_closing
+
+    def stop_with(self, callback: Callable[[], None]) -> None:
+        """See `TransportStream.stop_with`."""
+        self._stream.stop_with(callback)
 
     # -- Stream
 

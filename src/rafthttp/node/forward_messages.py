@@ -19,10 +19,11 @@ Answer to both: `[1, [item, ...]]`, with one item for each command, or one for t
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final, TypeGuard
+from typing import Any, Final, NoReturn, TypeGuard
 
 import msgpack
 
+from rafthttp.http.messages import OUTCOME_HEADER, ForwardResponse, Headers
 from rafthttp.raft.errors import (
     CommandError,
     DifferentLeaderError,
@@ -172,6 +173,50 @@ def decode_index(leader: Leader, body: bytes) -> Index:
     if not isinstance(index, int):
         raise ForwardError(f"the leader {leader.id} answered without a read index", leader=leader)
     return index
+
+
+def body_of(leader: Leader, response: ForwardResponse) -> bytes:
+    """Return the body of an answer, or raise the error that its status stands for."""
+    if response.status != 200:
+        text = response.body[:200].decode(errors="replace").strip()
+        nothing_done = Headers(response.headers).get(OUTCOME_HEADER) == "definite"
+        raise_for_status(leader, response.status, text, nothing_done=nothing_done)
+    return response.body
+
+
+def raise_for_status(
+    leader: Leader, status: int, text: str, *, nothing_done: bool = False
+) -> NoReturn:
+    """Raise the error that an HTTP status other than 200 stands for.
+
+    Args:
+        leader: the server that was asked.
+        status: of its response, or of a proxy's.
+        text: the body of the response.
+        nothing_done: whether the response says so in its header. Without it, a 503 may come from a
+            proxy whose connection to the leader broke after it had passed on the request. A 409
+            then means that a proxy sent the request twice, and the leader took the first one.
+
+    Raises:
+        RaftError: definite if the leader refused before it looked at the body.
+    """
+    refused = f"the leader {leader.id} answered {status}" + (f": {text}" if text else "")
+    if status == 405:  # hashicorp/raft with Go's raft-http
+        raise ForwardRefusedError(
+            f"the leader {leader.id} accepts no forwarded commands; send them to {leader.address}",
+            leader=leader,
+        )
+    if status in {400, 401, 403, 404, 411, 415, 426}:
+        raise ForwardRefusedError(refused, leader=leader)
+    if status == 409 and nothing_done:
+        # A member of another cluster has got the leader's address, as happens when containers are
+        # replaced. It has looked at no command, and another leader will be known soon.
+        raise UnknownLeaderError(refused)
+    if status == 413:
+        raise EntryTooLargeError(refused, leader=leader)
+    if status == 503 and nothing_done:
+        raise UnknownLeaderError(refused)
+    raise ForwardError(refused, outcome=Outcome.UNKNOWN, leader=leader)
 
 
 def _item(packer: msgpack.Packer, answer: object) -> bytes:

@@ -1,4 +1,4 @@
-"""Sends commands to the leader, many in one HTTP request.
+"""Sends commands to the leader, many in one request.
 
 This module decides which commands share a request, and what a caller may conclude from its end. The
 function `Send` makes the request. A request is never sent twice: if no answer comes, the outcome of
@@ -15,9 +15,11 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, TypeAlias
 
+from rafthttp.http.messages import ForwardResponse
 from rafthttp.node.forward_messages import (
     ANSWER_SIZE_BYTES_MAX,
     ForwardFormatError,
+    body_of,
     decode_answers,
     encode_commands,
 )
@@ -47,15 +49,14 @@ RECENT_SECONDS: Final = 0.25
 """A request that takes longer may hang. It counts no more, so others can pass it."""
 
 REQUESTS_MAX: Final = 56
-"""All requests under way to one leader, also those that hang. Reads get the rest of the 64
-connections to one member."""
+"""All requests under way to one leader, also those that hang. Each has a stream of its own."""
 
 _ANSWER_EXTRA_BYTES: Final = 64
 """What msgpack adds to an answer."""
 
-Send: TypeAlias = Callable[[Leader, bytes, float, int], Awaitable[bytes]]
-"""Sends a body to the leader once, within a timeout in seconds. Returns the body of the response,
-which may have at most so many bytes, or raises `RaftError`."""
+Send: TypeAlias = Callable[[Leader, bytes, float, int], Awaitable[ForwardResponse]]
+"""Sends a body to the leader once, within a timeout in seconds. Returns the response, whose body
+may have at most so many bytes, or raises `RaftError`."""
 
 
 @dataclass(slots=True, eq=False)
@@ -76,7 +77,7 @@ class _Request:
     commands: list[_Command]
     callers: int
     """How many callers still wait for it."""
-    task: asyncio.Task[None] | None = None
+    response: asyncio.Future[ForwardResponse]
     is_recent: bool = True
 
 
@@ -184,21 +185,22 @@ class Forwarder:
             text = f"{leader.id} leads now, and {queue.leader.id} has not answered"
             for command in queue.waiting:
                 _fail(command, DifferentLeaderError(text, leader=leader))
+            queue.waiting.clear()  # now, or they could be sent before their callers run again
             for request in queue.requests:
                 for command in request.commands:
                     _fail(command, ForwardError(text, outcome=Outcome.UNKNOWN, leader=leader))
 
     async def close(self) -> None:
         """End all calls. The outcome of commands that were sent is unknown."""
-        tasks: list[asyncio.Task[None]] = []
+        responses: list[asyncio.Future[ForwardResponse]] = []
         for queue in self._queues.values():
             for command in queue.waiting:
                 _fail(command, ShutdownError("the node was stopped", outcome=Outcome.DEFINITE))
             queue.waiting.clear()
-            tasks += [request.task for request in queue.requests if request.task is not None]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+            responses += [request.response for request in queue.requests]
+        for response in responses:
+            response.cancel()
+        await asyncio.gather(*responses, return_exceptions=True)
 
     def _drop(self, queue: _Queue, command: _Command) -> None:
         """Forget a command whose caller has its answer, or waits no longer."""
@@ -208,8 +210,8 @@ class Forwarder:
             return
         command.request = None  # a reference cycle would keep the commands in memory
         request.callers -= 1
-        if not request.callers and request.task is not None:
-            request.task.cancel()  # no effect if it has ended
+        if not request.callers:
+            request.response.cancel()  # no effect if it has ended
 
     def _time_out(self, queue: _Queue, command: _Command, _: object) -> None:
         queue.waiting.pop(command, None)  # now, or it could be sent before its caller runs again
@@ -226,64 +228,63 @@ class Forwarder:
         loop = self._loop
         while queue.waiting and queue.may_send:
             batch = queue.take_batch()
-            request = _Request(batch, len(batch))
+            request = _Request(batch, len(batch), self._send_batch(queue.leader, batch))
             for command in batch:
                 command.request = request
             queue.requests.add(request)
-            request.task = loop.create_task(self._run(queue, request))
             let_pass = partial(self._let_pass, queue, request)
-            self._timeouts.add(request.task, loop.time() + RECENT_SECONDS, let_pass)
-            # This is a callback, and not a `finally` in the task: if the task is cancelled before
-            # its first step, none of its code runs, and the request would count for ever.
-            request.task.add_done_callback(partial(self._end, queue, request))
+            self._timeouts.add(request.response, loop.time() + RECENT_SECONDS, let_pass)
+            request.response.add_done_callback(partial(self._end, queue, request))
+
+    def _send_batch(self, leader: Leader, batch: list[_Command]) -> asyncio.Future[ForwardResponse]:
+        timeout = max(command.timeout for command in batch)
+        response_bytes_max = len(batch) * (ANSWER_SIZE_BYTES_MAX + _ANSWER_EXTRA_BYTES)
+        try:
+            body = encode_commands([(command.data, command.timeout) for command in batch])
+            return asyncio.ensure_future(self._send(leader, body, timeout, response_bytes_max))
+        except Exception as error:  # noqa: BLE001 - `_answers` reports it
+            failed: asyncio.Future[ForwardResponse] = self._loop.create_future()
+            failed.set_exception(error)
+            return failed
 
     def _let_pass(self, queue: _Queue, request: _Request, _: object) -> None:
         """Let other requests overtake one that has taken long."""
         request.is_recent = False
         self._send_batches(queue)
 
-    async def _run(self, queue: _Queue, request: _Request) -> None:
-        try:
-            answers = await self._exchange(queue, request.commands)
-            for command, answer in zip(request.commands, answers, strict=True):
-                if isinstance(answer, Exception):
-                    _fail(command, answer)
-                elif not command.answer.done():
-                    command.answer.set_result(answer)
-        except Exception as error:  # noqa: BLE001 - the task's top
-            leader = queue.leader
-            _log.exception(
-                "%d commands for the leader %s failed after an internal error. Their callers get a"
-                " ForwardError; the commands may have been applied",
-                len(request.commands),
-                leader.id,
-            )
-            for command in request.commands:
-                _fail(command, ForwardError(f"internal error: {error!r}", leader=leader))
-
-    async def _exchange(self, queue: _Queue, commands: list[_Command]) -> Sequence[object]:
-        """Send commands, and return for each the leader's answer or an exception."""
-        leader = queue.leader
-        timeout = max(command.timeout for command in commands)
-        response_bytes_max = len(commands) * (ANSWER_SIZE_BYTES_MAX + _ANSWER_EXTRA_BYTES)
-        try:
-            body = encode_commands([(command.data, command.timeout) for command in commands])
-            response = await self._send(leader, body, timeout, response_bytes_max)
-            queue.adapt_to_answers(len(commands), len(response))
-            return decode_answers(response, len(commands))
-        except RaftError as error:
-            return [error] * len(commands)
-        except ForwardFormatError as error:
-            text = f"the answer of the leader {leader.id} cannot be read: {error}"
-            return [ForwardError(text, leader=leader)] * len(commands)
-
-    def _end(self, queue: _Queue, request: _Request, _: asyncio.Task[None]) -> None:
-        """Let another request take the place of one whose task has ended, for whatever reason."""
-        for command in request.commands:  # some callers still wait if `close` cancelled the task
-            if not command.answer.done():
-                _fail(command, ShutdownError("the node was stopped", outcome=Outcome.UNKNOWN))
+    def _end(self, queue: _Queue, request: _Request, _: object) -> None:
+        """Answer the callers of a request that has ended, and let another one take its place."""
+        for command, answer in zip(request.commands, _answers(queue, request), strict=True):
+            if isinstance(answer, Exception):
+                _fail(command, answer)
+            elif not command.answer.done():
+                command.answer.set_result(answer)
         queue.requests.discard(request)
         self._send_batches(queue)
+
+
+def _answers(queue: _Queue, request: _Request) -> Sequence[object]:
+    """Return the leader's answer or an exception for each command of a request that has ended."""
+    leader, count = queue.leader, len(request.commands)
+    if request.response.cancelled():  # callers still wait only if `close` did that
+        return [ShutdownError("the node was stopped", outcome=Outcome.UNKNOWN)] * count
+    try:
+        body = body_of(leader, request.response.result())
+        queue.adapt_to_answers(count, len(body))
+        return decode_answers(body, count)
+    except RaftError as error:
+        return [error] * count
+    except ForwardFormatError as error:
+        text = f"the answer of the leader {leader.id} cannot be read: {error}"
+        return [ForwardError(text, leader=leader)] * count
+    except Exception as error:  # noqa: BLE001 - the top of a callback
+        _log.exception(
+            "%d commands for the leader %s failed after an internal error. Their callers get a"
+            " ForwardError; the commands may have been applied",
+            count,
+            leader.id,
+        )
+        return [ForwardError(f"internal error: {error!r}", leader=leader)] * count
 
 
 def _fail(command: _Command, error: Exception) -> None:

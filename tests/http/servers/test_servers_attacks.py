@@ -13,11 +13,13 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 import pytest
 
 from harness.scripted_leader import ScriptedLeader
-from harness.servers.endpoints import RawConnection, raw_connection
+from harness.servers.endpoints import RawConnection, RecordingReceiver, raw_connection
 from harness.servers.served_nodes import ServedNode, served_nodes
 from harness.servers.table import SERVERS, TlsFiles
+from harness.waiting import until
 from rafthttp.http import token_headers
 from rafthttp.http.bodies import LARGEST_BODIES_MAX
+from rafthttp.http.call_frames import OPERATIONS, frame
 from rafthttp.http.handshake import ClientHandshake
 from rafthttp.http.heads import request_head
 from rafthttp.http.identity import NOBODY, Identity
@@ -25,6 +27,7 @@ from rafthttp.http.messages import HeaderFields
 from rafthttp.http.roles import Role
 from rafthttp.http.signatures import digest
 from rafthttp.http.websocket import WebSocketHandshake
+from rafthttp.node.forward_messages import encode_commands
 from rafthttp.raft.errors import MembershipError, TransportError
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import Configuration, Server, ServerAddress, ServerID
@@ -166,6 +169,29 @@ async def test_outsiders_can_neither_join_nor_remove_nor_forward(node: ServedNod
                 assert await status_of(node, request_head(method, f"/raft?{query}", fields)) == 403
 
 
+async def forward_on_a_stream(
+    node: ServedNode, identity: Identity | None, carrier: str, cluster_id: str | None = None
+) -> int:
+    layer = node.layer(identity, carrier=carrier)
+    layer.cluster_id = cluster_id
+    async with AsyncExitStack() as stack:
+        stack.push_async_callback(layer.close)
+        stream = await layer.dial_calls(node.address, 30)
+        stack.callback(stream.abort)
+        answer = RecordingReceiver(stream)
+        stream.write(frame(OPERATIONS.index("apply"), encode_commands([(b"forwarded", 30)])))
+        return int.from_bytes((await until(lambda: answer.data))[:2])
+
+
+async def test_only_a_member_can_open_a_call_stream(node: ServedNode) -> None:
+    for carrier in SERVERS[node.server].carriers:
+        async with unharmed(node, writes=1):
+            for identity in (*outsiders(node), node.identity("n2", Role.ADMIN)):
+                with pytest.raises(TransportError, match="403"):
+                    await forward_on_a_stream(node, identity, carrier)
+            assert await forward_on_a_stream(node, node.identity("n2"), carrier) == 200
+
+
 async def test_a_member_can_neither_speak_nor_join_as_another(node: ServedNode) -> None:
     async with unharmed(node):
         await fails_to_take_over(node, node.identity("n3"), None)
@@ -178,6 +204,9 @@ async def test_a_member_of_an_old_cluster_is_refused_and_reported(node: ServedNo
     async with unharmed(node):
         assert (await node.call())["conflict"] is None
         await fails_to_take_over(node, node.identity("n2"), "409", "old")
+        for carrier in SERVERS[node.server].carriers:
+            with pytest.raises(TransportError, match="409"):
+                await forward_on_a_stream(node, node.identity("n2"), carrier, "old")
         assert "n2 of cluster old takes" in (await node.call())["conflict"]
         assert node.output().count("n2 of cluster old takes") == 1
 

@@ -140,7 +140,7 @@ class AiohttpEndpoint:
         for answer in self._answers:
             answer.stop()
         for stream in list(self._streams):
-            stream.close()
+            stream.stop()
         asyncio.get_running_loop().call_later(STOP_SECONDS, self._abort_streams)
 
     def _abort_streams(self) -> None:

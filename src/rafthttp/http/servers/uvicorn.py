@@ -420,7 +420,7 @@ class _StreamEntry:
 
     def shutdown(self) -> None:
         """Close the stream: the server stops."""
-        self._stream.close()
+        self._stream.stop()
 
 
 def raft_protocol(answer_small: AnswerSmall | None = None) -> type[asyncio.Protocol]:

@@ -133,6 +133,7 @@ class TransportStream(asyncio.Protocol):
     def __init__(self, on_connected: Callable[[TransportStream], None] | None = None) -> None:
         self._on_connected = on_connected
         self._on_lost: list[Callable[[], None]] = []
+        self._on_stop: Callable[[], None] | None = None
         self._transport: asyncio.Transport | None = None
         self._receiver: StreamReceiver | None = None
         self._backlog: list[bytes] = []
@@ -202,6 +203,14 @@ class TransportStream(asyncio.Protocol):
     def add_lost_callback(self, callback: Callable[[], None]) -> None:
         """Call `callback` when the connection has ended, before the receiver's `closed`."""
         self._on_lost.append(callback)
+
+    def stop_with(self, callback: Callable[[], None]) -> None:
+        """Leave `stop` to `callback`, which finishes its work and then closes the stream."""
+        self._on_stop = callback
+
+    def stop(self) -> None:
+        """Close the stream because the web server that accepted it stops."""
+        (self._on_stop or self.close)()
 
     def keep_alive(self) -> None:
         """Let the kernel probe the connection while it is idle, and close it when it is dead.
@@ -399,6 +408,7 @@ class TransportStream(asyncio.Protocol):
             callback()
         # Callbacks and receiver refer to this stream; only the garbage collector frees a cycle.
         self._on_lost.clear()
+        self._on_stop = None
         receiver, self._receiver = self._receiver, None
         if receiver is not None:
             receiver.closed(exc)

@@ -1,0 +1,78 @@
+"""The format of a call stream, on which a member forwards commands and reads (ADR 26).
+
+The handshake is that of a Raft stream, with `QUERY` in the request and `CONFIRMATION` in the 101.
+Then the sides take turns: one call, one answer. So an answer needs no id. Each is a frame:
+
+    code (2 bytes)   size of the body (8 bytes)   body
+
+`call_client.py` sends the calls, and `call_server.py` answers them.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable
+from typing import Final
+
+from rafthttp.raft.errors import TransportError
+
+QUERY: Final = "stream=calls"
+CONFIRMATION: Final = ("Raft-Stream", "calls")
+"""Members in Go and of earlier versions ignore the query, and accept a Raft stream without this."""
+
+OPERATIONS: Final = ("ping", "apply", "read_index")
+"""The code of a call is its position here. All other operations need a signed request."""
+
+PING: Final = OPERATIONS.index("ping")
+
+NOT_DONE: Final = 0
+"""The code of the answer to a call that may be sent again. Other answers have an HTTP status."""
+
+HEAD: Final = struct.Struct("!HQ")
+
+
+class NoCallStreamError(TransportError):
+    """The member took the handshake for that of a Raft stream."""
+
+
+def frame(code: int, body: bytes = b"") -> bytes:
+    """Encode a call or an answer."""
+    return HEAD.pack(code, len(body)) + body
+
+
+class FrameReader:
+    """Collects the bytes of one frame at a time."""
+
+    def __init__(self) -> None:
+        self._buffer = bytearray()
+        self._code: int | None = None
+        self._missing_bytes = 0
+        self._keeps_body = False
+
+    def read(self, data: bytes, admit: Callable[[int], bool]) -> tuple[int, bytes, bool] | None:
+        """Return code and body once a frame is complete, and whether more bytes followed it.
+
+        Args:
+            data: The next bytes of the stream.
+            admit: Called once with the size of the body. If it returns False, the body is dropped.
+        """
+        buffer = self._buffer
+        if self._code is None:
+            if buffer:
+                data = bytes(buffer) + data
+                buffer.clear()
+            if len(data) < HEAD.size:
+                buffer += data
+                return None
+            head: tuple[int, int] = HEAD.unpack_from(data)
+            self._code, self._missing_bytes = head
+            self._keeps_body = admit(self._missing_bytes)
+            data = data[HEAD.size :]
+        if self._keeps_body:
+            buffer += data[: self._missing_bytes]
+        self._missing_bytes -= len(data)
+        if self._missing_bytes > 0:
+            return None
+        code, self._code, body = self._code, None, bytes(buffer)
+        buffer.clear()
+        return code, body, self._missing_bytes < 0

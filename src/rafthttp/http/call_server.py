@@ -1,0 +1,169 @@
+"""Answer the calls on call streams (`call_frames.py`) that `Handler` has accepted.
+
+These calls count against the same budget as the requests of members. A stream holds one call or one
+answer at a time: it is closed if the member sends a call before it has the previous answer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from typing import Final, TypeAlias
+
+from rafthttp.http.bodies import CallBudget
+from rafthttp.http.call_frames import NOT_DONE, OPERATIONS, PING, FrameReader, frame
+from rafthttp.http.carriers import OwnStream
+from rafthttp.http.messages import NOTHING_DONE, ForwardResponse
+from rafthttp.http.servers.answering import STOP_SECONDS
+from rafthttp.raft.errors import RequestRefusedError
+from rafthttp.raft.transport.protocols import Stream
+
+log: Final = logging.getLogger("rafthttp.http")
+
+STREAMS_MAX: Final = 1024
+"""As for Raft streams. A busy follower has nine, and at most 16 idle ones."""
+
+_Answer: TypeAlias = Callable[[str, bytes], Awaitable[ForwardResponse]]
+
+
+class CallServer:
+    """The call streams that other members have opened. End it with `close`."""
+
+    def __init__(self, budget: CallBudget) -> None:
+        self._budget = budget
+        self._streams: dict[_ServedStream, asyncio.Task[None]] = {}
+
+    @property
+    def is_full(self) -> bool:
+        """Whether another stream must be refused."""
+        return len(self._streams) >= STREAMS_MAX
+
+    def serve(self, stream: Stream, answer: _Answer, timeout: float) -> None:
+        """Pass operation and body of each call to `answer`. It has `timeout` seconds to arrive."""
+        served = _ServedStream(stream, self._budget, timeout)
+        task = self._streams[served] = asyncio.create_task(served.run(answer))
+        task.add_done_callback(lambda _: self._streams.pop(served))
+        if isinstance(stream, OwnStream):
+            stream.stop_with(served.stop)
+        stream.start(served)
+
+    async def close(self) -> None:
+        """Close each stream once its call is answered, within `STOP_SECONDS`. Idempotent."""
+        for served in self._streams:
+            served.stop()
+        if self._streams:
+            await asyncio.wait(self._streams.values(), timeout=STOP_SECONDS)
+        for task in self._streams.values():
+            task.cancel()
+        await asyncio.gather(*self._streams.values(), return_exceptions=True)
+
+
+class _ServedStream:
+    """The answering end of one stream; implements `StreamReceiver`."""
+
+    def __init__(self, stream: Stream, budget: CallBudget, timeout: float) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._stream = stream
+        self._budget = budget
+        self._timeout = timeout
+        self._reader = FrameReader()
+        self._call: asyncio.Future[tuple[str, bytes] | None] = self._loop.create_future()
+        """Done from the arrival of a call until its answer; None if no more calls are taken."""
+        self._reserved_bytes: int | None = None
+        self._refusal: ForwardResponse | None = None
+        """For the call that is arriving."""
+        self._timer: asyncio.TimerHandle | None = None
+        self._is_ending = False
+
+    async def run(self, answer: _Answer) -> None:
+        """Answer calls until the stream or the server ends."""
+        try:
+            while call := await self._call:
+                self._write(await answer(*call))
+                del call  # an idle stream keeps no body
+                self._release()
+                if self._is_ending:
+                    break
+                self._call = self._loop.create_future()
+            # If another call is on its way, this is its answer, and its outcome is definite.
+            self._stream.write(frame(NOT_DONE, b"the server is shutting down"))
+        except Exception:
+            log.exception("a call from %s failed: internal error", self._stream.peer)
+        finally:
+            self._is_ending = True
+            self._release()
+            self._stream.close()
+
+    def stop(self) -> None:
+        """Take no more calls, and give the one under way `STOP_SECONDS`."""
+        if not self._is_ending:
+            self._end()
+            self._timer = self._loop.call_later(STOP_SECONDS, self._stream.abort)
+
+    def data_received(self, data: bytes) -> None:
+        if self._is_ending:
+            return
+        if self._call.done():
+            self._abort("it sent a call before the previous one was answered")
+            return
+        read = self._reader.read(data, self._admit)
+        if read is None:
+            if self._timer is None:
+                reason = "its call did not arrive in time"
+                self._timer = self._loop.call_later(self._timeout, self._abort, reason)
+            return
+        self._cancel_timer()
+        code, body, has_more = read
+        if has_more or code >= len(OPERATIONS):
+            self._abort("it sent something other than one call")
+        elif self._refusal is not None or code == PING:
+            self._write(self._refusal or ForwardResponse(200))
+            self._release()
+        else:
+            self._call.set_result((OPERATIONS[code], body))
+
+    def closed(self, error: Exception | None) -> None:
+        del error  # the caller reports it
+        self._end()
+
+    def pause_writing(self) -> None:
+        """Take no call while the member has not read its answers."""
+        self._stream.pause_reading()
+
+    def resume_writing(self) -> None:
+        self._stream.resume_reading()
+
+    def _admit(self, size_bytes: int) -> bool:
+        try:
+            self._budget.reserve(size_bytes)
+        except RequestRefusedError as error:
+            self._refusal = ForwardResponse(error.status, str(error).encode(), error.headers)
+            return False
+        self._reserved_bytes = size_bytes
+        return True
+
+    def _release(self) -> None:
+        if self._reserved_bytes is not None:
+            self._budget.release(self._reserved_bytes)
+        self._reserved_bytes = self._refusal = None
+
+    def _write(self, response: ForwardResponse) -> None:
+        code = NOT_DONE if response.headers == NOTHING_DONE else response.status
+        self._stream.write(frame(code, response.body))
+
+    def _abort(self, reason: str) -> None:
+        log.warning("closing the call stream from %s: %s", self._stream.peer, reason)
+        self._stream.abort()
+        self._end()
+
+    def _end(self) -> None:
+        self._is_ending = True
+        self._cancel_timer()
+        if not self._call.done():
+            self._call.set_result(None)
+
+    def _cancel_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None

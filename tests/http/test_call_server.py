@@ -8,17 +8,26 @@ from contextlib import AsyncExitStack, nullcontext
 import pytest
 
 from harness.servers.call_streams import SECRET, Pair, listening
-from harness.servers.endpoints import RecordingReceiver
+from harness.servers.endpoints import RecordingReceiver, ServerKind
 from harness.servers.ports import free_ports
 from harness.servers.table import SERVERS
 from harness.servers.websocket_servers import served
 from harness.waiting import until
-from rafthttp.http import PeerInfo, Refusal, call_server
+from rafthttp.http import ForwardResponse, PeerInfo, Refusal, call_server
 from rafthttp.http.bodies import LARGEST_BODIES_MAX
 from rafthttp.http.call_frames import HEAD, frame
 from rafthttp.http.messages import NOTHING_DONE
 from rafthttp.http.roles import Role
 from rafthttp.raft.errors import ForwardError, Outcome
+
+
+@pytest.mark.parametrize("carrier", ["raw", "websocket"])
+async def test_calls_of_any_size_use_one_stream(kind: ServerKind, carrier: str) -> None:
+    pair = Pair(carrier)
+    async with pair.over(kind.serve(pair.leader)):
+        for body in (b"", b"small", bytes(range(256)) * 3000, b"after"):
+            assert await pair.call(body) == ForwardResponse(200, body)
+        assert len(pair.streams) == 1
 
 
 async def test_calls_pass_every_web_server_with_websockets(websocket_server: str) -> None:

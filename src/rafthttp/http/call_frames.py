@@ -5,7 +5,7 @@ Then the sides take turns: one call, one answer. So an answer needs no id. Each 
 
     code (2 bytes)   size of the body (8 bytes)   body
 
-`call_client.py` sends the calls, and `call_server.py` answers them.
+`node/call_client.py` sends the calls, and `call_server.py` answers them.
 """
 
 from __future__ import annotations

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from contextlib import closing
 
 import pytest
 
-from harness.servers.call_streams import SECRET, Pair, listening, member
-from harness.servers.endpoints import RecordingReceiver, ServerKind
+from harness.servers.call_streams import SECRET, listening, member
+from harness.servers.endpoints import RecordingReceiver
+from harness.servers.ports import free_ports
 from harness.waiting import until
-from rafthttp.http import ForwardResponse, call_client
+from rafthttp.http import ForwardResponse
 from rafthttp.http import handler as handler_module
 from rafthttp.http.client import IDLE_CONNECTIONS_MAX
+from rafthttp.node import call_client
 from rafthttp.raft.errors import ForwardError, Outcome
 
 
@@ -20,15 +23,6 @@ async def outcome_of(call: asyncio.Future[ForwardResponse], text: str) -> Outcom
     with pytest.raises(ForwardError, match=text) as caught:
         await call
     return caught.value.outcome
-
-
-@pytest.mark.parametrize("carrier", ["raw", "websocket"])
-async def test_calls_of_any_size_use_one_stream(kind: ServerKind, carrier: str) -> None:
-    pair = Pair(carrier)
-    async with pair.over(kind.serve(pair.leader)):
-        for body in (b"", b"small", bytes(range(256)) * 3000, b"after"):
-            assert await pair.call(body) == ForwardResponse(200, body)
-        assert len(pair.streams) == 1
 
 
 async def test_a_slow_command_does_not_delay_a_read() -> None:
@@ -62,10 +56,11 @@ async def test_nobody_gets_an_answer_that_comes_after_its_timeout() -> None:
         assert pair.received == [b"first", b"slow", b"next"]
 
 
-async def test_a_failed_dial_is_definite(free_port: int, silent_port: int) -> None:
+async def test_a_failed_dial_is_definite() -> None:
     async with listening() as pair:
-        for pair.port in (free_port, silent_port):
-            assert await outcome_of(pair.call(b"a", 0.05), "could not") is Outcome.DEFINITE
+        with socket.create_server(("127.0.0.1", 0)) as silent:
+            for pair.port in (*free_ports(1), silent.getsockname()[1]):
+                assert await outcome_of(pair.call(b"a", 0.05), "could not") is Outcome.DEFINITE
 
 
 async def test_a_call_whose_stream_breaks_is_unknown_and_not_sent_again() -> None:

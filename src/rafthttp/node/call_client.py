@@ -1,4 +1,4 @@
-"""Send calls to the leader on call streams (`call_frames.py`), and keep the streams for later.
+"""Send calls to the leader on call streams (`http/call_frames.py`), and keep these open.
 
 A stream carries one call at a time, and is closed if its caller stops waiting. So no call waits
 behind another one, and a late answer reaches nobody. No call is sent twice.

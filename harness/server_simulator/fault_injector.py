@@ -44,6 +44,8 @@ class FaultInjector:
         self._watch = watch
         self._stopped = False
         self._partition = 0
+        self._demoting: list[Raft] = []
+        """The servers that were asked to take a vote away, and may still do so."""
         actions: list[tuple[str, float, Callable[[], bool]]] = [
             ("clog", faults.clog_rate, self._clog),
             ("split", faults.partition_rate, self._split),
@@ -283,7 +285,7 @@ class FaultInjector:
         The cluster needs a committed configuration of three or more voters, and all of them must
         know it as the newest. A bare `Raft` cannot be readmitted.
         """
-        if self._is_one_lost():
+        if self._is_one_lost() or any(m.raft in self._demoting for m in self._members):
             return None
         known = {m.id: m.raft.get_configuration() for m in self._members if m.raft is not None}
         newest = max(known.values(), key=lambda latest: latest.index, default=None)
@@ -374,7 +376,11 @@ class FaultInjector:
         if has_vote:
             await raft.add_voter(member.id, member.address, timeout=_CALL_SECONDS)
         else:
-            await raft.demote_voter(member.id, timeout=_CALL_SECONDS)
+            self._demoting.append(raft)
+            try:
+                await raft.demote_voter(member.id, timeout=_CALL_SECONDS)
+            finally:
+                self._demoting.remove(raft)
         if not any(c.has_vote(member.id) is has_vote for _, c in members[known:]):
             expected = "votes" if has_vote else "does not vote"
             self._watch.on_broken(

@@ -13,7 +13,7 @@ import pytest
 
 from harness.faulty_store import FaultyStore
 from harness.memory_cluster import MemoryCluster, Recorder
-from harness.waiting import PROMPT_SECONDS_MAX
+from harness.waiting import PROMPT_SECONDS_MAX, until
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import (
     LeadershipLostError,
@@ -86,7 +86,7 @@ async def test_a_hanging_disk_costs_leadership_within_the_disk_timeout(
                 except RaftError as error:
                     outcomes.add(error.outcome)
                     await asyncio.sleep(0.001)
-            assert "a write to its disk has not ended for 300 ms" in caplog.text
+            await until(lambda: "a write to its disk has not ended for 300 ms" in caplog.text)
             assert Outcome.UNKNOWN not in outcomes, "all that was proposed is committed first"
             others = [i for i in cluster.ids if i != leader.id]
             new = await cluster.leader(among=others)

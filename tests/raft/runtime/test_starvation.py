@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import math
+import threading
 import time
 from typing import Any, cast
 
 import pytest
 
+from harness.waiting import PROMPT_SECONDS_MAX
 from rafthttp.raft.runtime.disk import ThreadDiskQueue
 from rafthttp.raft.runtime.starvation import StarvationGuard
 from rafthttp.raft.types import LogBatch, LogWrite
@@ -65,6 +68,24 @@ async def flushes_beside(callback_seconds: float) -> int:
 async def test_the_disk_thread_runs_beside_a_busy_loop() -> None:
     """S74, S75: a healthy disk must not look like one that hangs."""
     assert await flushes_beside(CALLBACK_SECONDS) >= FLUSHES_MIN
+
+
+async def test_a_busy_loop_does_not_sleep_for_a_write_that_is_done(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The timer may run before the callback that reports the write."""
+    disk_queue = ThreadDiskQueue(cast("Any", Disk()), lambda _: None, lambda *_: None)
+    disk_queue.submit(1, LogWrite({}))
+    written = threading.Event()
+    disk_queue._jobs.put(written.set)
+    assert written.wait(PROMPT_SECONDS_MAX)
+    slept: list[float] = []
+    with monkeypatch.context() as patch:
+        patch.setattr(time, "sleep", slept.append)
+        patch.setattr(time, "thread_time", lambda: math.inf)
+        disk_queue._starvation_guard._check()
+    await disk_queue.close()
+    assert slept == []
 
 
 async def test_an_idle_loop_never_sleeps(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -194,11 +194,8 @@ class ThreadDiskQueue:
             )
         else:
             self.flush_time.observe(time.monotonic() - began)
-            threads.call_loop(self._loop, self._flushed, writes[-1].seq)
-
-    def _flushed(self, seq: int) -> None:
-        self._starvation_guard.done(seq)
-        self._on_durable(seq)
+            self._starvation_guard.done(writes[-1].seq)
+            threads.call_loop(self._loop, self._on_durable, writes[-1].seq)
 
     def _maintain(self) -> None:
         if self._maintained is None:

@@ -15,8 +15,10 @@ import asyncio
 import time
 from typing import Final
 
-# How often to check for progress. A flush takes from 0.1 ms to some 10 ms.
-_CHECK_SECONDS: Final = 0.002
+# How often to check for progress, normally and while the thread starves. A flush takes from 0.1 ms
+# to some 10 ms.
+_CHECK_SECONDS: Final = 0.005
+_STARVED_CHECK_SECONDS: Final = 0.002
 # Long enough for the disk thread to take the interpreter: the kernel wakes it within some ten
 # microseconds.
 _SLEEP_SECONDS: Final = 50e-6
@@ -25,14 +27,14 @@ _SLEEP_SECONDS: Final = 50e-6
 _BUSY_SHARE: Final = 0.5
 # A disk thread that starved once will starve again while the loop stays busy. So the loop sleeps at
 # this many checks in a row.
-_STARVED_CHECKS: Final = 8
+_STARVED_CHECKS: Final = 24
 # Without progress for 20 s the disk is the cause, not the event loop. A leader waits less than that
 # (`Config.disk_timeout`, S74).
 _CHECKS_MAX: Final = 10_000
 
 
 class StarvationGuard:
-    """Watches the writes of one disk thread. Call its methods on the event loop."""
+    """Watches the writes of one disk thread, which calls `done`. The event loop calls the rest."""
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
@@ -66,7 +68,11 @@ class StarvationGuard:
     def _watch(self) -> None:
         self._seen, self._checks = self._done, 0
         self._wall_s, self._cpu_s = time.perf_counter(), time.thread_time()
-        self._timer = self._loop.call_later(_CHECK_SECONDS, self._check)
+        self._check_later()
+
+    def _check_later(self) -> None:
+        seconds = _STARVED_CHECK_SECONDS if self._starved else _CHECK_SECONDS
+        self._timer = self._loop.call_later(seconds, self._check)
 
     def _check(self) -> None:
         self._timer = None
@@ -85,4 +91,4 @@ class StarvationGuard:
             time.sleep(_SLEEP_SECONDS)
         self._checks = self._checks + 1 if stands_still else 0
         self._seen, self._wall_s, self._cpu_s = self._done, wall_s, cpu_s
-        self._timer = self._loop.call_later(_CHECK_SECONDS, self._check)
+        self._check_later()

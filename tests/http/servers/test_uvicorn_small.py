@@ -15,6 +15,7 @@ from harness.servers.endpoints import raw_connection
 from harness.servers.in_process import loopback_listener
 from harness.waiting import until
 from rafthttp.http import UvicornServer
+from rafthttp.http.servers import uvicorn_small
 from rafthttp.http.servers.uvicorn import RaftH11Protocol
 from rafthttp.http.servers.uvicorn_httptools import RaftHttpToolsProtocol
 from rafthttp.http.servers.uvicorn_small import Response, SmallRequests
@@ -128,6 +129,54 @@ async def test_requests_of_both_kinds_share_a_connection_in_order(base: type) ->
         client.send(put(b"3"))
         assert await client.response() == third
         assert (echo.small, echo.asgi) == ([b"1", b"3"], [b"2", b"3"])
+
+
+@pytest.mark.parametrize("behind", [b"", put(b"2")])
+async def test_a_head_waits_for_its_body(
+    base: type, behind: bytes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(uvicorn_small, "_BODY_SECONDS", 100)
+    inner = put(b"inner")
+    async with served(base) as echo, raw_connection(echo.port) as client:
+        client.send(put(inner).removesuffix(inner))
+        await until(lambda: any(each._head for each in echo.connections))
+        (protocol,) = echo.connections
+        protocol.timeout_keep_alive_handler()  # the connection is not idle
+        client.send(inner + behind)
+        assert (await client.response())[2].endswith(inner)
+        if behind:
+            await client.response()
+        assert (echo.small, echo.asgi) == (([], [inner, b"2"]) if behind else ([inner], []))
+
+
+async def test_a_server_that_stops_waits_for_the_body_of_a_head(
+    base: type, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(uvicorn_small, "_BODY_SECONDS", 100)
+    async with served(base) as echo, raw_connection(echo.port) as client:
+        client.send(put(b"1")[:-1])
+        await until(lambda: any(each._head for each in echo.connections))
+        (protocol,) = echo.connections
+        protocol.shutdown()
+        client.send(b"1")
+        assert (await client.rest()).startswith(b"HTTP/1.1 200")
+
+
+@pytest.mark.parametrize("is_answered", [False, True])
+async def test_the_task_of_a_connection_ends_with_it(base: type, is_answered: bool) -> None:
+    async with served(base) as echo:
+        async with raw_connection(echo.port) as client:
+            client.send(put(b"1"))
+            await client.response()
+            (protocol,) = echo.connections
+            (task,) = protocol.tasks
+            if not is_answered:
+                echo.may_answer.clear()
+                client.send(put(b"2"))
+                await until(lambda: len(echo.small) == 2)
+        await until(lambda: not echo.connections)
+        echo.may_answer.set()
+        await until(task.done)
 
 
 async def test_a_body_that_looks_like_a_request_is_no_request(base: type) -> None:

@@ -1,4 +1,4 @@
-"""Answer small requests that arrive in one piece without uvicorn's parser and ASGI (ADR 25).
+"""Answer small requests without uvicorn's parser and ASGI (ADR 25).
 
 This module accepts only a narrow part of HTTP/1.1, and refuses nothing. Bytes that it does not
 recognize go to uvicorn unchanged, and so do requests that the application does not take.
@@ -22,6 +22,9 @@ AnswerSmall: TypeAlias = Callable[[dict[str, Any], bytes], Awaitable[Response] |
 
 SIZE_BYTES_MAX: Final = 4096
 """Of head and body together. A larger request rarely arrives in one piece."""
+
+_BODY_SECONDS: Final = 0.01
+"""How long a head waits for its body. httpx and http.client send them one after the other."""
 
 _REQUEST_LINE: Final = re.compile(
     rb"(GET|PUT|DELETE) (/[\w/.~%!$&'()*+,;=:@-]*)(?:\?([\w=&-]*))? HTTP/1\.1\r\n"
@@ -58,7 +61,12 @@ class SmallRequests(HandOver):
     """
 
     answer_small: AnswerSmall
-    _answering: asyncio.Task[None] | None = None
+    _is_answering = False
+    _next: asyncio.Future[Awaitable[Response] | None] | None = None
+    """What the task of this connection waits for between two requests. None ends the task."""
+    _head = b""
+    """The head of a request, while it waits for its body or for `_body_timer`."""
+    _body_timer: asyncio.TimerHandle | None = None
     _answered_at = 0.0
     # The header fields of the last request, and what they mean. Clients mostly repeat them.
     _lines = b""
@@ -66,22 +74,50 @@ class SmallRequests(HandOver):
 
     def data_received(self, data: bytes) -> None:
         """Answer `data` if it is exactly one small request, and otherwise pass it on."""
+        if self._head:
+            data = self._take_head() + data
         cycle: Any = self.cycle
         if (
-            len(data) <= SIZE_BYTES_MAX
-            and self._held is None
-            and self._paced.postponed is None
-            and (cycle is None or (cycle.response_complete and not cycle.more_body))
-            and not self._head_is_incomplete()
-            and not self.flow.write_paused
-            and (response := self._offer(data)) is not None
+            len(data) > SIZE_BYTES_MAX
+            or self._held is not None
+            or self._paced.postponed is not None
+            or (cycle is not None and (cycle.more_body or not cycle.response_complete))
+            or self._head_is_incomplete()
+            or self.flow.write_paused
         ):
-            self._held = bytearray()
-            self._answering = task = self.loop.create_task(self._respond(response))
-            self.tasks.add(task)
+            super().data_received(data)
+        elif (response := self._offer(data)) is not None:
+            self._held, self._is_answering = bytearray(), True
+            if self._next is None or self._next.done():
+                task = self.loop.create_task(self._respond(response))
+                self.tasks.add(task)
+                task.add_done_callback(self.tasks.discard)
+            else:
+                self._next.set_result(response)
             self._note_progress()
+        elif self._lacks_only_body(data):
+            self._head = data
+            self._body_timer = self.loop.call_later(_BODY_SECONDS, self._pass_head_on)
         else:
             super().data_received(data)
+
+    def _lacks_only_body(self, data: bytes) -> bool:
+        """Return whether what was just offered is the head of a request with a small body."""
+        return (
+            self._fields is not None
+            and 0 < self._fields[1] <= SIZE_BYTES_MAX - len(data)
+            and data.partition(b"\r\n")[2] == self._lines + b"\r\n\r\n"
+        )
+
+    def _take_head(self) -> bytes:
+        if self._body_timer is not None:
+            self._body_timer.cancel()
+        head, self._head, self._body_timer = self._head, b"", None
+        return head
+
+    def _pass_head_on(self) -> None:
+        if (head := self._take_head()) and not self.transport.is_closing():
+            super().data_received(head)
 
     def _offer(self, data: bytes) -> Awaitable[Response] | None:
         """Offer a request to the application, if `data` is a whole one."""
@@ -104,21 +140,24 @@ class SmallRequests(HandOver):
         }
         return self.answer_small(scope, body)
 
-    async def _respond(self, response: Awaitable[Response]) -> None:
-        try:
-            self._send(await response, is_last=self._shutting_down)
-        except (Exception, asyncio.CancelledError):  # as uvicorn does for an ASGI application
-            self.logger.exception("Answering a request with 500 after an internal error.")
-            self._send(_FAILED, is_last=True)
-        self.tasks.discard(self._answering)
-        self._answering = None
-        if self.transport.is_closing():
-            return
-        self._answered_at = self.loop.time()
-        if self.timeout_keep_alive_task is None:
-            self.timeout_keep_alive_handler()
-        self._note_progress()
-        self._release_held()
+    async def _respond(self, response: Awaitable[Response] | None) -> None:
+        """Answer this request and all later small ones. A task for each would cost more."""
+        while response is not None:
+            try:
+                self._send(await response, is_last=self._shutting_down)
+            except (Exception, asyncio.CancelledError):  # as uvicorn does for an ASGI application
+                self.logger.exception("Answering a request with 500 after an internal error.")
+                self._send(_FAILED, is_last=True)
+            self._is_answering = False
+            if self._client is None or self.transport.is_closing():
+                return
+            self._answered_at = self.loop.time()
+            if self.timeout_keep_alive_task is None:
+                self.timeout_keep_alive_handler()
+            self._client.wait()
+            self._next = self.loop.create_future()
+            super()._release_held()
+            response = await self._next
 
     def _send(self, response: Response, *, is_last: bool) -> None:
         if self.transport.is_closing():
@@ -135,7 +174,7 @@ class SmallRequests(HandOver):
     def timeout_keep_alive_handler(self) -> None:
         """Close an idle connection, or set the timer again. Small requests leave it running."""
         self.timeout_keep_alive_task = None
-        if self._answering is not None:
+        if self._is_answering or self._head:
             return
         left = self._answered_at + self.timeout_keep_alive - self.loop.time()
         if left > 0:
@@ -148,15 +187,21 @@ class SmallRequests(HandOver):
     def shutdown(self) -> None:
         """Close the connection once its request is answered: the server stops."""
         self._shutting_down = True
-        if self._answering is None:
+        self._pass_head_on()
+        if not self._is_answering:
             super().shutdown()
 
     def _release_held(self) -> None:
-        if self._answering is None:  # a call that uvicorn's last response scheduled may be late
+        if not self._is_answering:  # a call that uvicorn's last response scheduled may be late
             super()._release_held()
 
+    def _count_no_longer(self) -> None:
+        super()._count_no_longer()
+        if self._next is not None and not self._next.done():
+            self._next.set_result(None)
+
     def _note_progress(self) -> None:
-        if self._answering is None:
+        if not self._is_answering:
             super()._note_progress()
         elif self._client is not None:
             self._client.answer()

@@ -6,7 +6,7 @@ This module documents the API. `runner` starts and stops the parts that do the w
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from functools import cached_property
@@ -150,7 +150,9 @@ class Node(Generic[M]):
         self.state: M = given.state
         self._typed: TypedState | None = None
         if given.typed is not None:
-            self._typed = TypedState(given.typed, self.apply, self.read_index, self._call_timeout)
+            self._typed = TypedState(
+                given.typed, self._replicate, self.read_index, self._call_timeout
+            )
         self.applies_once: Final = given.applies_once
         """Whether a command that is sent several times is applied once."""
         self.config = Config() if config is None else config
@@ -584,6 +586,11 @@ class Node(Generic[M]):
         )
 
     # -- inside
+
+    def _replicate(
+        self, entry: bytes, timeout: float, key: str | SessionRequest | None, payload: bytes | None
+    ) -> Awaitable[Any]:
+        return self._runner.check_running().requests.apply(entry, timeout, key, payload)
 
     def _typed_calls(self) -> Calls:
         if self._typed is None:

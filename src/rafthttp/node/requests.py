@@ -59,8 +59,9 @@ class Requests:
         self._command_size_bytes_max = command_size_bytes_max
         self._timeout = timeout
         self._leader_changed = asyncio.Event()
-        self._retry = Retries(lambda: raft.state is State.SHUTDOWN, self._wait_leader_changed).run
-        self._session_client = OnceClient(self._attempt, self._retry, timeout) if sessions else None
+        retries = Retries(lambda: raft.state is State.SHUTDOWN, self._wait_leader_changed)
+        self._retry = retries.run
+        self._session_client = OnceClient(self._attempt, retries, timeout) if sessions else None
 
     async def apply(
         self,

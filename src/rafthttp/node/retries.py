@@ -76,20 +76,37 @@ class Retries:
             RaftError: the error of the last attempt, or `TimedOutError`. The outcome is unknown if
                 any attempt may have had an effect.
         """
-        loop = self._loop
-        deadline = loop.time() + timeout
+        began = self._loop.time()
+        try:
+            return await attempt(max(timeout, _ATTEMPT_SECONDS_MIN))
+        except RaftError as error:
+            return await self.repeat(
+                attempt, error, began, timeout, repeatable=repeatable, applies_once=applies_once
+            )
+
+    async def repeat(
+        self,
+        attempt: Callable[[float], Awaitable[_T]],
+        error: RaftError,
+        began: float,
+        timeout: float,
+        *,
+        repeatable: bool = False,
+        applies_once: bool = False,
+    ) -> _T:
+        """Go on as `run` does, after the first attempt has raised `error`.
+
+        The timeout counts from `began`, a time of the event loop's clock.
+        """
+        deadline = began + timeout
         pause, pause_max = _PAUSES
         is_unknown = False
-        remaining = max(timeout, _ATTEMPT_SECONDS_MIN)
-        while True:
-            try:
-                return await attempt(remaining)
-            except RaftError as error:
+        try:
+            while True:
                 if error.outcome is Outcome.UNKNOWN:
                     if not (repeatable or applies_once):
-                        raise
+                        raise error
                     is_unknown = is_unknown or applies_once
-                remaining = deadline - loop.time()
                 if isinstance(error, _FINAL) or self._has_ended():
                     if is_unknown and error.outcome is Outcome.DEFINITE:
                         # Only the last attempt had no effect for sure.
@@ -98,17 +115,28 @@ class Retries:
                             outcome=Outcome.UNKNOWN,
                             leader=error.leader,
                         ) from error
-                    raise
-                if remaining > _ATTEMPT_SECONDS_MIN:
-                    with suppress(TimeoutError):
-                        jittered = pause * random.uniform(0.5, 1.0)  # noqa: S311 - jitter
-                        async with asyncio.timeout(min(jittered, remaining)):
-                            await self._wait_changed()
-                    remaining = deadline - loop.time()
+                    raise error
+                remaining = await self._pause(pause, deadline)
                 if remaining <= _ATTEMPT_SECONDS_MIN:
                     raise TimedOutError(
                         f"not done within {timeout:.3g} s: {error}",
                         outcome=Outcome.UNKNOWN if is_unknown else Outcome.DEFINITE,
                         leader=error.leader,
                     ) from error
-            pause = min(pause * 2, pause_max)
+                try:
+                    return await attempt(remaining)
+                except RaftError as later:
+                    error = later
+                pause = min(pause * 2, pause_max)
+        finally:
+            del error  # its traceback refers to this frame, which would be a reference cycle
+
+    async def _pause(self, seconds: float, deadline: float) -> float:
+        """Wait before the next attempt, and return the seconds that are left then."""
+        remaining = deadline - self._loop.time()
+        if remaining > _ATTEMPT_SECONDS_MIN:
+            with suppress(TimeoutError):
+                jittered = seconds * random.uniform(0.5, 1.0)  # noqa: S311 - jitter
+                async with asyncio.timeout(min(jittered, remaining)):
+                    await self._wait_changed()
+        return deadline - self._loop.time()

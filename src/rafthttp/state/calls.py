@@ -7,27 +7,17 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeAlias
 
-from rafthttp.raft.errors import VersionError
+from rafthttp.raft.errors import RaftError, VersionError
 from rafthttp.state.results import decode_result
 from rafthttp.state.sessions.envelope import SessionRequest
 from rafthttp.state.typed_fsm import TypedFSM
 
-
-class Replicate(Protocol):
-    """Applies a log entry on every copy, once; see `Node.apply`."""
-
-    def __call__(
-        self,
-        data: bytes,
-        *,
-        timeout: float | None = None,
-        request_id: str | SessionRequest | None = None,
-        request_payload: bytes | None = None,
-    ) -> Awaitable[Any]:
-        """Return the answer of the state machine."""
-        ...
+Replicate: TypeAlias = Callable[
+    [bytes, float, str | SessionRequest | None, bytes | None], Awaitable[Any]
+]
+"""Applies a log entry on every copy, once. It has the arguments and the result of `Node.apply`."""
 
 
 class ReadIndex(Protocol):
@@ -93,9 +83,11 @@ class Calls:
             await self._read_index(timeout=seconds)
             return decode_result(method, self._fsm.answer_query(entry))
         payload = None if key is None else method.encode_given(args, kwargs)
-        answer = await self._replicate(
-            entry, timeout=seconds, request_id=key, request_payload=payload
-        )
+        try:
+            answer = await self._replicate(entry, seconds, key, payload)
+        except RaftError:
+            await asyncio.sleep(0)  # as `refusable`, which would cost every command a coroutine
+            raise
         return decode_result(method, answer)
 
     async def wait_active(self, seconds: float) -> None:

@@ -38,7 +38,7 @@ async def no_change() -> None:
 
 
 async def applied(replicas: Replicas) -> Any:
-    client = OnceClient(replicas.attempt, Retries(lambda: False, no_change).run, 5.0)
+    client = OnceClient(replicas.attempt, Retries(lambda: False, no_change), 5.0)
     try:
         return await client.apply(b"", 5.0, None, None)
     finally:
@@ -79,7 +79,7 @@ async def test_a_timeout_before_the_command_is_sent_is_definite() -> None:
             pass
         return answer
 
-    client = OnceClient(attempt, Retries(lambda: False, no_change).run, 5.0)
+    client = OnceClient(attempt, Retries(lambda: False, no_change), 5.0)
     long = asyncio.ensure_future(client.apply(b"", 5.0, None, None))
     short = asyncio.ensure_future(client.apply(b"", 0.05, None, None))
     with pytest.raises(TimedOutError) as caught:

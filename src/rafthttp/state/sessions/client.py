@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final, Protocol, TypeAlias, TypeVar
 
-from rafthttp.raft.errors import Outcome, SessionExpiredError, TimedOutError
+from rafthttp.raft.errors import Outcome, RaftError, SessionExpiredError, TimedOutError
 from rafthttp.state.sessions.envelope import (
     ID_SIZE_BYTES,
     SessionRequest,
@@ -34,7 +34,7 @@ Attempt: TypeAlias = Callable[[bytes, float], Awaitable[Any]]
 class Retry(Protocol):
     """Repeats a call until it succeeds; see `rafthttp.node.retries.Retries`."""
 
-    def __call__(
+    def run(
         self,
         attempt: Callable[[float], Awaitable[_T]],
         timeout: float,
@@ -43,6 +43,18 @@ class Retry(Protocol):
         applies_once: bool = False,
     ) -> Awaitable[_T]:
         """Return the result of the first attempt that has one."""
+        ...
+
+    def repeat(
+        self,
+        attempt: Callable[[float], Awaitable[_T]],
+        error: RaftError,
+        began: float,
+        timeout: float,
+        *,
+        applies_once: bool = False,
+    ) -> Awaitable[_T]:
+        """Go on after a first attempt that raised `error`."""
         ...
 
 
@@ -146,7 +158,7 @@ class OnceClient:
             await self._attempt(opening(key), remaining)
             return ClientSession(key)
 
-        return await self._retry(attempt, timeout, repeatable=True)
+        return await self._retry.run(attempt, timeout, repeatable=True)
 
     async def close(self) -> None:
         """Wait for a session that is being opened. It ends once the server is shut down."""
@@ -154,29 +166,34 @@ class OnceClient:
             await asyncio.wait({self._opening})
 
     async def _apply_numbered(self, command: bytes, timeout: float) -> Any:
-        loop = self._loop
-        deadline = loop.time() + timeout
+        began, remaining = self._loop.time(), timeout
         while True:
             session = self._session
             if session is None or session.is_full:
-                session = await self._opened(deadline)
-            remaining = deadline - loop.time()
-            if remaining <= 0:
-                text = f"the command was not sent within {timeout:.3g} s"
-                raise TimedOutError(text, outcome=Outcome.DEFINITE)
+                session = await self._opened(began + timeout)
+                remaining = began + timeout - self._loop.time()
+                if remaining <= 0:
+                    text = f"the command was not sent within {timeout:.3g} s"
+                    raise TimedOutError(text, outcome=Outcome.DEFINITE)
             request = session.begin()
+            envelope = numbered(request, None, command)
             try:
-                return await self._send(numbered(request, None, command), remaining)
+                try:  # as `_send`, which would cost every command another coroutine
+                    return await self._attempt(envelope, remaining)
+                except RaftError as error:
+                    again = partial(self._attempt, envelope)
+                    return await self._retry.repeat(again, error, began, timeout, applies_once=True)
             except SessionExpiredError as error:
                 if self._session is session:
                     self._session = None
-                if error.outcome is Outcome.UNKNOWN or loop.time() >= deadline:
+                remaining = began + timeout - self._loop.time()
+                if error.outcome is Outcome.UNKNOWN or remaining <= 0:
                     raise
             finally:
                 session.end(request)
 
     def _send(self, envelope: bytes, timeout: float) -> Awaitable[Any]:
-        return self._retry(partial(self._attempt, envelope), timeout, applies_once=True)
+        return self._retry.run(partial(self._attempt, envelope), timeout, applies_once=True)
 
     async def _opened(self, deadline: float) -> ClientSession:
         """Wait for a new session, which all waiting calls share."""

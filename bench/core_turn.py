@@ -11,7 +11,8 @@ import random
 import time
 
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.ready import CoreConfig, HardState, InitialState, Ready
+from rafthttp.raft.core.messages import HardState
+from rafthttp.raft.core.ready import CoreConfig, InitialState, Ready
 from rafthttp.raft.types import Configuration, Server, ServerAddress, ServerID
 
 TURNS = 5_000

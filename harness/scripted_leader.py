@@ -8,6 +8,8 @@ from __future__ import annotations
 import asyncio
 from typing import Any, BinaryIO, cast
 
+from msgspec.structs import replace
+
 from harness.file_source import FileSource
 from rafthttp.raft.transport.inmem import InmemTransport
 from rafthttp.raft.transport.memory import InmemNetwork
@@ -101,18 +103,21 @@ class ScriptedLeader:
             changes: fields of the request to replace.
         """
         source = FileSource(data)
-        request = InstallSnapshotRequest(
-            RPCHeader(id=self._server.id, address=self._server.address),
-            1,
-            self.term,
-            self._server.address,
-            index,
-            term,
-            None,
-            encode_configuration(self._configuration),
-            1,
-            len(data) if isinstance(data, bytes) else cast("int", size),
-        )._replace(**changes)
+        request = replace(
+            InstallSnapshotRequest(
+                RPCHeader(id=self._server.id, address=self._server.address),
+                1,
+                self.term,
+                self._server.address,
+                index,
+                term,
+                None,
+                encode_configuration(self._configuration),
+                1,
+                len(data) if isinstance(data, bytes) else cast("int", size),
+            ),
+            **changes,
+        )
         return asyncio.create_task(
             self._transport.install_snapshot(self._target, request, source, 30)
         )

@@ -23,7 +23,7 @@ COMPILED = sorted(
     path
     for pattern in HOOK["include"]
     for path in ROOT.glob(pattern.removeprefix("/"))
-    if path.name != "__init__.py"
+    if f"/{path.relative_to(ROOT).as_posix()}" not in HOOK["exclude"]
 )
 
 Function = ast.FunctionDef | ast.AsyncFunctionDef
@@ -58,6 +58,13 @@ def yields_in_handlers(tree: ast.AST) -> list[str]:
     ]
 
 
+def classes_with_keywords(tree: ast.AST) -> list[str]:
+    """`class A(Struct, frozen=True)`: the keyword is dropped without a word."""
+    return [
+        node.name for node in ast.walk(tree) if isinstance(node, ast.ClassDef) and node.keywords
+    ]
+
+
 def test_nothing_public_is_compiled() -> None:
     """Extension classes cannot be subclassed, copied or weakly referenced as others can.
 
@@ -87,6 +94,7 @@ def test_a_compiled_module_reads_the_same(path: Path) -> None:
     tree = ast.parse(path.read_text())
     assert reused_names(tree) == []
     assert yields_in_handlers(tree) == []
+    assert classes_with_keywords(tree) == []
 
 
 def test_what_is_looked_for_is_found() -> None:
@@ -95,3 +103,4 @@ def test_what_is_looked_for_is_found() -> None:
     )
     assert reused_names(tree) == ["f: e"]
     assert yields_in_handlers(tree) == ["f"]
+    assert classes_with_keywords(ast.parse("class A(B, frozen=True): pass")) == ["A"]

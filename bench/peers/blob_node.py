@@ -22,7 +22,7 @@ from typing import Any, BinaryIO, Final
 from bench.peers.ours_node import served
 from rafthttp import FSM, Config, Log, Node, ServerAddress, ServerID
 from rafthttp.raft import FileSnapshotStore, SqliteStore
-from rafthttp.raft.core.ready import HardState
+from rafthttp.raft.core.messages import HardState
 from rafthttp.raft.runtime.stored_state import HARD_STATE, encode_hard_state
 
 PIECE_BYTES: Final = 1 << 20

@@ -13,7 +13,7 @@ from zlib import crc32
 
 from fuzz.targets.target import Target
 from harness.entries import entries_of
-from rafthttp.raft.core.ready import HardState
+from rafthttp.raft.core.messages import HardState
 from rafthttp.raft.errors import CorruptLogError, ProtocolError
 from rafthttp.raft.runtime import stored_state
 from rafthttp.raft.runtime.install import check_snapshot_request

@@ -11,6 +11,8 @@ from __future__ import annotations
 import tracemalloc
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from fuzz.targets.target import HEAD_SIZE_BYTES, Target, choices, cuttings
 from harness.entries import entries_of
 from rafthttp.raft.errors import ProtocolError
@@ -88,8 +90,8 @@ def _check_again(request: Request) -> None:
     decoder.feed(encode_request(request))
     again = decoder.next()
     if isinstance(request, AppendEntriesRequest) and not request.entries.records:
-        request = request._replace(
-            entries=request.entries._replace(first=request.prev_log_index + 1)
+        request = replace(
+            request, entries=replace(request.entries, first=request.prev_log_index + 1)
         )
     assert again == request, "encoding changes the request"
 
@@ -178,7 +180,7 @@ def _requests() -> list[bytes]:
         encode_log(10, 2, LogType.COMMAND, b"", b"ext", None, new_time_format=True),
     ]
     append = AppendEntriesRequest(_HEADER, 2, _HEADER.address, 6, 2, entries_of(records), 5)
-    empty = append._replace(entries=entries_of([])._replace(first=7))
+    empty = replace(append, entries=replace(entries_of([]), first=7))
     requests: list[Request] = [
         append,
         empty,

@@ -14,7 +14,7 @@ from harness.cores.server import (
 )
 from harness.go_members.follower_model import GoFollower
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.ready import (
+from rafthttp.raft.core.messages import (
     AppendEntriesReply,
     Heartbeat,
     InstallSnapshotReply,

@@ -45,13 +45,8 @@ from harness.cores.server import (
     Request,
     TimeoutNow,
 )
-from rafthttp.raft.core.ready import (
-    CoreConfig,
-    HardState,
-    Ready,
-    Send,
-    VoteRequest,
-)
+from rafthttp.raft.core.messages import HardState, Send, VoteRequest
+from rafthttp.raft.core.ready import CoreConfig, Ready
 from rafthttp.raft.errors import ConfigurationChangeError, RaftError
 from rafthttp.raft.types import (
     Configuration,

@@ -35,14 +35,8 @@ from harness.cores.server import (
     TimeoutNow,
 )
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.ready import (
-    Heartbeat,
-    Ready,
-    Reply,
-    Send,
-    SendSnapshot,
-    VoteRequest,
-)
+from rafthttp.raft.core.messages import Heartbeat, Reply, Send, SendSnapshot, VoteRequest
+from rafthttp.raft.core.ready import Ready
 from rafthttp.raft.errors import ProtocolError
 from rafthttp.raft.types import Configuration, Index, ServerID, State
 

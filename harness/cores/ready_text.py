@@ -13,17 +13,17 @@ from harness.cores.server import (
     SnapshotFrame,
     TimeoutNow,
 )
-from rafthttp.raft.core.ready import (
+from rafthttp.raft.core.messages import (
     AppendEntriesReply,
     Heartbeat,
     InstallSnapshotReply,
     Persist,
-    Ready,
     Reply,
     Send,
     VoteReply,
     VoteRequest,
 )
+from rafthttp.raft.core.ready import Ready
 from rafthttp.raft.runtime.role_messages import describe_role
 from rafthttp.raft.types import State
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from harness.cores.server import ENTRY_BYTES, Entry, Frame, TimeoutNow
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.ready import Heartbeat, RpcId, Send, VoteRequest
+from rafthttp.raft.core.messages import Heartbeat, RpcId, Send, VoteRequest
 from rafthttp.raft.types import Configuration, Index, ServerID
 
 

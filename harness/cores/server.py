@@ -11,11 +11,9 @@ from typing import Any, NamedTuple
 
 from harness.go_members.follower_model import GoFollower
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.ready import (
-    CoreConfig,
+from rafthttp.raft.core.messages import (
     HardState,
     Heartbeat,
-    InitialState,
     Persist,
     Reply,
     RpcId,
@@ -23,6 +21,7 @@ from rafthttp.raft.core.ready import (
     SendSnapshot,
     VoteRequest,
 )
+from rafthttp.raft.core.ready import CoreConfig, InitialState
 from rafthttp.raft.types import Configuration, Index, LogPosition, ServerID, Term
 
 ENTRY_BYTES = 100

@@ -22,7 +22,8 @@ from harness.explorer.server import (
     position,
 )
 from harness.invariants import InvariantError
-from rafthttp.raft.core.ready import CoreConfig, HardState, Heartbeat, VoteReply, VoteRequest
+from rafthttp.raft.core.messages import HardState, Heartbeat, VoteReply, VoteRequest
+from rafthttp.raft.core.ready import CoreConfig
 from rafthttp.raft.types import (
     Configuration,
     Index,

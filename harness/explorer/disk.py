@@ -10,7 +10,8 @@ from typing import NamedTuple
 
 from harness.cores.server import Entry, Snapshot
 from harness.invariants import InvariantError
-from rafthttp.raft.core.ready import HardState, InitialState, Persist
+from rafthttp.raft.core.messages import HardState, Persist
+from rafthttp.raft.core.ready import InitialState
 from rafthttp.raft.types import Configuration, Index, LogPosition, Term
 
 

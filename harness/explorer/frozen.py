@@ -12,6 +12,8 @@ from collections.abc import Mapping
 from enum import Enum
 from typing import Any, Final, NamedTuple, cast
 
+from msgspec import Struct
+
 from rafthttp.raft.core.clients import Clients
 from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.core.leadership import Leadership
@@ -103,7 +105,7 @@ def _slots(kind: type) -> tuple[str, ...]:
 
 def _find_slots(kind: type) -> tuple[str, ...]:
     if not kind.__module__.startswith("rafthttp.raft.core") or issubclass(
-        kind, tuple | Enum | CoreConfig
+        kind, tuple | Struct | Enum | CoreConfig
     ):
         return ()
     names = [name for base in kind.__mro__ for name in base.__dict__.get("__slots__", ())]

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple, TypeAlias
 
+from msgspec.structs import replace
+
 from harness.cores.answers import hand_over_answer
 from harness.cores.requests import hand_over_request
 from harness.cores.server import (
@@ -25,14 +27,8 @@ from harness.explorer.disk import Disk
 from harness.explorer.frozen import NOW_NS, FixedRandom, freeze, thaw
 from harness.invariants import InvariantError
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.ready import (
-    CoreConfig,
-    Persist,
-    ProgressState,
-    Ready,
-    Reply,
-    VoteRequest,
-)
+from rafthttp.raft.core.messages import Persist, Reply, VoteRequest
+from rafthttp.raft.core.ready import CoreConfig, ProgressState, Ready
 from rafthttp.raft.errors import RaftError
 from rafthttp.raft.types import Configuration, Index, LogPosition, ServerID, State, Term
 
@@ -429,12 +425,12 @@ class LiveServer:
             entries = self.log[persist.first - self.base - 1 : persist.last - self.base]
             if persist.last < persist.first:
                 entries = ()
-            self.writes += ((persist._replace(seq=0), entries),)
+            self.writes += ((replace(persist, seq=0), entries),)
         self._send(ready)
         for reply in ready.replies:
             asked = self.install if reply.rpc == _INSTALL_RPC else self._asked
             assert isinstance(asked, Packet), "a reply belongs to a request"
-            self.held += ((reply.after, asked, reply._replace(rpc=0, after=0)),)
+            self.held += ((reply.after, asked, replace(reply, rpc=0, after=0)),)
             if reply.rpc == _INSTALL_RPC:
                 self.install, self.is_visible = None, False
         self._release(core)

@@ -31,7 +31,7 @@ from rafthttp.raft import (
     SnapshotStore,
     SqliteStore,
 )
-from rafthttp.raft.core.ready import HardState
+from rafthttp.raft.core.messages import HardState
 from rafthttp.raft.runtime.stored_state import HARD_STATE, encode_hard_state
 from rafthttp.raft.wire.entries import decode_log
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from harness.cores.server import Disk, Frame, Request
 from harness.invariants.error import InvariantError
-from rafthttp.raft.core.ready import AppendEntriesReply, Reply, Send, VoteReply, VoteRequest
+from rafthttp.raft.core.messages import AppendEntriesReply, Reply, Send, VoteReply, VoteRequest
 from rafthttp.raft.types import Index, ServerID, Term
 
 

@@ -21,7 +21,7 @@ from harness.invariants.monotonic import Monotonic
 from harness.invariants.order import check_order
 from harness.invariants.state_machine_safety import StateMachineSafety
 from harness.invariants.view import View, Voter
-from rafthttp.raft.core.ready import HardState, Reply, VoteReply, VoteRequest
+from rafthttp.raft.core.messages import HardState, Reply, VoteReply, VoteRequest
 from rafthttp.raft.types import Configuration, Index, ServerID, State, Term
 
 

@@ -6,7 +6,7 @@ None of them does while a server runs. The term and the vote on disk never do.
 from __future__ import annotations
 
 from harness.invariants.error import InvariantError
-from rafthttp.raft.core.ready import HardState
+from rafthttp.raft.core.messages import HardState
 from rafthttp.raft.types import Index, ServerID, Term
 
 

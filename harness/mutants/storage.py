@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from harness.mutants.mutant import Patch
 from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.core.durability import Durability
 from rafthttp.raft.core.leadership import Leadership
-from rafthttp.raft.core.ready import Persist, Seq
+from rafthttp.raft.core.messages import Persist, Seq
 from rafthttp.raft.core.server import Server
 from rafthttp.raft.core.snapshots import Snapshots
 from rafthttp.raft.types import Index, Term
@@ -51,7 +53,7 @@ def hard_state_not_written(patch: Patch) -> None:
 
     def take(self: Durability, *args: Any) -> Persist | None:
         persist = original(self, *args)
-        return None if persist is None else persist._replace(hard_state=None)
+        return None if persist is None else replace(persist, hard_state=None)
 
     patch.set(Durability, "take", take)
 
@@ -98,7 +100,7 @@ def truncation_not_written(patch: Patch) -> None:
 
     def take(self: Durability, *args: Any) -> Persist | None:
         persist = original(self, *args)
-        return None if persist is None else persist._replace(truncate_from=None)
+        return None if persist is None else replace(persist, truncate_from=None)
 
     patch.set(Durability, "take", take)
 

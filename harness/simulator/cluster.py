@@ -24,7 +24,8 @@ from harness.simulator.network import Network
 from harness.simulator.process import Process
 from harness.simulator.world import Chance, World
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.ready import CoreConfig, HardState
+from rafthttp.raft.core.messages import HardState
+from rafthttp.raft.core.ready import CoreConfig
 from rafthttp.raft.types import (
     Configuration,
     Index,

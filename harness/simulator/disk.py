@@ -14,7 +14,7 @@ from typing import NamedTuple
 from harness.cores.server import Disk, Entry, Snapshot
 from harness.simulator.faults import Faults
 from harness.simulator.world import Chance, World
-from rafthttp.raft.core.ready import HardState, Persist, Seq
+from rafthttp.raft.core.messages import HardState, Persist, Seq
 from rafthttp.raft.types import Index
 
 

@@ -13,7 +13,7 @@ from harness.cores.answers import answer_as_go
 from harness.cores.server import Answer, Entry, Message, Request, SnapshotFrame
 from harness.go_members.follower_model import GoFollower
 from harness.simulator.faults import MS
-from rafthttp.raft.core.ready import Reply, VoteReply, VoteRequest
+from rafthttp.raft.core.messages import Reply, VoteReply, VoteRequest
 from rafthttp.raft.types import Configuration, Index, ServerID, Suffrage, Term
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from harness.cores.server import Snapshot
-from rafthttp.raft.core.ready import RpcId, SendSnapshot
+from rafthttp.raft.core.messages import RpcId, SendSnapshot
 
 if TYPE_CHECKING:
     from harness.simulator.process import Process

@@ -26,7 +26,7 @@ from harness.invariants import InvariantError
 from harness.simulator.faults import MS, Faults
 from harness.simulator.process import Process
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.ready import Heartbeat, Reply, Send, SendSnapshot, VoteRequest
+from rafthttp.raft.core.messages import Heartbeat, Reply, Send, SendSnapshot, VoteRequest
 from rafthttp.raft.errors import ProtocolError
 from rafthttp.raft.types import ServerID
 

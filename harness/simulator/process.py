@@ -27,16 +27,8 @@ from harness.simulator.disk import SimDisk, Write
 from harness.simulator.installer import Installer
 from harness.simulator.machine import Machine
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.ready import (
-    CoreConfig,
-    HardState,
-    Ready,
-    Reply,
-    RpcId,
-    Send,
-    SendSnapshot,
-    Seq,
-)
+from rafthttp.raft.core.messages import HardState, Reply, RpcId, Send, SendSnapshot, Seq
+from rafthttp.raft.core.ready import CoreConfig, Ready
 from rafthttp.raft.types import Configuration, Index, LogPosition, ServerID, State, Term
 
 if TYPE_CHECKING:

@@ -27,7 +27,7 @@ from harness.invariants.monotonic import Monotonic
 from harness.invariants.order import check_order
 from harness.invariants.state_machine_safety import StateMachineSafety
 from harness.linearizability import Kind, Operation
-from rafthttp.raft.core.ready import AppendEntriesReply, HardState, Send, VoteReply, VoteRequest
+from rafthttp.raft.core.messages import AppendEntriesReply, HardState, Send, VoteReply, VoteRequest
 from rafthttp.raft.types import (
     Configuration,
     Index,

@@ -19,7 +19,8 @@ from harness.simulator.faults import Faults
 from harness.waiting import until
 from rafthttp.http.layer import Layer
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.ready import CoreConfig, HardState, InitialState
+from rafthttp.raft.core.messages import HardState
+from rafthttp.raft.core.ready import CoreConfig, InitialState
 from rafthttp.raft.types import Configuration, Server, ServerAddress, ServerID, State
 
 A, B, C = (ServerID(name) for name in "abc")

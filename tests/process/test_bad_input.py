@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from urllib.parse import quote
 
 import pytest
+from msgspec.structs import replace
 
 from harness.hostile_clients import (
     FaultyMember,
@@ -262,7 +263,7 @@ def vote(term: int, last: int = 0, last_term: int = 0) -> RequestVoteRequest:
 
 def with_entry(kind: LogType, data: bytes, term: int = 1) -> AppendEntriesRequest:
     record = encode_log(1, term, kind, data, b"", None)
-    return append(9)._replace(entries=Entries(1, [term], [Log(1, term, kind, data)], [record], []))
+    return replace(append(9), entries=Entries(1, [term], [Log(1, term, kind, data)], [record], []))
 
 
 def snapshot(configuration: bytes, size: int = 0, term: int = 1) -> InstallSnapshotRequest:
@@ -364,7 +365,7 @@ def test_vote_requests_of_a_stranger_do_not_depose_the_leader(target: Target) ->
         terms_of(
             [
                 ahead,
-                ahead._replace(leadership_transfer=False),
+                replace(ahead, leadership_transfer=False),
                 RequestPreVoteRequest(header(), 1 << 30, 1 << 30, 1 << 30),
                 TimeoutNowRequest(header()),
             ],

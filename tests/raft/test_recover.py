@@ -18,7 +18,7 @@ from harness.faulty_store import FaultyStore
 from harness.memory_cluster import MemoryCluster, Recorder
 from harness.waiting import until
 from rafthttp.raft.cluster_id import CLUSTER_ID, finish_recovery, recovered_id
-from rafthttp.raft.core.ready import HardState
+from rafthttp.raft.core.messages import HardState
 from rafthttp.raft.errors import (
     CantRecoverError,
     ConfigError,

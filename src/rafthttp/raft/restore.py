@@ -14,7 +14,7 @@ from typing import BinaryIO, Final
 from rafthttp.raft.backup_file import BackupInfo, read_backup
 from rafthttp.raft.cluster_id import CLUSTER_ID, RESTORE, RESTORE_BEGUN, RESTORE_WRITTEN
 from rafthttp.raft.config import check_advertised
-from rafthttp.raft.core.ready import HardState
+from rafthttp.raft.core.messages import HardState
 from rafthttp.raft.errors import CantBootstrapError
 from rafthttp.raft.runtime import stored_state
 from rafthttp.raft.runtime.snapshot_bytes import Target

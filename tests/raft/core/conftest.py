@@ -15,7 +15,8 @@ import pytest
 
 from harness.cores.network import CoreNetwork
 from harness.cores.server import Entry, Member, TimeoutNow
-from rafthttp.raft.core.ready import CoreConfig, HardState
+from rafthttp.raft.core.messages import HardState
+from rafthttp.raft.core.ready import CoreConfig
 from rafthttp.raft.errors import ConfigurationChangeError, LeadershipTransferError
 from rafthttp.raft.types import Configuration, Server, ServerAddress, ServerID, State, Suffrage
 

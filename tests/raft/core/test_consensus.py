@@ -7,17 +7,14 @@ import random
 import pytest
 
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.ready import (
+from rafthttp.raft.core.messages import (
     AppendEntriesReply,
-    CoreConfig,
     HardState,
-    InitialState,
     InstallSnapshotReply,
     Persist,
-    ProgressState,
-    Ready,
     SendSnapshot,
 )
+from rafthttp.raft.core.ready import CoreConfig, InitialState, ProgressState, Ready
 from rafthttp.raft.errors import ProtocolError
 from rafthttp.raft.types import Configuration, Server, ServerAddress, ServerID, State
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import random
 
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.ready import CoreConfig, HardState, Heartbeat, InitialState, Send
+from rafthttp.raft.core.messages import HardState, Heartbeat, Send
+from rafthttp.raft.core.ready import CoreConfig, InitialState
 from rafthttp.raft.types import Configuration, Server, ServerAddress, ServerID
 
 A, B, C = map(ServerID, "abc")

@@ -12,7 +12,8 @@ import pytest
 
 from harness.cores.network import CoreNetwork
 from harness.cores.server import Answer, Entry, Frame, Member, Message
-from rafthttp.raft.core.ready import CoreConfig, HardState, Heartbeat, ProgressState
+from rafthttp.raft.core.messages import HardState, Heartbeat
+from rafthttp.raft.core.ready import CoreConfig, ProgressState
 from rafthttp.raft.core.replication import Progress, Search
 from rafthttp.raft.types import Configuration, Index, Server, ServerAddress, ServerID, State
 

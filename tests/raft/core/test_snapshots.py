@@ -8,15 +8,13 @@ from itertools import pairwise
 import pytest
 
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.ready import (
+from rafthttp.raft.core.messages import (
     AppendEntriesReply,
-    CoreConfig,
     HardState,
-    InitialState,
     InstallSnapshotReply,
-    Ready,
     VoteReply,
 )
+from rafthttp.raft.core.ready import CoreConfig, InitialState, Ready
 from rafthttp.raft.errors import ConfigurationChangeError, LeadershipTransferError
 from rafthttp.raft.types import Configuration, Server, ServerAddress, ServerID, State
 

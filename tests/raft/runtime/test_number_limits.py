@@ -5,7 +5,8 @@ import random
 import pytest
 
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.ready import CoreConfig, HardState, InitialState
+from rafthttp.raft.core.messages import HardState
+from rafthttp.raft.core.ready import CoreConfig, InitialState
 from rafthttp.raft.errors import ProtocolError
 from rafthttp.raft.runtime.number_limits import (
     NUMBER_MAX,

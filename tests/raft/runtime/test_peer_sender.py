@@ -6,9 +6,11 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, cast
 
+from msgspec.structs import replace
+
 from harness.memory_cluster import MemoryCluster, Recorder
 from harness.waiting import until
-from rafthttp.raft.core.ready import Send
+from rafthttp.raft.core.messages import Send
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime.cache import LogCache
 from rafthttp.raft.runtime.peer_sender import INFLIGHT_BYTES_MAX, PeerSender
@@ -97,7 +99,7 @@ async def test_old_entries_of_any_size_are_sent_in_messages_that_the_receiver_ac
         await until(lambda: len(wire.frames) > len(answered))
         answered.append(wire.frames[len(answered)])
         wire.answer()
-    assert wire.answers == [(whole._replace(prev_index=60, prev_term=3), True)]
+    assert wire.answers == [(replace(whole, prev_index=60, prev_term=3), True)]
     assert [frame.prev_log_index for frame in wire.frames] == list(range(0, 64, 4))
     assert [frame.leader_commit for frame in wire.frames] == list(range(4, 68, 4))
     assert [record for frame in wire.frames for record in frame.records] == disk

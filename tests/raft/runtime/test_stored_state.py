@@ -11,7 +11,8 @@ import msgpack
 import pytest
 
 from harness.memory_cluster import Recorder
-from rafthttp.raft.core.ready import HardState, InitialState
+from rafthttp.raft.core.messages import HardState
+from rafthttp.raft.core.ready import InitialState
 from rafthttp.raft.errors import CorruptLogError, StorageError
 from rafthttp.raft.runtime.snapshot_bytes import restore as restore_state
 from rafthttp.raft.runtime.stored_state import (

@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 import pytest
 
-from rafthttp.raft.core.ready import HardState
+from rafthttp.raft.core.messages import HardState
 from rafthttp.raft.errors import RaftHttpError
 from rafthttp.raft.runtime import stored_state
 from rafthttp.raft.storage.protocols import SnapshotMeta, SnapshotStore

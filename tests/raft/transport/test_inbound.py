@@ -18,6 +18,7 @@ from rafthttp.raft.types import ServerAddress, ServerID
 from rafthttp.raft.wire.entries import encode_logs
 from rafthttp.raft.wire.limits import WireLimits
 from rafthttp.raft.wire.records import (
+    Answer,
     InstallSnapshotRequest,
     Request,
     RequestVoteRequest,
@@ -25,7 +26,7 @@ from rafthttp.raft.wire.records import (
     TimeoutNowRequest,
 )
 from rafthttp.raft.wire.rpc import AppendEncoder, encode_request
-from rafthttp.raft.wire.stream import Answer, ResponseDecoder
+from rafthttp.raft.wire.stream import ResponseDecoder
 
 Make = Callable[..., Any]
 

@@ -55,7 +55,10 @@ async def test_requests_are_answered_in_order(two_nodes: Make) -> None:
             assert request.leader == one.header.address
             assert request.entries.records == frame.records
             assert (request.term, request.leader_commit) == (3, frame.leader_commit)
-            assert (request.prev_log_index, request.prev_log_term) == frame[1:3]
+            assert (request.prev_log_index, request.prev_log_term) == (
+                frame.prev_log_index,
+                frame.prev_log_term,
+            )
         assert one.layer.dials == 1
         pipeline.close()
         pipeline.close()

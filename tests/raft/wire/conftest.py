@@ -12,8 +12,8 @@ from typing import Any, cast
 import pytest
 
 from rafthttp.raft.types import Log, LogType, ServerAddress, ServerID
-from rafthttp.raft.wire.records import Request, RPCHeader
-from rafthttp.raft.wire.stream import Answer, RequestDecoder, ResponseDecoder
+from rafthttp.raft.wire.records import Answer, Request, RPCHeader
+from rafthttp.raft.wire.stream import RequestDecoder, ResponseDecoder
 
 TESTDATA = Path(__file__).parent / "testdata"
 NAMES = sorted(

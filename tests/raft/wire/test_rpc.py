@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from harness.entries import entries_of
 from rafthttp.raft.types import ServerAddress, ServerID
@@ -31,7 +32,7 @@ _NONE = entries_of([])
 
 
 def _append(header: RPCHeader = _HEADER, **changes: Any) -> AppendEntriesRequest:
-    return AppendEntriesRequest(header, 7, header.address, 0, 0, _NONE, 0)._replace(**changes)
+    return replace(AppendEntriesRequest(header, 7, header.address, 0, 0, _NONE, 0), **changes)
 
 
 def test_a_request_contains_records_that_were_encoded_before(

@@ -7,12 +7,14 @@ from typing import Any
 
 import msgpack
 import pytest
+from msgspec.structs import replace
 
 from harness.entries import entries_of
 from rafthttp.raft.errors import ProtocolError
 from rafthttp.raft.types import LogType, ServerAddress, ServerID
 from rafthttp.raft.wire.entries import decode_records, encode_log, encode_logs
 from rafthttp.raft.wire.records import (
+    Answer,
     AppendEntriesRequest,
     InstallSnapshotRequest,
     Request,
@@ -20,7 +22,7 @@ from rafthttp.raft.wire.records import (
     RPCHeader,
 )
 from rafthttp.raft.wire.rpc import AppendEncoder, encode_request
-from rafthttp.raft.wire.stream import Answer, RequestDecoder, check_append
+from rafthttp.raft.wire.stream import RequestDecoder, check_append
 
 _HEADER = RPCHeader(3, ServerID("n1"), ServerAddress("a:1"))
 _NS = 1_714_979_289_123_456_789
@@ -144,8 +146,8 @@ def test_missing_and_nil_fields_are_zero(read_requests: ReadRequests) -> None:
     assert _decode(read_requests, b"\x01\x80") == vote
     assert _decode(read_requests, b"\x01\x81\xb2LeadershipTransfer\xc0") == vote
     # go-msgpack takes 0 and 1 for a bool.
-    assert _decode(read_requests, b"\x01\x81\xb2LeadershipTransfer\x01") == vote._replace(
-        leadership_transfer=True
+    assert _decode(read_requests, b"\x01\x81\xb2LeadershipTransfer\x01") == replace(
+        vote, leadership_transfer=True
     )
     snapshot = _decode(read_requests, b"\x02\x80")
     assert snapshot == InstallSnapshotRequest(
@@ -329,6 +331,6 @@ def test_an_invalid_request_ends_the_stream_after_valid_ones(
 
 def test_entries_must_follow_the_previous_entry(load_golden: Callable[[str], Any]) -> None:
     check_append(_EXPECTED)
-    check_append(_EXPECTED._replace(entries=entries_of([]), prev_log_index=9))
+    check_append(replace(_EXPECTED, entries=entries_of([]), prev_log_index=9))
     with pytest.raises(ProtocolError, match="follow entry 5"):
-        check_append(_EXPECTED._replace(prev_log_index=5))
+        check_append(replace(_EXPECTED, prev_log_index=5))

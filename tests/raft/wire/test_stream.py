@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from harness.entries import entries_of
 from rafthttp.raft.errors import ProtocolError
@@ -14,6 +15,7 @@ from rafthttp.raft.wire.entries import decode_records, encode_log
 from rafthttp.raft.wire.records import (
     APPEND_ENTRIES,
     REQUEST_VOTE,
+    Answer,
     AppendEntriesRequest,
     AppendEntriesResponse,
     InstallSnapshotRequest,
@@ -29,7 +31,7 @@ from rafthttp.raft.wire.records import (
     TimeoutNowResponse,
 )
 from rafthttp.raft.wire.rpc import AppendEncoder, encode_failure, encode_request, encode_response
-from rafthttp.raft.wire.stream import Answer, RequestDecoder, ResponseDecoder
+from rafthttp.raft.wire.stream import RequestDecoder, ResponseDecoder
 
 _HEADER = RPCHeader(3, ServerID("n1"), ServerAddress("a:1"))
 _NS = 1_714_979_289_123_456_789
@@ -118,7 +120,7 @@ def test_requests_of_a_go_node_are_decoded_and_encoded(
             assert request.entries.logs == logs
             assert request.entries.terms == [log.term for log in logs]
             assert request.entries.first == (logs[0].index if logs else request.prev_log_index + 1)
-            assert request._replace(entries=entries_of([])) == expected
+            assert replace(request, entries=entries_of([])) == expected
         else:
             assert request == expected
     body_size = len(body) // times
@@ -136,7 +138,8 @@ def test_responses_of_a_go_node_are_decoded_and_encoded(
 ) -> None:
     answers = read_answers(golden.response * times, [golden.rpc] * times, piece_bytes)
     assert len(answers) == times
-    for error, response in answers:
+    for answer in answers:
+        error, response = answer.error, answer.response
         assert error == golden.error
         if golden.has_nil_body:
             assert response is None

@@ -14,6 +14,7 @@ from rafthttp.raft.errors import ProtocolError
 from rafthttp.raft.types import LogType, ServerAddress, ServerID
 from rafthttp.raft.wire.entries import encode_log
 from rafthttp.raft.wire.records import (
+    Answer,
     AppendEntriesRequest,
     AppendEntriesResponse,
     RequestPreVoteResponse,
@@ -21,7 +22,7 @@ from rafthttp.raft.wire.records import (
     RPCHeader,
 )
 from rafthttp.raft.wire.rpc import encode_failure, encode_request, encode_response
-from rafthttp.raft.wire.stream import Answer, RequestDecoder, ResponseDecoder
+from rafthttp.raft.wire.stream import RequestDecoder, ResponseDecoder
 
 
 def _read_all(decoder: ResponseDecoder, data: bytes) -> tuple[list[Answer], bool]:

@@ -9,6 +9,7 @@ import msgpack
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from harness.entries import entries_of
 from rafthttp.raft.errors import ProtocolError
@@ -16,6 +17,7 @@ from rafthttp.raft.types import LogType, ServerAddress, ServerID
 from rafthttp.raft.wire.appended_at import encode_time
 from rafthttp.raft.wire.entries import decode_log, encode_log
 from rafthttp.raft.wire.records import (
+    Answer,
     AppendEntriesRequest,
     AppendEntriesResponse,
     InstallSnapshotRequest,
@@ -31,7 +33,7 @@ from rafthttp.raft.wire.records import (
     TimeoutNowResponse,
 )
 from rafthttp.raft.wire.rpc import encode_failure, encode_request, encode_response
-from rafthttp.raft.wire.stream import Answer, RequestDecoder, ResponseDecoder
+from rafthttp.raft.wire.stream import RequestDecoder, ResponseDecoder
 
 _NUMBERS = st.one_of(st.integers(0, 300), st.integers(0, 2**64 - 1))
 _NAMES = st.text(max_size=20)
@@ -81,7 +83,7 @@ def _appends(draw: st.DrawFn) -> AppendEntriesRequest:
 
 
 _REQUESTS: st.SearchStrategy[Request] = st.one_of(
-    _appends().map(lambda r: r if r.entries.records else r._replace(entries=_empty(r))),
+    _appends().map(lambda r: r if r.entries.records else replace(r, entries=_empty(r))),
     st.builds(
         RequestVoteRequest,
         _HEADERS,
@@ -120,7 +122,7 @@ _RESPONSES: st.SearchStrategy[tuple[int, Response]] = st.one_of(
 
 
 def _empty(request: AppendEntriesRequest) -> Any:
-    return entries_of([])._replace(first=request.prev_log_index + 1)
+    return replace(entries_of([]), first=request.prev_log_index + 1)
 
 
 def _cut(data: bytes, cuts: list[int]) -> list[bytes]:
@@ -245,7 +247,7 @@ def test_damaged_requests_are_decoded_alike_from_pieces_of_any_size(
     for request in whole[0]:
         if isinstance(request, AppendEntriesRequest):
             assert entries_of(request.entries.records) == (
-                request.entries if request.entries.records else request.entries._replace(first=1)
+                request.entries if request.entries.records else replace(request.entries, first=1)
             )
 
 
@@ -359,7 +361,7 @@ def test_requests_in_random_forms_are_decoded_alike(
     decoder.feed(octets)
     seen = decoder.next()
     assert isinstance(seen, AppendEntriesRequest)
-    assert seen._replace(entries=request.entries) == request
+    assert replace(seen, entries=request.entries) == request
     assert list(map(decode_log, seen.entries.records)) == list(
         map(decode_log, request.entries.records)
     )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from rafthttp.raft.core.membership import check_change
-from rafthttp.raft.core.ready import ReadId
+from rafthttp.raft.core.messages import ReadId
 from rafthttp.raft.core.role import Role
 from rafthttp.raft.errors import (
     CantBootstrapError,

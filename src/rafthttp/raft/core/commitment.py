@@ -9,7 +9,7 @@ from rafthttp.raft.types import Index
 
 def quorum_index(matches: Iterable[Index], quorum: int) -> Index:
     """Return the highest index that `quorum` of the voters hold durably (a true majority: S24)."""
-    return sorted(matches, reverse=True)[quorum - 1]
+    return sorted(matches)[-quorum]
 
 
 def leader_commit(commit_index: Index, held: Index, first_of_term: Index) -> Index:

@@ -39,7 +39,8 @@ from __future__ import annotations
 import random
 
 from rafthttp.raft.core.clients import Clients
-from rafthttp.raft.core.ready import CoreConfig, InitialState, ProgressState, Ready, Seq, SoftState
+from rafthttp.raft.core.messages import Seq
+from rafthttp.raft.core.ready import CoreConfig, InitialState, ProgressState, Ready, SoftState
 from rafthttp.raft.core.reasons import RoleCause
 from rafthttp.raft.core.requests import Requests
 from rafthttp.raft.core.responses import Responses

@@ -20,7 +20,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Sequence
 
-from rafthttp.raft.core.ready import HardState, Persist, Seq
+from rafthttp.raft.core.messages import HardState, Persist, Seq
 from rafthttp.raft.types import Configuration, Index, ServerID, Term
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from enum import Enum
 from typing import Final
 
-from rafthttp.raft.core.ready import Seq, VoteRequest
+from rafthttp.raft.core.messages import Seq, VoteRequest
 from rafthttp.raft.core.server import Server
 from rafthttp.raft.types import Index, ServerID, Term
 

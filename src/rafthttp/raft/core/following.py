@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from rafthttp.raft.core.commitment import follower_commit
-from rafthttp.raft.core.ready import RpcId
+from rafthttp.raft.core.messages import RpcId
 from rafthttp.raft.core.server import Server
 from rafthttp.raft.core.termruns import TermRuns
 from rafthttp.raft.errors import ProtocolError

@@ -14,13 +14,8 @@ from rafthttp.raft.core.lease import (
     lease_length_ns,
     quorum_contact_ns,
 )
-from rafthttp.raft.core.ready import (
-    Heartbeat,
-    ProgressState,
-    Ready,
-    Send,
-    SendSnapshot,
-)
+from rafthttp.raft.core.messages import Heartbeat, Send, SendSnapshot
+from rafthttp.raft.core.ready import ProgressState, Ready
 from rafthttp.raft.core.replication import Progress
 from rafthttp.raft.core.server import Server
 from rafthttp.raft.types import Index, ServerID

@@ -25,7 +25,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
 
-from rafthttp.raft.core.ready import ReadConfirmed, ReadId
+from rafthttp.raft.core.messages import ReadConfirmed, ReadId
 from rafthttp.raft.types import Index, ServerID
 
 

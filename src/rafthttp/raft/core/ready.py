@@ -8,19 +8,21 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
+from rafthttp.raft.core.messages import (
+    HardState,
+    Heartbeat,
+    Persist,
+    ReadConfirmed,
+    ReadId,
+    Reply,
+    Send,
+    SendSnapshot,
+    VoteRequest,
+)
 from rafthttp.raft.core.reasons import Reason
 from rafthttp.raft.types import Configuration, Index, LogPosition, ServerID, State, Term
-
-RpcId: TypeAlias = int
-"""Identifies a request of another server. The caller numbers them from 1; each gets one reply."""
-
-ReadId: TypeAlias = int
-"""Identifies a linearizable read. The caller numbers them."""
-
-Seq: TypeAlias = int
-"""Number of a `Persist`: 1, 2, 3 and so on. 0 means that there is nothing to wait for."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,13 +58,6 @@ class CoreConfig:
     inflight_appends_max: int = 64
 
 
-class HardState(NamedTuple):
-    """The term and the vote; one write makes both durable before a reply shows them (S2)."""
-
-    term: Term
-    voted_for: ServerID | None
-
-
 @dataclass(frozen=True, slots=True)
 class InitialState:
     """What the disk held when the server started.
@@ -94,114 +89,6 @@ class InitialState:
     commit_index: Index = 0
 
 
-class Persist(NamedTuple):
-    """One durable write. Its fields are applied in their order; writes complete in order of `seq`.
-
-    Attributes:
-        reset_to: drop the whole log; its next entry has the index after this one.
-        truncate_from: drop this entry and all after it.
-        first: the first entry to write, from the caller's cache as it is when the `Ready` is taken.
-        last: the last entry to write; if it is less than `first`, there are none.
-        configurations: the configurations to find at the next start, with their indexes; None if
-            they did not change.
-    """
-
-    seq: Seq
-    hard_state: HardState | None
-    reset_to: Index | None
-    truncate_from: Index | None
-    first: Index
-    last: Index
-    configurations: Sequence[tuple[Index, Configuration]] | None
-
-
-class Send(NamedTuple):
-    """One AppendEntries request on a peer's replication stream.
-
-    It has the entries `prev_index + 1..last`. `leader_commit` is at most `last` (decision 6).
-    `epoch` identifies the stream. The caller reports the response together with this `Send`.
-    """
-
-    peer: ServerID
-    epoch: int
-    term: Term
-    prev_index: Index
-    prev_term: Term
-    last: Index
-    leader_commit: Index
-
-
-class Heartbeat(NamedTuple):
-    """An AppendEntries request without entries, on the peer's heartbeat stream.
-
-    `at_ns` is a time at or before which it was sent.
-    """
-
-    peer: ServerID
-    term: Term
-    round: int
-    at_ns: int = 0
-
-
-class VoteRequest(NamedTuple):
-    """A RequestVote or RequestPreVote for one peer; `term` is the term to be voted on."""
-
-    peer: ServerID
-    pre_vote: bool
-    term: Term
-    last_index: Index
-    last_term: Term
-    leadership_transfer: bool
-
-
-class SendSnapshot(NamedTuple):
-    """Send the newest snapshot to a peer that needs entries which are compacted away."""
-
-    peer: ServerID
-    epoch: int
-    term: Term
-
-
-class AppendEntriesReply(NamedTuple):
-    """Reply to an AppendEntries; `last_log` is the last index *before* the append, as in Go."""
-
-    rpc: RpcId
-    after: Seq
-    term: Term
-    success: bool
-    last_log: Index
-    no_retry_backoff: bool
-
-
-class VoteReply(NamedTuple):
-    """Reply to a RequestVote or RequestPreVote."""
-
-    rpc: RpcId
-    after: Seq
-    term: Term
-    granted: bool
-
-
-class InstallSnapshotReply(NamedTuple):
-    """Reply to an InstallSnapshot."""
-
-    rpc: RpcId
-    after: Seq
-    term: Term
-    success: bool
-
-
-class TimeoutNowReply(NamedTuple):
-    """Reply to a TimeoutNow. If `accepted` is False, an error text is sent."""
-
-    rpc: RpcId
-    after: Seq
-    accepted: bool
-
-
-Reply: TypeAlias = AppendEntriesReply | VoteReply | InstallSnapshotReply | TimeoutNowReply
-
-
 class SoftState(NamedTuple):
     """Role, term and leader. `reason` is set if the role has changed."""
 
@@ -209,13 +96,6 @@ class SoftState(NamedTuple):
     term: Term
     leader: ServerID | None
     reason: Reason | None = None
-
-
-class ReadConfirmed(NamedTuple):
-    """A read that a quorum has confirmed: serve it once `read_index` is applied."""
-
-    read: ReadId
-    read_index: Index
 
 
 class ProgressState(Enum):

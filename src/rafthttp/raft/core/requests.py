@@ -14,7 +14,7 @@ from rafthttp.raft.core.election import (
     may_campaign,
     sticks_to_leader,
 )
-from rafthttp.raft.core.ready import RpcId, TimeoutNowReply
+from rafthttp.raft.core.messages import RpcId, TimeoutNowReply
 from rafthttp.raft.core.reasons import RoleCause
 from rafthttp.raft.core.role import Role
 from rafthttp.raft.types import Configuration, Index, ServerID, State, Term

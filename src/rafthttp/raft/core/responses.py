@@ -6,7 +6,8 @@ The response to an InstallSnapshot is in `snapshots`.
 from __future__ import annotations
 
 from rafthttp.raft.core.election import Phase
-from rafthttp.raft.core.ready import Heartbeat, ProgressState, Send, VoteRequest
+from rafthttp.raft.core.messages import Heartbeat, Send, VoteRequest
+from rafthttp.raft.core.ready import ProgressState
 from rafthttp.raft.core.reasons import RoleCause
 from rafthttp.raft.core.role import Role
 from rafthttp.raft.types import Index, ServerID, Term

@@ -9,15 +9,8 @@ import random
 
 from rafthttp.raft.core.durability import Durability
 from rafthttp.raft.core.membership import Membership
-from rafthttp.raft.core.ready import (
-    AppendEntriesReply,
-    CoreConfig,
-    InitialState,
-    InstallSnapshotReply,
-    Ready,
-    RpcId,
-    VoteReply,
-)
+from rafthttp.raft.core.messages import AppendEntriesReply, InstallSnapshotReply, RpcId, VoteReply
+from rafthttp.raft.core.ready import CoreConfig, InitialState, Ready
 from rafthttp.raft.core.termruns import SizeWindow, TermRuns
 from rafthttp.raft.types import Configuration, Index, LogPosition, ServerID, State, Term
 

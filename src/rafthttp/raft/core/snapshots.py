@@ -34,7 +34,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from rafthttp.raft.core.ready import ProgressState, RpcId
+from rafthttp.raft.core.messages import RpcId
+from rafthttp.raft.core.ready import ProgressState
 from rafthttp.raft.core.reasons import RoleCause
 from rafthttp.raft.core.role import Role
 from rafthttp.raft.errors import ConfigurationChangeError

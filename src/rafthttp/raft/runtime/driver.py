@@ -18,7 +18,8 @@ from typing import Any, Final
 
 from rafthttp.raft.config import Config
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.ready import InitialState, Persist, Ready
+from rafthttp.raft.core.messages import Persist
+from rafthttp.raft.core.ready import InitialState, Ready
 from rafthttp.raft.errors import (
     AbortedByRestoreError,
     LeadershipLostError,

@@ -7,12 +7,11 @@ the write that it depends on is durable.
 from __future__ import annotations
 
 import logging
-from collections import defaultdict
 from collections.abc import Callable
 from typing import Final
 
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.ready import (
+from rafthttp.raft.core.messages import (
     AppendEntriesReply,
     InstallSnapshotReply,
     Reply,
@@ -81,7 +80,7 @@ class Inbound:
         self._wake = wake
         self._last_id: RpcId = 0
         self._waiting: dict[RpcId, tuple[InboundRpc, bool]] = {}
-        self._held: defaultdict[Seq, list[Reply]] = defaultdict(list)
+        self._held: list[Reply] = []
         self._durable: Seq = 0
         self._closed = False
 
@@ -239,17 +238,16 @@ class Inbound:
     def reply(self, reply: Reply) -> None:
         """Send a reply once the write that it depends on is durable."""
         if reply.after > self._durable:
-            self._held[reply.after].append(reply)
+            self._held.append(reply)
         else:
             self._send(reply)
 
     def on_durable(self, seq: Seq) -> None:
         """Send the replies that waited for the writes up to `seq`."""
         self._durable = seq
-        if self._held:
-            for after in sorted(s for s in self._held if s <= seq):
-                for reply in self._held.pop(after):
-                    self._send(reply)
+        held, self._held = self._held, []
+        for reply in held:
+            self.reply(reply)
 
     def close(self) -> None:
         """Refuse everything from now on, and fail the waiting RPCs with hashicorp/raft's text."""

@@ -12,7 +12,7 @@ import logging
 from typing import Protocol
 
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.ready import RpcId
+from rafthttp.raft.core.messages import RpcId
 from rafthttp.raft.errors import ProtocolError, TransportError
 from rafthttp.raft.runtime.log_events import event
 from rafthttp.raft.runtime.snapshot_bytes import Progress, Target, write_chunks

@@ -5,7 +5,7 @@ from __future__ import annotations
 import bisect
 
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.ready import Persist
+from rafthttp.raft.core.messages import Persist
 from rafthttp.raft.runtime.cache import LogCache
 from rafthttp.raft.runtime.stored_commit import StoredCommit
 from rafthttp.raft.runtime.stored_state import (

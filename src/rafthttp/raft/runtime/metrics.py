@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
@@ -31,7 +30,10 @@ class Histogram:
 
     def observe(self, seconds: float, count: int = 1) -> None:
         """Count a duration, `count` times."""
-        self.counts[bisect_left(BOUNDS, seconds)] += count
+        bucket = 0
+        while bucket < len(BOUNDS) and seconds > BOUNDS[bucket]:
+            bucket += 1
+        self.counts[bucket] += count
         self.seconds += seconds * count
 
 

@@ -11,7 +11,8 @@ from collections.abc import Coroutine
 from typing import Any, Final, Protocol
 
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.ready import Heartbeat, Ready, Send, VoteRequest
+from rafthttp.raft.core.messages import Heartbeat, Send, VoteRequest
+from rafthttp.raft.core.ready import Ready
 from rafthttp.raft.errors import PeerUnreachableError, RemoteError, TransportError
 from rafthttp.raft.runtime.cache import LogCache
 from rafthttp.raft.runtime.notifier import Notifier

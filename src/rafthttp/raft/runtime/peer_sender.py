@@ -10,7 +10,9 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Final, Protocol
 
-from rafthttp.raft.core.ready import Heartbeat, Send
+from msgspec.structs import replace
+
+from rafthttp.raft.core.messages import Heartbeat, Send
 from rafthttp.raft.errors import PeerUnreachableError
 from rafthttp.raft.runtime.cache import LogCache, size_of
 from rafthttp.raft.transport.outbound import AppendFrame
@@ -167,9 +169,9 @@ class PeerSender:
             last = send.prev_index + len(records)
             is_part = last < send.last
             if is_part:
-                rest = send._replace(prev_index=last, prev_term=decode_log(records[-1]).term)
+                rest = replace(send, prev_index=last, prev_term=decode_log(records[-1]).term)
                 self._outbox[0] = rest
-                send = send._replace(last=last, leader_commit=min(send.leader_commit, last))
+                send = replace(send, last=last, leader_commit=min(send.leader_commit, last))
             else:
                 self._outbox.popleft()
             self._send(send, records, is_part=is_part)

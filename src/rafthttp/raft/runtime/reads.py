@@ -10,7 +10,7 @@ import asyncio
 import itertools
 from collections.abc import Awaitable, Callable
 
-from rafthttp.raft.core.ready import ReadId
+from rafthttp.raft.core.messages import ReadId
 from rafthttp.raft.errors import ForwardError, Outcome, RaftError, describe_error
 from rafthttp.raft.types import Index, Leader
 

@@ -11,7 +11,7 @@ import logging
 from typing import BinaryIO, Final, NamedTuple, Protocol
 
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.ready import SendSnapshot
+from rafthttp.raft.core.messages import SendSnapshot
 from rafthttp.raft.errors import RaftHttpError, StorageError, TransportError
 from rafthttp.raft.runtime.number_limits import is_plausible_term
 from rafthttp.raft.runtime.snapshot_bytes import Progress

@@ -12,7 +12,8 @@ from typing import Final, cast
 
 import msgpack
 
-from rafthttp.raft.core.ready import HardState, InitialState
+from rafthttp.raft.core.messages import HardState
+from rafthttp.raft.core.ready import InitialState
 from rafthttp.raft.errors import CantBootstrapError, CorruptLogError, ProtocolError, StorageError
 from rafthttp.raft.storage.memory import MemoryStore
 from rafthttp.raft.storage.protocols import LogStore, SnapshotMeta, SnapshotStore

@@ -19,11 +19,12 @@ from rafthttp.raft.wire.limits import WireLimits
 from rafthttp.raft.wire.records import (
     APPEND_ENTRIES,
     INSTALL_SNAPSHOT,
+    Answer,
     InstallSnapshotRequest,
     RPCHeader,
 )
 from rafthttp.raft.wire.rpc import AppendEncoder, encode_request
-from rafthttp.raft.wire.stream import Answer, ResponseDecoder
+from rafthttp.raft.wire.stream import ResponseDecoder
 
 _log = logging.getLogger("rafthttp.transport")
 _bounded_log: Final = BoundedLog(_log)

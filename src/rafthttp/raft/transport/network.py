@@ -38,6 +38,7 @@ from rafthttp.raft.wire.records import (
     REQUEST_PRE_VOTE,
     REQUEST_VOTE,
     TIMEOUT_NOW,
+    Answer,
     AppendEntriesResponse,
     InstallSnapshotRequest,
     InstallSnapshotResponse,
@@ -50,7 +51,6 @@ from rafthttp.raft.wire.records import (
     TimeoutNowResponse,
 )
 from rafthttp.raft.wire.rpc import AppendEncoder, encode_request
-from rafthttp.raft.wire.stream import Answer
 
 _log = logging.getLogger("rafthttp.transport")
 _R = TypeVar("_R")

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from msgspec import Struct
 
 from rafthttp.raft.types import Index, Term
 
 
-class AppendFrame(NamedTuple):
+class AppendFrame(Struct, frozen=True):
     """An AppendEntries request, with its entries already encoded.
 
     `leader_commit` is at most the index of the last entry that the request shows (decision 6).

@@ -17,9 +17,8 @@ from rafthttp.raft.transport.outbound import AppendFrame
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.types import Server
 from rafthttp.raft.wire.limits import WireLimits
-from rafthttp.raft.wire.records import APPEND_ENTRIES, AppendEntriesResponse, RPCHeader
+from rafthttp.raft.wire.records import APPEND_ENTRIES, Answer, AppendEntriesResponse, RPCHeader
 from rafthttp.raft.wire.rpc import AppendEncoder
-from rafthttp.raft.wire.stream import Answer
 
 _log = logging.getLogger("rafthttp.transport")
 
@@ -146,7 +145,14 @@ class Pipeline:
         if not self._inflight:
             self._progress_at = self._loop.time()
         self._inflight += 1
-        stream.request(APPEND_ENTRIES, self._encoder.encode(*frame))
+        request = self._encoder.encode(
+            frame.term,
+            frame.prev_log_index,
+            frame.prev_log_term,
+            frame.records,
+            frame.leader_commit,
+        )
+        stream.request(APPEND_ENTRIES, request)
 
     def _answered(self, answer: Answer) -> None:
         if self._has_ended:

@@ -1,4 +1,4 @@
-"""The requests and responses of hashicorp/raft's RPCs (`commands.go`), as named tuples.
+"""The requests and responses of hashicorp/raft's RPCs (`commands.go`).
 
 Entries are stored as columns, not as objects: `Entries` has one list for each field.
 """
@@ -6,6 +6,8 @@ Entries are stored as columns, not as objects: `Entries` has one list for each f
 from __future__ import annotations
 
 from typing import Final, NamedTuple
+
+from msgspec import Struct
 
 from rafthttp.raft.types import (
     PROTOCOL_VERSION,
@@ -32,7 +34,7 @@ class RPCHeader(NamedTuple):
     address: ServerAddress = ServerAddress("")
 
 
-class Entries(NamedTuple):
+class Entries(Struct, frozen=True):
     """Consecutive entries as columns; all lists have the same length.
 
     Attributes:
@@ -50,7 +52,7 @@ class Entries(NamedTuple):
     configurations: list[tuple[Index, Configuration]]
 
 
-class AppendEntriesRequest(NamedTuple):
+class AppendEntriesRequest(Struct, frozen=True):
     """AppendEntries; `leader` is the address in the deprecated `Leader` field, or empty."""
 
     header: RPCHeader
@@ -62,7 +64,7 @@ class AppendEntriesRequest(NamedTuple):
     leader_commit: Index
 
 
-class AppendEntriesResponse(NamedTuple):
+class AppendEntriesResponse(Struct, frozen=True):
     """Response to AppendEntries; `last_log` is the follower's last index before the append."""
 
     header: RPCHeader
@@ -72,7 +74,7 @@ class AppendEntriesResponse(NamedTuple):
     no_retry_backoff: bool
 
 
-class RequestVoteRequest(NamedTuple):
+class RequestVoteRequest(Struct, frozen=True):
     """RequestVote; `candidate` is the address in the deprecated `Candidate` field."""
 
     header: RPCHeader
@@ -83,7 +85,7 @@ class RequestVoteRequest(NamedTuple):
     leadership_transfer: bool
 
 
-class RequestVoteResponse(NamedTuple):
+class RequestVoteResponse(Struct, frozen=True):
     """Response to RequestVote; `peers` is deprecated, and kept to encode old responses again."""
 
     header: RPCHeader
@@ -92,7 +94,7 @@ class RequestVoteResponse(NamedTuple):
     peers: bytes | None = None
 
 
-class RequestPreVoteRequest(NamedTuple):
+class RequestPreVoteRequest(Struct, frozen=True):
     """RequestPreVote: would you grant a vote in `term`, the one after the current term?"""
 
     header: RPCHeader
@@ -101,7 +103,7 @@ class RequestPreVoteRequest(NamedTuple):
     last_log_term: Term
 
 
-class RequestPreVoteResponse(NamedTuple):
+class RequestPreVoteResponse(Struct, frozen=True):
     """Response to RequestPreVote.
 
     If it grants the vote, it has the *requested* term, which is no reason to step down.
@@ -112,7 +114,7 @@ class RequestPreVoteResponse(NamedTuple):
     granted: bool
 
 
-class InstallSnapshotRequest(NamedTuple):
+class InstallSnapshotRequest(Struct, frozen=True):
     """InstallSnapshot; exactly `size` raw bytes follow on the stream."""
 
     header: RPCHeader
@@ -127,7 +129,7 @@ class InstallSnapshotRequest(NamedTuple):
     size: int
 
 
-class InstallSnapshotResponse(NamedTuple):
+class InstallSnapshotResponse(Struct, frozen=True):
     """Response to InstallSnapshot; Go nodes send a zero header."""
 
     header: RPCHeader
@@ -135,13 +137,13 @@ class InstallSnapshotResponse(NamedTuple):
     success: bool
 
 
-class TimeoutNowRequest(NamedTuple):
+class TimeoutNowRequest(Struct, frozen=True):
     """TimeoutNow. It has no term, so accept it only from the current leader."""
 
     header: RPCHeader
 
 
-class TimeoutNowResponse(NamedTuple):
+class TimeoutNowResponse(Struct, frozen=True):
     """Response to TimeoutNow; Go nodes send a zero header."""
 
     header: RPCHeader
@@ -161,3 +163,13 @@ Response = (
     | InstallSnapshotResponse
     | TimeoutNowResponse
 )
+
+
+class Answer(Struct, frozen=True):
+    """The response to one request. `response` is None if its body was nil.
+
+    `error` is empty on success; then `response` is never None.
+    """
+
+    error: str
+    response: Response | None

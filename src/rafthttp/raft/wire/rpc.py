@@ -347,9 +347,10 @@ def append_response_parts(
 
 
 def _append_response(response: AppendEntriesResponse) -> bytes:
-    header, term, last_log, success, no_retry_backoff = response
-    head, tail = append_response_parts(header, term, success, no_retry_backoff)
-    return head + pack_uint(last_log) + tail
+    head, tail = append_response_parts(
+        response.header, response.term, response.success, response.no_retry_backoff
+    )
+    return head + pack_uint(response.last_log) + tail
 
 
 def _vote_response(response: Any) -> bytes:

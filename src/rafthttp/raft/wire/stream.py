@@ -9,7 +9,9 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Generator
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
+
+from msgspec.structs import replace
 
 from rafthttp.raft.errors import FrameTooLargeError, ProtocolError
 from rafthttp.raft.types import ServerAddress
@@ -20,11 +22,11 @@ from rafthttp.raft.wire.limits import DEFAULT_LIMITS, WireLimits
 from rafthttp.raft.wire.reader import BIN, INT, NIL, RAW, Reader, Steps
 from rafthttp.raft.wire.records import (
     APPEND_ENTRIES,
+    Answer,
     AppendEntriesRequest,
     AppendEntriesResponse,
     InstallSnapshotRequest,
     Request,
-    Response,
     RPCHeader,
 )
 from rafthttp.raft.wire.rpc import (
@@ -40,16 +42,6 @@ from rafthttp.raft.wire.rpc import (
 # each takes 33 bytes of memory beyond its own: 28 times the data, for pieces of two bytes.
 _PIECES_MAX: Final = 64
 _PIECES_SIZE_BYTES_MIN: Final = _PIECES_MAX * 256
-
-
-class Answer(NamedTuple):
-    """The response to one request. `response` is None if its body was nil.
-
-    `error` is empty on success; then `response` is never None.
-    """
-
-    error: str
-    response: Response | None
 
 
 class _Decoder:
@@ -413,8 +405,7 @@ class ResponseDecoder(_Decoder):
             reader.pos = start
             return None
         awaited.popleft()
-        header, term, _, success, no_retry_backoff = previous
-        return Answer("", AppendEntriesResponse(header, term, last_log, success, no_retry_backoff))
+        return Answer("", replace(previous, last_log=last_log))
 
     def _error_text(self) -> Steps[str]:
         reader = self._reader

@@ -31,6 +31,9 @@ class Kind(IntEnum):
     ONCE = 3
 
 
+_REQUEST: Final = Kind.REQUEST.value  # Python 3.11 is slow to look up the member of an enum
+
+
 class SessionRequest(NamedTuple):
     """One numbered request of a session.
 
@@ -77,7 +80,7 @@ def numbered(request: SessionRequest, payload: bytes | None, command: bytes) -> 
     if span >= _SPAN_END:
         raise ConfigError(f"sequence {sequence} is {span} above lowest; less than 2**32 is allowed")
     b = span << 32 | _fingerprint(payload, 4)
-    return HEAD.pack(MAGIC, VERSION, Kind.REQUEST, session, sequence, b) + command
+    return HEAD.pack(MAGIC, VERSION, _REQUEST, session, sequence, b) + command
 
 
 def once(key: str | bytes, payload: bytes | None, command: bytes) -> bytes:

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from typing import Any, BinaryIO
 
+from msgspec.structs import replace
+
 from rafthttp.raft.errors import CommandError
 from rafthttp.raft.fsm import FSM, ConfigurationStore, FSMSnapshot, OwnState, check_fsm
 from rafthttp.raft.runtime.fsm_calls import RefusedCommand, answer_of
@@ -60,7 +62,7 @@ class SessionFSM(FSM):
             return self._inner.apply(log)
         decided = self._table.decide(data, log.appended_at_ns)
         if isinstance(decided, Place):
-            return self._apply_new(_without_envelope(log), decided)
+            return self._apply_new(replace(log, data=data[ENVELOPE_SIZE_BYTES:]), decided)
         if decided is None:
             return None
         if not isinstance(decided, bytes):
@@ -122,8 +124,3 @@ class SessionFSM(FSM):
                 place, self._encoder.encode(answer) if is_known else answers.FORGOTTEN
             )
         return answer
-
-
-def _without_envelope(log: Log) -> Log:
-    command = log.data[ENVELOPE_SIZE_BYTES:]
-    return Log(log.index, log.term, log.type, command, log.extensions, log.appended_at_ns)

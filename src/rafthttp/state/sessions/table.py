@@ -7,7 +7,6 @@ so every decision follows from the entries alone, and the limits below are part 
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Iterable
 from typing import Final
 
 from rafthttp.raft.errors import (
@@ -293,19 +292,22 @@ class SessionTable:
         return Place(session, sequence, None, fingerprint)
 
     def _forget_below(self, session: Session, lowest: int) -> None:
-        answers = session.answers
-        numbers: Iterable[int] = range(session.lowest, lowest)
-        if lowest - session.lowest > len(answers):
-            numbers = [number for number in answers if number < lowest]
-        size = 0
-        for number in numbers:
-            answer = answers.pop(number, None)
-            if answer is not None:
-                size += ANSWER_COST_BYTES + len(answer) - 1
-                session.fingerprints.pop(number, None)
+        if lowest - session.lowest > len(session.answers):
+            for number in [number for number in session.answers if number < lowest]:
+                self._forget(session, number)
+        else:
+            for number in range(session.lowest, lowest):
+                self._forget(session, number)
         session.lowest = lowest
-        session.size -= size
-        self._sessions_size -= size
+
+    def _forget(self, session: Session, number: int) -> None:
+        answer = session.answers.pop(number, None)
+        if answer is not None:
+            size = ANSWER_COST_BYTES + len(answer) - 1
+            session.size -= size
+            self._sessions_size -= size
+            if session.fingerprints:
+                session.fingerprints.pop(number, None)
 
     def _once(self, key: bytes, fingerprint: int) -> Place | bytes | Exception:
         known = self.keys.get(key)

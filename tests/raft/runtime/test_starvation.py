@@ -10,7 +10,7 @@ from typing import Any, cast
 
 import pytest
 
-from harness.waiting import PROMPT_SECONDS_MAX
+from harness.waiting import PROMPT_SECONDS_MAX, until
 from rafthttp.raft.runtime.disk import ThreadDiskQueue
 from rafthttp.raft.runtime.starvation import StarvationGuard
 from rafthttp.raft.types import LogBatch, LogWrite
@@ -95,6 +95,23 @@ async def test_an_idle_loop_never_sleeps(monkeypatch: pytest.MonkeyPatch) -> Non
     guard.given(1)
     monkeypatch.setattr(time, "sleep", slept.append)
     await asyncio.sleep(0.05)
+    guard.given(2)
+    guard.close()
+    assert slept == []
+
+
+async def test_a_loop_that_is_idle_again_sleeps_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
+    """With a fast disk, each write is done before the next check."""
+    slept: list[float] = []
+    monkeypatch.setattr(time, "sleep", slept.append)
+    monkeypatch.setattr(time, "thread_time", time.perf_counter)
+    guard = StarvationGuard()
+    guard.given(1)
+    await until(lambda: slept)
+    monkeypatch.setattr(time, "thread_time", lambda: 0.0)
+    guard.done(1)
+    await until(lambda: guard._timer is None)
+    slept.clear()
     guard.given(2)
     guard.close()
     assert slept == []

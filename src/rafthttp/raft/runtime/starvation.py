@@ -76,14 +76,14 @@ class StarvationGuard:
 
     def _check(self) -> None:
         self._timer = None
-        if self._done >= self._given or self._checks >= _CHECKS_MAX:
-            return
         wall_s, cpu_s = time.perf_counter(), time.thread_time()
-        stands_still = self._done == self._seen
         is_busy = cpu_s - self._cpu_s > _BUSY_SHARE * (wall_s - self._wall_s)
         if not is_busy:
             self._starved = 0
-        elif stands_still:
+        if self._done >= self._given or self._checks >= _CHECKS_MAX:
+            return
+        stands_still = self._done == self._seen
+        if is_busy and stands_still:
             self._starved = _STARVED_CHECKS
         elif self._starved:
             self._starved -= 1

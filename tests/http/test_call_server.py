@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import AsyncExitStack, nullcontext
+from typing import Any
 
 import pytest
 
 from harness.servers.call_streams import SECRET, Pair, listening
-from harness.servers.endpoints import RecordingReceiver, ServerKind
+from harness.servers.endpoints import RecordingReceiver, ServerKind, uvicorn_server
 from harness.servers.ports import free_ports
 from harness.servers.table import SERVERS
 from harness.servers.websocket_servers import served
 from harness.waiting import until
 from rafthttp.http import ForwardResponse, PeerInfo, Refusal, call_server
+from rafthttp.http.access import Purpose
 from rafthttp.http.bodies import LARGEST_BODIES_MAX
 from rafthttp.http.call_frames import HEAD, frame
 from rafthttp.http.messages import NOTHING_DONE
@@ -45,7 +47,8 @@ async def test_the_rule_for_forwarded_calls_decides_on_a_call_stream() -> None:
     async with listening() as pair:
         await pair.layer.introduce(pair.address, 30)
         allow = pair.leader._authorize
-        pair.leader._authorize = lambda peer: (refuse if "Upgrade" in peer.headers else allow)(peer)
+        rules = {Purpose.FORWARD: refuse}
+        pair.leader._authorize = lambda peer: rules.get(peer.purpose, allow)(peer)
         refused = await pair.call(b"a")
         assert (refused.status, pair.received) == (403, [])
         assert b"no forward" in refused.body
@@ -96,6 +99,41 @@ async def test_too_many_streams_are_refused(monkeypatch: pytest.MonkeyPatch) -> 
         await pair.dial()
         with pytest.raises(ForwardError, match="too many call streams"):
             await pair.call(b"a")
+
+
+async def test_a_busy_leader_is_not_taken_for_one_that_forbids_calls(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Without ASGI's extension for it, a web server turns every refused WebSocket into a 403."""
+    monkeypatch.setattr(call_server, "STREAMS_MAX", 0)
+    pair = Pair("websocket")
+
+    async def app(scope: Any, receive: Any, send: Any) -> None:
+        await pair.leader({**scope, "extensions": {}}, receive, send)
+
+    async with uvicorn_server(app, "h11", ws="wsproto") as (port, _), pair.over(nullcontext(port)):
+        assert (await pair.call(b"a")).status == 200
+        assert pair.received == [b"a"]
+
+
+async def test_a_call_that_fails_on_the_leader_is_not_reported_as_not_done() -> None:
+    answers = [ForwardResponse(503)]
+
+    async def answer(_: object) -> ForwardResponse:
+        return answers.pop()
+
+    async with listening() as pair:
+        pair.leader.forward = answer
+        assert await pair.call(b"a") == ForwardResponse(503)
+        with pytest.raises(ForwardError) as caught:
+            await pair.call(b"raises IndexError")
+        assert caught.value.outcome is Outcome.UNKNOWN
+
+
+async def test_a_call_that_arrived_in_pieces_leaves_no_timer() -> None:
+    async with listening() as pair:
+        await pair.call(bytes(1 << 20))
+        assert [each._timer for each in pair.leader._calls._streams] == [None]
 
 
 @pytest.mark.parametrize("data", [frame(3), frame(1) * 2, frame(1, b"half")[:-1], b"\0"])

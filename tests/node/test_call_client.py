@@ -14,6 +14,7 @@ from harness.servers.ports import free_ports
 from harness.waiting import until
 from rafthttp.http import ForwardResponse
 from rafthttp.http import handler as handler_module
+from rafthttp.http.call_frames import frame
 from rafthttp.http.client import IDLE_CONNECTIONS_MAX
 from rafthttp.node import call_client
 from rafthttp.raft.errors import ForwardError, Outcome
@@ -109,6 +110,25 @@ async def test_few_streams_are_kept_and_only_to_the_latest_leader() -> None:
         await pair.call(b"next")
         assert other.received == [b"next"]
         await until(lambda: not pair.accepted)
+
+
+async def test_a_call_goes_to_its_own_address_when_the_leader_changes() -> None:
+    async with listening() as pair, listening() as other:
+        slow = await pair.slow_call()
+        pair.port = other.port
+        await pair.call(b"a")
+        pair.released.set()
+        await slow
+        await pair.call(b"b")
+        assert other.received == [b"a", b"b"]
+
+
+async def test_bytes_behind_an_answer_end_the_stream() -> None:
+    async with listening() as pair:
+        slow = await pair.slow_call()
+        pair.accepted[0].write(frame(200, b"answer") + b"\0")
+        assert (await slow).body == b"answer"
+        assert pair.streams[0].is_closing
 
 
 async def test_closing_ends_the_calls_under_way() -> None:

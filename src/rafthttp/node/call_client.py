@@ -129,11 +129,12 @@ class CallClient:
                 if address == self._address:
                     self._requests_until = self._loop.time() + REQUESTS_SECONDS
             except TransportError as error:
+                # Some web servers turn every refusal of a WebSocket into a 403. Only the response
+                # to a request shows whether the member forbids the call, or was just busy.
                 cause = error.__cause__
-                if isinstance(cause, HandshakeError) and cause.status in (401, 403):
-                    return ForwardResponse(403, str(cause).encode())
-                text = f"could not forward {op}: {error}"
-                raise ForwardError(text, outcome=Outcome.DEFINITE) from error
+                if not (isinstance(cause, HandshakeError) and cause.status in (401, 403)):
+                    text = f"could not forward {op}: {error}"
+                    raise ForwardError(text, outcome=Outcome.DEFINITE) from error
             else:
                 return await self._send(stream, op, body, deadline, answer_bytes_max)
         seconds = max(deadline - self._loop.time(), 0.001)

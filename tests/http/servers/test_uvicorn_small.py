@@ -15,7 +15,7 @@ from harness.servers.endpoints import raw_connection
 from harness.servers.in_process import loopback_listener
 from harness.waiting import until
 from rafthttp.http import UvicornServer
-from rafthttp.http.servers import uvicorn_small
+from rafthttp.http.servers import accepting, uvicorn_small
 from rafthttp.http.servers.uvicorn import RaftH11Protocol
 from rafthttp.http.servers.uvicorn_httptools import RaftHttpToolsProtocol
 from rafthttp.http.servers.uvicorn_small import Response, SmallRequests
@@ -246,3 +246,11 @@ async def test_an_internal_error_is_logged_and_answered(
         client.send(put(b"fail"))
         assert (await client.rest()).startswith(b"HTTP/1.1 500")
     assert "asked to" in caplog.text
+
+
+async def test_an_answered_connection_may_be_closed_to_make_room(base: type) -> None:
+    async with served(base) as echo, raw_connection(echo.port) as client:
+        client.send(put(b"1"))
+        await client.response()
+        (protocol,) = echo.connections
+        assert protocol._client in accepting._waiting

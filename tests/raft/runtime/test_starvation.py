@@ -74,7 +74,7 @@ async def test_a_busy_loop_does_not_sleep_for_a_write_that_is_done(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The timer may run before the callback that reports the write."""
-    disk_queue = ThreadDiskQueue(cast("Any", Disk()), lambda _: None, lambda *_: None)
+    disk_queue = ThreadDiskQueue(cast("Any", Disk()), lambda _: None, lambda _seq, _error: None)
     disk_queue.submit(1, LogWrite({}))
     written = threading.Event()
     disk_queue._jobs.put(written.set)

@@ -4,11 +4,17 @@ import asyncio
 import time
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from harness.servers.call_streams import listening
-from harness.servers.endpoints import EchoReceiver, RecordingReceiver, uvicorn_server
+from harness.servers.endpoints import (
+    EchoReceiver,
+    RecordingReceiver,
+    raw_connection,
+    uvicorn_server,
+)
 from harness.servers.ports import free_ports
 from harness.servers.proxies import Kind, Proxy, Upstream
 from harness.waiting import until
@@ -65,3 +71,34 @@ async def test_no_call_fails_after_nginx_closed_an_idle_stream(
             assert (await pair.call(b"next")).body == b"next"
             assert len(pair.streams) == 2
             pair.calls.close()
+
+
+@pytest.mark.parametrize("kind", ["nginx", "haproxy"])
+async def test_the_body_of_an_upgrade_request_stays_a_body(kind: Kind, tmp_path: Path) -> None:
+    """As a request it would have no `X-Forwarded-For`, and `trust=` could admit it."""
+
+    async def application(_scope: Any, receive: Any, send: Any) -> None:
+        started.set()
+        body = (await receive())["body"]
+        headers = [(b"content-length", b"%d" % len(body))]
+        await send({"type": "http.response.start", "status": 200, "headers": headers})
+        await send({"type": "http.response.body", "body": body})
+
+    template = (TEMPLATES / ("nginx.conf" if kind == "nginx" else "haproxy.cfg")).read_text()
+    head = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: raft\r\n%b\r\n\r\n"
+    hidden = b"DELETE /raft?id=n1 HTTP/1.1\r\nHost: a\r\n\r\n"
+    started, (listen,) = asyncio.Event(), free_ports(1)
+    async with uvicorn_server(application, "httptools") as (port, _):
+        upstream = Upstream("n1", f"127.0.0.1:{listen}", f"127.0.0.1:{port}")
+        with closing(Proxy(kind, tmp_path / "proxy", template, [upstream], {"IDLE": "1h"})) as p:
+            await asyncio.to_thread(p.start)
+            for field, body in (
+                (b"Content-Length: %d" % len(hidden), hidden),
+                (b"Transfer-Encoding: chunked", b"%x\r\n%b\r\n0\r\n\r\n" % (len(hidden), hidden)),
+            ):
+                async with raw_connection(listen) as client:
+                    started.clear()
+                    client.send(head % field)
+                    await until(started.is_set)
+                    client.send(body)
+                    assert (await client.response())[2] == hidden

@@ -14,7 +14,7 @@ from rafthttp.http.handler import Handler
 from rafthttp.http.layer import Layer
 from rafthttp.http.membership import handle_change_requests
 from rafthttp.raft.transport.network import NetworkTransport
-from rafthttp.raft.types import ServerAddress, ServerID
+from rafthttp.raft.types import Server, ServerAddress, ServerID
 from rafthttp.raft.wire.records import RPCHeader
 
 
@@ -39,7 +39,9 @@ async def test_closing_the_transport_closes_the_layer_and_the_handler(kind: Serv
         header = RPCHeader(id=ServerID("n1"), address=address)
         transport.start(header, rpcs)
         handling = asyncio.create_task(handle_change_requests(rpcs, handler.requests()))
-        assert await transport.probe(address, 5.0)  # a stream through the whole of it
+        assert await transport.probe(
+            Server(ServerID("n1"), address), 5.0
+        )  # a stream through the whole of it
         async with raw_connection(port) as raw:
             raw.send(b"DELETE /raft?id=n2 HTTP/1.1\r\nHost: x\r\n\r\n")
             assert (await raw.response())[2] == b"failed to leave server n2: no leader is known\n"

@@ -18,6 +18,7 @@ from harness.servers.endpoints import (
 )
 from harness.servers.websocket_servers import served
 from harness.waiting import until
+from rafthttp.http.access import PeerInfo, Principal
 from rafthttp.http.dial import dial_tcp
 from rafthttp.http.handler import ForwardRequest, ForwardResponse, Handler
 from rafthttp.http.identity import Identity
@@ -26,9 +27,10 @@ from rafthttp.http.messages import Request, Response
 from rafthttp.http.roles import Role, role_key
 from rafthttp.http.servers.standalone import Listener
 from rafthttp.http.signatures import digest
+from rafthttp.node.leader_client import LeaderClient
 from rafthttp.raft.errors import ForwardError, MembershipError, Outcome, PeerUnreachableError
 from rafthttp.raft.transport.network import NetworkTransport
-from rafthttp.raft.types import Server, ServerAddress, ServerID
+from rafthttp.raft.types import Leader, Server, ServerAddress, ServerID
 
 SECRET = "0123456789abcdef0123456789abcdef"
 OTHER_SECRET = SECRET[::-1]
@@ -95,15 +97,27 @@ async def test_members_prove_themselves_through_every_web_server(websocket_serve
 
 
 async def test_a_member_at_anothers_address_does_not_pass_for_it(on_loop: ServerKind) -> None:
-    """Else its acknowledgements would count for both, and an acknowledged write could be lost."""
-    n3 = member("n3")
+    """Else its answers would count for both, and a stranger in between could keep the stream."""
+
+    async def note(peer: PeerInfo) -> Principal:
+        upgrades.extend(peer.headers.get_all("Upgrade"))
+        return Principal("member")
+
+    upgrades: list[str] = []
+    n3 = Handler(authorize=note, identity=Identity("n3", [SECRET]), forward=echo)
     async with on_loop.serve(n3) as port, a_layer("n1") as n1:
-        accepting = asyncio.create_task(n3.accept())
-        transport = NetworkTransport(n1)
-        address = transport.address_of(Server(ServerID("n2"), local(port)))
+        n2, transport = Leader(ServerID("n2"), local(port)), NetworkTransport(n1)
+        assert not await transport.probe(n2, 10)
         with pytest.raises(PeerUnreachableError, match="leads to n3, not to n2"):
-            await transport._dial(address, 10)
-        (await accepting).abort()
+            await transport.heartbeat(Server(n2.id, n2.address), 1, 10)
+        calls = LeaderClient(n1, transport.address_of, pending_bytes_max=100)
+        with pytest.raises(ForwardError, match="leads to n3, not to n2"):
+            await calls.read_index(n2, 10)
+        assert not upgrades
+        n3.identity = Identity("n2", [SECRET])  # n2 has its address again
+        (await n1.dial_calls(n2.address, 10, n2.id)).abort()
+        assert upgrades
+        await n3.close()
 
 
 async def test_a_stranger_gets_nothing(kind: ServerKind) -> None:

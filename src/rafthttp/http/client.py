@@ -106,6 +106,8 @@ class MemberClient:
         self._identity = identity
         self._run_ids: dict[ServerAddress, str] = {}
         """The process at each address that proved who it is; "" for a trusted host."""
+        self._server_ids: dict[ServerAddress, str] = {}
+        """The id that each of these processes proved."""
         self._asking: dict[ServerAddress, asyncio.Lock] = {}
         """Held while a member is asked who it is."""
         self._members: dict[ServerAddress, _Member] = {}
@@ -119,10 +121,12 @@ class MemberClient:
         handshake_type: type[ClientHandshake],
         query: str,
         timeout: float,
+        peer_id: ServerID | None,
     ) -> TransportStream:
         """Open a connection and upgrade it. The caller enforces the timeout, and starts the stream.
 
-        The stream's `peer_id` is the id that the member proved. A Raft stream has no `query`.
+        The handshake is signed for no other member than `peer_id`: a stranger at the address could
+        pass it on to that member, and keep the stream. A Raft stream has no `query`.
 
         Raises:
             NoCallStreamError: The query asks for a call stream, and the member has none.
@@ -130,8 +134,12 @@ class MemberClient:
             PeerUnreachableError: The member cannot be reached, or belongs to another cluster.
             OSError: The connection broke.
         """
+        if peer_id not in (None, self._server_ids.get(address, peer_id)):
+            self._run_ids.pop(address, None)  # the address may have a new owner by now
         while True:
             receiver_id = await self._receiver(address, timeout)
+            if peer_id not in (None, found := self._server_ids.get(address, peer_id)):
+                raise PeerUnreachableError(f"{address} leads to {found}, not to {peer_id}")
             try:
                 return await self._upgrade(address, receiver_id, handshake_type, query, timeout)
             except HandshakeError as refusal:
@@ -162,11 +170,12 @@ class MemberClient:
             raise
         if signature is None:
             self._run_ids[address] = ""
+            self._server_ids.pop(address, None)
             return "", b""
         if response.status != 200:
             reason = printable(response.body)
             raise _no_response(f"{address} answered {response.status}: {reason}", None)
-        self._run_ids[address] = signature.nonce
+        self._run_ids[address], self._server_ids[address] = signature.nonce, signature.server_id
         return signature.nonce, response.body
 
     async def _upgrade(

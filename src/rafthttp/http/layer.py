@@ -117,24 +117,33 @@ class Layer:
         """
         return await self._handler.accept()
 
-    async def dial(self, address: ServerAddress, timeout: float) -> Stream:
+    async def dial(
+        self, address: ServerAddress, timeout: float, peer_id: ServerID | None = None
+    ) -> Stream:
         """Open a stream to a member within `timeout` seconds: name lookup, connect, TLS, handshake.
+
+        Name the member in `peer_id`. Otherwise a stranger at the address can pass the signed
+        handshake on to any member, and keep the stream.
 
         Raises:
             PeerUnreachableError: There is no stream. The cause is a HandshakeError if the member
                 refused it.
         """
-        return await self._dial(address, "", timeout)
+        return await self._dial(address, "", timeout, peer_id)
 
-    async def dial_calls(self, address: ServerAddress, timeout: float) -> OwnStream:
+    async def dial_calls(
+        self, address: ServerAddress, timeout: float, peer_id: ServerID | None = None
+    ) -> OwnStream:
         """Open a stream for forwarded commands and reads. Otherwise like `dial`.
 
         Raises:
             NoCallStreamError: The member runs Go or an earlier version; use `forward`.
         """
-        return await self._dial(address, QUERY, timeout)
+        return await self._dial(address, QUERY, timeout, peer_id)
 
-    async def _dial(self, address: ServerAddress, query: str, timeout: float) -> OwnStream:
+    async def _dial(
+        self, address: ServerAddress, query: str, timeout: float, peer_id: ServerID | None
+    ) -> OwnStream:
         if self._closed:
             raise PeerUnreachableError("this server is shutting down")
         if not timeout > 0:
@@ -142,18 +151,20 @@ class Layer:
         try:
             with self._deadlines.after(timeout):
                 if self._carrier == "auto":
-                    return await self._dial_either(address, query, timeout)
-                return await self._dial_over(self._carrier, address, query, timeout)
+                    return await self._dial_either(address, query, timeout, peer_id)
+                return await self._dial_over(self._carrier, address, query, timeout, peer_id)
         except TimeoutError as error:
             raise PeerUnreachableError(f"{address} did not answer within {timeout:g} s") from error
         except (HandshakeError, OSError) as error:
             raise PeerUnreachableError(f"no stream to {address}: {error}") from error
 
-    async def _dial_either(self, address: ServerAddress, query: str, timeout: float) -> OwnStream:
+    async def _dial_either(
+        self, address: ServerAddress, query: str, timeout: float, peer_id: ServerID | None
+    ) -> OwnStream:
         memory = self._over_websocket
         if address in memory:
             try:
-                stream = await self._dial_over("websocket", address, query, timeout)
+                stream = await self._dial_over("websocket", address, query, timeout, peer_id)
                 memory.remember(address)
                 return stream
             except HandshakeError:
@@ -162,20 +173,25 @@ class Layer:
                 memory.forget(address)  # another web server may start at this address
                 raise
         try:
-            return await self._dial_over("raw", address, query, timeout)
+            return await self._dial_over("raw", address, query, timeout, peer_id)
         except HandshakeError as refusal:
             if not (refusal.status == 426 and WEBSOCKET in refusal.upgrade):
                 raise
-        stream = await self._dial_over("websocket", address, query, timeout)
+        stream = await self._dial_over("websocket", address, query, timeout, peer_id)
         memory.remember(address)
         return stream
 
     async def _dial_over(
-        self, carrier: str, address: ServerAddress, query: str, timeout: float
+        self,
+        carrier: str,
+        address: ServerAddress,
+        query: str,
+        timeout: float,
+        peer_id: ServerID | None,
     ) -> OwnStream:
         if carrier == "raw":
-            return await self._client.upgrade(address, ClientHandshake, query, timeout)
-        stream = await self._client.upgrade(address, WebSocketHandshake, query, timeout)
+            return await self._client.upgrade(address, ClientHandshake, query, timeout, peer_id)
+        stream = await self._client.upgrade(address, WebSocketHandshake, query, timeout, peer_id)
         return WebSocketStream(stream, is_client=True, ping_seconds=self._ping_seconds)
 
     async def close(self) -> None:

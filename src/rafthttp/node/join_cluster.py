@@ -51,7 +51,7 @@ async def join(
             which its forgotten votes and acknowledgements no longer count (S62). This function gets
             the answer. If it fails, the cluster is asked again.
     """
-    await _wait_for_own_address(layer, timeout)
+    await _wait_for_own_address(layer, server_id, timeout)
     pause, last = _JOIN_PAUSES
     while True:
         asked = members()
@@ -108,7 +108,7 @@ def _hint(error: Exception, path: str) -> str:
     return ""
 
 
-async def _wait_for_own_address(layer: Layer, timeout: float) -> None:
+async def _wait_for_own_address(layer: Layer, server_id: ServerID, timeout: float) -> None:
     """Wait until this server answers at its own address.
 
     The cluster connects to that address before it adds the server, but the port may open later.
@@ -119,7 +119,7 @@ async def _wait_for_own_address(layer: Layer, timeout: float) -> None:
     reason = ""
     while loop.time() < deadline:
         try:
-            stream = await layer.dial(layer.address, timeout)
+            stream = await layer.dial(layer.address, timeout, server_id)
         except TransportError as error:
             reason = str(error)
             if _is_refused(error):

@@ -21,7 +21,7 @@ from rafthttp.raft.errors import (
     UnknownLeaderError,
 )
 from rafthttp.raft.raft import Raft
-from rafthttp.raft.types import Index, Leader, ServerAddress, State
+from rafthttp.raft.types import Index, Leader, ServerAddress, ServerID, State
 
 _INDEX_RESPONSE_BYTES_MAX: Final = 64 << 10
 """The answer to a read has an index, or an error with its text."""
@@ -44,7 +44,12 @@ class LeaderClient:
         *,
         pending_bytes_max: int,
     ) -> None:
-        self._calls = CallClient(layer.dial_calls, layer.forward)
+        self._ids: dict[ServerAddress, ServerID] = {}
+        """By address, the member that was last called there."""
+        self._calls = CallClient(
+            lambda address, timeout: layer.dial_calls(address, timeout, self._ids[address]),
+            layer.forward,
+        )
         self._address_of = address_of
         self._found: Leader | None = None
         """The leader that `find_leader` found. What the server itself hears takes precedence."""
@@ -99,7 +104,7 @@ class LeaderClient:
         """
         body = messages.encode_read_index(timeout)
         response = await self._calls.call(
-            self._address_of(leader), messages.READ_INDEX, body, timeout, _INDEX_RESPONSE_BYTES_MAX
+            self._locate(leader), messages.READ_INDEX, body, timeout, _INDEX_RESPONSE_BYTES_MAX
         )
         return messages.decode_index(leader, messages.body_of(leader, response))
 
@@ -108,8 +113,13 @@ class LeaderClient:
         await self._forwarder.close()
         self._calls.close()
 
+    def _locate(self, leader: Leader) -> ServerAddress:
+        address = self._address_of(leader)
+        self._ids[address] = leader.id
+        return address
+
     def _send_commands(
         self, leader: Leader, body: bytes, timeout: float, response_bytes_max: int
     ) -> Awaitable[ForwardResponse]:
-        address = self._address_of(leader)
+        address = self._locate(leader)
         return self._calls.call(address, messages.APPLY, body, timeout, response_bytes_max)

@@ -158,13 +158,15 @@ class CountingLayer:
         self.accepted.append(stream)
         return stream
 
-    async def dial(self, address: ServerAddress, timeout: float) -> Stream:
+    async def dial(
+        self, address: ServerAddress, timeout: float, peer_id: ServerID | None = None
+    ) -> Stream:
         self.dials += 1
         if self.dial_gate is not None:
             await self.dial_gate.wait()
         if self.dial_error is not None:
             raise self.dial_error
-        stream = await self.inner.dial(address, timeout)
+        stream = await self.inner.dial(address, timeout, peer_id)
         self.dialed.append(stream)
         return stream
 

@@ -11,7 +11,7 @@ from harness.waiting import until
 from rafthttp.raft.errors import PeerUnreachableError, TransportError
 from rafthttp.raft.transport.inmem import InmemTransport
 from rafthttp.raft.transport.memory import InmemNetwork, MemoryStreamLayer, memory_pair
-from rafthttp.raft.types import ServerAddress
+from rafthttp.raft.types import Server, ServerAddress, ServerID
 
 
 @pytest.mark.parametrize("piece_bytes", [None, 1, 3])
@@ -146,11 +146,11 @@ async def test_a_disconnected_server_cannot_be_reached() -> None:
     network = InmemNetwork()
     one, two = InmemTransport(network, A), InmemTransport(network, B)
     assert one.local_address == "a"
-    assert await one.probe(B, 1)
+    assert await one.probe(Server(ServerID("b"), B), 1)
     network.disconnect(B)
-    assert not await one.probe(B, 1)
+    assert not await one.probe(Server(ServerID("b"), B), 1)
     network.heal()
-    assert await one.probe(B, 1)
+    assert await one.probe(Server(ServerID("b"), B), 1)
     await one.close()
     await two.close()
     await until(lambda: len(asyncio.all_tasks()) == 1)

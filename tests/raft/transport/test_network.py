@@ -136,9 +136,9 @@ async def test_identify_names_the_server_at_an_address(two_nodes: Make) -> None:
         assert await one.transport.identify(two.as_target, 5) == two.header
         seen = two.server.requests[0]
         assert seen == RequestPreVoteRequest(one.header, 0, 0, 0)
-        assert await one.transport.probe(two.layer.address, 5)
+        assert await one.transport.probe(two.as_target, 5)
         await two.transport.close()
-        assert not await one.transport.probe(two.layer.address, 5)
+        assert not await one.transport.probe(two.as_target, 5)
         with pytest.raises(PeerUnreachableError):
             await one.transport.identify(two.as_target, 5)
 

@@ -72,7 +72,7 @@ async def test_a_connection_attempt_that_hangs_ends_at_the_timeout(node_and_raw:
         node.layer.dial_gate = asyncio.Event()
         with pytest.raises(PeerUnreachableError):
             await node.transport.request_vote(raw.as_target, _vote(node.header), 0.05)
-        assert not await node.transport.probe(raw.layer.address, 0.05)
+        assert not await node.transport.probe(raw.as_target, 0.05)
         request = TimeoutNowRequest(node.header)
         with pytest.raises(PeerUnreachableError) as caught:
             await node.transport.timeout_now(raw.as_target, request, 0.05)
@@ -97,7 +97,7 @@ async def test_every_error_while_connecting_becomes_peer_unreachable(
         with pytest.raises(PeerUnreachableError, match=str(error)) as caught:
             await node.transport.request_vote(raw.as_target, _vote(node.header), 5)
         assert caught.value.__cause__ is error
-        assert not await node.transport.probe(raw.layer.address, 5)
+        assert not await node.transport.probe(raw.as_target, 5)
 
 
 async def test_a_server_accepts_connections_again_after_a_failed_accept(
@@ -231,7 +231,7 @@ async def test_close_is_idempotent_and_final(two_nodes: Make) -> None:
         await one.transport.close()
         with pytest.raises(PeerUnreachableError, match="closed"):
             await one.transport.request_vote(two.as_target, _vote(one.header), 5)
-        assert not await one.transport.probe(two.layer.address, 5)
+        assert not await one.transport.probe(two.as_target, 5)
         with pytest.raises(TransportError):
             await one.layer.accept()
 

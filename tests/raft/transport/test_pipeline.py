@@ -152,11 +152,13 @@ async def test_a_stream_that_opens_after_its_pipeline_was_closed_is_closed(
     async with node_and_raw() as (node, raw):
         dial, begun = node.layer.dial, asyncio.Event()
 
-        async def stubborn(address: ServerAddress, timeout: float) -> Stream:
+        async def stubborn(
+            address: ServerAddress, timeout: float, peer_id: ServerID | None = None
+        ) -> Stream:
             begun.set()
             with contextlib.suppress(asyncio.CancelledError):
                 await asyncio.Event().wait()
-            stream: Stream = await dial(address, timeout)
+            stream: Stream = await dial(address, timeout, peer_id)
             return stream
 
         node.layer.dial = stubborn

@@ -263,7 +263,7 @@ class Outbound:
         leader = self._owner.leader
         alive = False
         if leader is not None and leader.id == peer:
-            alive = await self._transport.probe(leader.address, self.vote_timeout)
+            alive = await self._transport.probe(leader, self.vote_timeout)
         if not self._closed:
             self._core.responses.on_leader_probe(peer, alive, self._owner.now_ns())
             self._owner.wake()

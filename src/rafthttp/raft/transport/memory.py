@@ -270,9 +270,11 @@ class MemoryStreamLayer:
             raise TransportError("the stream layer is closed")
         return stream
 
-    async def dial(self, address: ServerAddress, timeout: float) -> Stream:
+    async def dial(
+        self, address: ServerAddress, timeout: float, peer_id: ServerID | None = None
+    ) -> Stream:
         """Open a stream to a peer (`StreamLayer`)."""
-        del timeout  # nothing here waits
+        del timeout, peer_id  # nothing here waits, or proves an id
         await asyncio.sleep(0)
         if self._closed:
             raise PeerUnreachableError("the stream layer is closed")

@@ -250,10 +250,10 @@ class NetworkTransport:
         response = _response(answer, AppendEntriesResponse)
         return LogPosition(response.term, response.last_log)
 
-    async def probe(self, address: ServerAddress, timeout: float) -> bool:
+    async def probe(self, target: Server | Leader, timeout: float) -> bool:
         """Return whether a new stream can be opened (`Transport`)."""
         try:
-            stream = await self._dial_call(address, timeout)
+            stream = await self._dial_call(self.address_of(target), timeout)
         except TransportError:
             return False
         stream.abort()
@@ -329,7 +329,7 @@ class NetworkTransport:
             raise PeerUnreachableError("this transport is closed")
         try:
             async with asyncio.timeout(timeout):
-                stream = await self._layer.dial(address, timeout)
+                stream = await self._layer.dial(address, timeout, self._ids.get(address))
         except PeerUnreachableError:
             raise
         except TimeoutError as error:

@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Callable
 from typing import Final, Protocol
 
 from rafthttp.raft.transport.outbound import AppendFrame
-from rafthttp.raft.types import Server, ServerAddress, ServerID
+from rafthttp.raft.types import Leader, Server, ServerAddress, ServerID
 from rafthttp.raft.wire.records import (
     AppendEntriesRequest,
     AppendEntriesResponse,
@@ -131,8 +131,12 @@ class StreamLayer(Protocol):
         """
         ...
 
-    async def dial(self, address: ServerAddress, timeout: float) -> Stream:
+    async def dial(
+        self, address: ServerAddress, timeout: float, peer_id: ServerID | None = None
+    ) -> Stream:
         """Open a stream to a peer, with its handshake, within `timeout` seconds.
+
+        A layer whose servers prove their ids opens none to another server than `peer_id`.
 
         Raises:
             TransportError: No stream was opened in time. The cause may be a `HandshakeError`.
@@ -308,8 +312,8 @@ class Transport(Protocol):
         """
         ...
 
-    async def probe(self, address: ServerAddress, timeout: float) -> bool:
-        """Return whether a stream to `address` can be opened, and close it."""
+    async def probe(self, target: Server | Leader, timeout: float) -> bool:
+        """Return whether a stream to `target` can be opened, and close it."""
         ...
 
     def close_streams(self) -> None:

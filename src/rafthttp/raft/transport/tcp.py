@@ -14,7 +14,7 @@ from rafthttp.raft.errors import ConfigError, PeerUnreachableError, TransportErr
 from rafthttp.raft.transport.connector import Connector
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.transport.socket_stream import TransportStream, format_address
-from rafthttp.raft.types import ServerAddress
+from rafthttp.raft.types import ServerAddress, ServerID
 
 # The most streams that wait for `accept`. The transport takes each at once.
 _ACCEPTED_MAX: Final = 128
@@ -101,8 +101,11 @@ class TCPStreamLayer:
             raise TransportError("the stream layer is closed")
         return stream
 
-    async def dial(self, address: ServerAddress, timeout: float) -> Stream:
+    async def dial(
+        self, address: ServerAddress, timeout: float, peer_id: ServerID | None = None
+    ) -> Stream:
         """Open a stream to a peer (`StreamLayer`)."""
+        del peer_id  # no server proves its id here
         name, _, port = address.rpartition(":")
         host = name.strip("[]")
         options: dict[str, Any] = {}

@@ -1,4 +1,4 @@
-"""A relay in front of one server that loses replies on call streams, and those to clients."""
+"""A relay in front of one server that loses replies on call streams and to forwarded requests."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class LosingRelay:
         back = copy
         if QUERY.encode() in first.partition(b"\r\n")[0]:
             back = self._copy_call_stream
-        elif first.startswith(b"PUT /raft?op=call "):
+        elif first.startswith(b"PUT "):
             back = self._copy_replies
         await relay((reader, writer), target, back=back)
 

@@ -110,7 +110,7 @@ async def test_a_member_at_anothers_address_does_not_pass_for_it(on_loop: Server
         assert not await transport.probe(n2, 10)
         with pytest.raises(PeerUnreachableError, match="leads to n3, not to n2"):
             await transport.heartbeat(Server(n2.id, n2.address), 1, 10)
-        calls = LeaderClient(n1, transport.address_of, pending_bytes_max=100)
+        calls = LeaderClient(n1, transport.address_of, applies_once=True, pending_bytes_max=100)
         with pytest.raises(ForwardError, match="leads to n3, not to n2"):
             await calls.read_index(n2, 10)
         assert not upgrades

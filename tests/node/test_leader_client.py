@@ -1,17 +1,31 @@
-"""The errors that a member's caller gets for each HTTP status of the leader, or of a proxy."""
+"""The errors that a member's caller gets from the leader or a proxy, and when the leader stops."""
 
 from __future__ import annotations
 
-import pytest
+from contextlib import AsyncExitStack
+from typing import BinaryIO
 
+import pytest
+from starlette.applications import Starlette
+
+from harness.servers.endpoints import uvicorn_server
+from harness.servers.in_memory import in_memory
+from harness.servers.ports import free_ports
+from harness.waiting import until
 from rafthttp import (
+    FSM,
+    BytesSnapshot,
     EntryTooLargeError,
     Leader,
+    Log,
+    Node,
     Outcome,
     RaftError,
     ServerAddress,
     ServerID,
+    SessionFSM,
 )
+from rafthttp.http import ForwardRequest, ForwardResponse
 from rafthttp.node.forward_messages import ForwardRefusedError, raise_for_status
 from rafthttp.raft import ForwardError
 from rafthttp.raft.errors import UnknownLeaderError
@@ -50,3 +64,57 @@ def test_a_refusal_is_definite_only_if_the_member_says_so(status: int) -> None:
     assert caught.value.outcome is Outcome.DEFINITE
     with pytest.raises(ForwardError):
         raise_for_status(LEADER, 502, "a proxy's", nothing_done=True)
+
+
+class Counter(FSM):
+    value = 0
+
+    def apply(self, log: Log) -> int:
+        self.value += int(log.data)
+        return self.value
+
+    def snapshot(self) -> BytesSnapshot:
+        return BytesSnapshot(b"%d" % self.value)
+
+    def restore(self, source: BinaryIO) -> None:
+        self.value = int(source.read())
+
+
+@pytest.mark.parametrize("applies_once", [False, True])
+async def test_a_command_under_way_succeeds_when_plain_uvicorn_stops(applies_once: bool) -> None:
+    ports = free_ports(3)
+    addresses = [f"127.0.0.1:{port}" for port in ports]
+    nodes: list[Node] = [
+        Node(SessionFSM(Counter()) if applies_once else Counter(), **in_memory(number, addresses))
+        for number in (1, 2, 3)
+    ]
+    leader, follower, _ = nodes
+    async with AsyncExitStack() as stack:
+        (_, server), *_ = [
+            await stack.enter_async_context(
+                uvicorn_server(
+                    node.mount(Starlette()), "h11", port, ws="websockets-sansio", lifespan="on"
+                )
+            )
+            for node, port in zip(nodes, ports, strict=True)
+        ]
+        await until(lambda: len(follower.raft.get_configuration().configuration.voters) == 3)
+        assert await follower.apply(b"1") == 1
+        assert leader.handler is not None
+        answer = leader.handler.forward
+        on_stream: set[bool] = set()
+
+        async def stop_before_answering(request: ForwardRequest) -> ForwardResponse:
+            assert answer is not None
+            response = await answer(request)
+            if request.op in ("apply", "read_index"):
+                on_stream.add("Upgrade" in request.headers)
+            if request.op == "apply":
+                server.should_exit = True
+                await until(lambda: not server.servers[0].is_serving(), "uvicorn stops")
+            return response
+
+        leader.handler.forward = stop_before_answering
+        await follower.linearizable()
+        assert await follower.apply(b"1") == 2
+        assert on_stream == {applies_once}

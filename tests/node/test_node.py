@@ -194,7 +194,6 @@ async def test_concurrent_commands_share_a_request_and_so_do_reads() -> None:
         assert len(seen) == 1
         await asyncio.gather(*(nodes[1].read_index() for _ in range(100)))
         assert [request.op for request in seen] == ["apply", "read_index"]
-        assert all("Upgrade" in request.headers for request in seen), "on a call stream"
 
 
 async def test_a_leader_in_go_that_accepts_no_forwards_is_a_definite_not_leader_error() -> None:

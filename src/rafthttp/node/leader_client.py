@@ -35,6 +35,8 @@ class LeaderClient:
         address_of: returns the address at which to dial a member now.
         pending_bytes_max: how many bytes of commands may be under way before new ones are refused
             with `OverloadedError`.
+        applies_once: whether a command may be sent again. If not, requests are used instead of call
+            streams: a web server or proxy that stops finishes a request, but may cut a stream.
     """
 
     def __init__(
@@ -43,6 +45,7 @@ class LeaderClient:
         address_of: Callable[[Leader], ServerAddress],
         *,
         pending_bytes_max: int,
+        applies_once: bool,
     ) -> None:
         self._ids: dict[ServerAddress, ServerID] = {}
         """By address, the member that was last called there."""
@@ -50,6 +53,8 @@ class LeaderClient:
             lambda address, timeout: layer.dial_calls(address, timeout, self._ids[address]),
             layer.forward,
         )
+        self._layer = layer
+        self._call = self._calls.call if applies_once else self._send_request
         self._address_of = address_of
         self._found: Leader | None = None
         """The leader that `find_leader` found. What the server itself hears takes precedence."""
@@ -103,7 +108,7 @@ class LeaderClient:
             RaftError: always definite, as a read changes nothing.
         """
         body = messages.encode_read_index(timeout)
-        response = await self._calls.call(
+        response = await self._call(
             self._locate(leader), messages.READ_INDEX, body, timeout, _INDEX_RESPONSE_BYTES_MAX
         )
         return messages.decode_index(leader, messages.body_of(leader, response))
@@ -122,4 +127,11 @@ class LeaderClient:
         self, leader: Leader, body: bytes, timeout: float, response_bytes_max: int
     ) -> Awaitable[ForwardResponse]:
         address = self._locate(leader)
-        return self._calls.call(address, messages.APPLY, body, timeout, response_bytes_max)
+        return self._call(address, messages.APPLY, body, timeout, response_bytes_max)
+
+    def _send_request(
+        self, address: ServerAddress, op: str, body: bytes, timeout: float, answer_bytes_max: int
+    ) -> Awaitable[ForwardResponse]:
+        return self._layer.forward(
+            address, op, body, timeout, response_size_bytes_max=answer_bytes_max
+        )

@@ -182,7 +182,10 @@ class Runner:
             )
             on_failure.push_async_callback(transport.close)
             leader_client = LeaderClient(
-                layer, transport.address_of, pending_bytes_max=config.pending_bytes_max
+                layer,
+                transport.address_of,
+                pending_bytes_max=config.pending_bytes_max,
+                applies_once=self._state.applies_once,
             )
             raft = await Raft.start(
                 config,

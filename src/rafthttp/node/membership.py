@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import random
 import uuid
+from bisect import bisect_right
 from collections.abc import Callable, Sequence
 
 from rafthttp.http.layer import Layer
@@ -323,8 +323,9 @@ class Membership:
         servers = raft.get_configuration().configuration
         known = (self._transport.address_of(server) for server in servers if server.id != self._id)
         members = sorted({*others, *known})
-        # In another order each time: one that hangs may use up the whole time of a request.
-        return random.sample(members, len(members))
+        # Each comes first in turn: one that hangs may use up the whole time of a request.
+        first = bisect_right(members, self._asked[0]) if self._asked else 0
+        return members[first:] + members[:first]
 
     def _on_error(self, text: str) -> None:
         if text != self.error:

@@ -80,6 +80,9 @@ class _Caller(Node[Seats]):
     ) -> Any:
         return self._answer
 
+    async def _replicate(self, entry: bytes, timeout: float, key: Any, payload: Any) -> Any:
+        return self._answer
+
 
 async def _call_us(call: Callable[[], Awaitable[Any]]) -> float:
     begin = time.process_time()

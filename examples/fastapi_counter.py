@@ -12,45 +12,36 @@ Add to the counter on one member, and read it on the other:
 """
 
 import sys
-from typing import BinaryIO
 
 import uvicorn
 from fastapi import FastAPI
 
-from rafthttp import FSM, BytesSnapshot, Log, Node
+from rafthttp import Node, StateMachine, command
 from rafthttp.http import raft_protocol
 
 
-class Counter(FSM):
-    value = 0
+class Counter(StateMachine):
+    value: int = 0
 
-    def apply(self, log: Log) -> int:  # every replica applies the same commands in the same order
-        self.value += int(log.data)
+    @command  # every replica applies the same commands in the same order
+    def add(self, n: int) -> int:
+        self.value += n
         return self.value
-
-    def snapshot(self) -> BytesSnapshot:
-        return BytesSnapshot(str(self.value).encode())
-
-    def restore(self, source: BinaryIO) -> None:
-        self.value = int(source.read())
 
 
 name, address, data_dir, *members = sys.argv[1:]
-counter = Counter()
-node = Node(counter, id=name, address=address, data_dir=data_dir, members=members)
+node = Node(Counter, id=name, address=address, data_dir=data_dir, members=members)
 app = node.mount(FastAPI())  # the members' endpoint at /raft, beside your routes
 
 
 @app.post("/add/{n}")
 async def add(n: int) -> int:
-    total: int = await node.apply(str(n).encode())  # any replica can be asked
-    return total
+    return await node.call(Counter.add, n)  # any replica can be asked
 
 
 @app.get("/value")
 async def value() -> int:
-    await node.linearizable()  # the value below is up to date
-    return counter.value
+    return (await node.read()).value  # has every addition answered before
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""A job that only the leader does, without a web framework. If it fails, another member takes over.
+"""A job that one member does, without a web framework. If that member fails, another takes over.
 
 Start three members, each in a terminal of its own, with the same list at the end:
 
@@ -10,47 +10,34 @@ Start three members, each in a terminal of its own, with the same list at the en
 
 import asyncio
 import sys
-from typing import BinaryIO
 
-from rafthttp import FSM, BytesSnapshot, Log, Node
+from rafthttp import Lock, Node, StateMachine
 from rafthttp.http import Listener
 
 
-class NoState(FSM):
-    """A state machine without state, for an application that only needs a leader."""
-
-    def apply(self, log: Log) -> None:
-        """Do nothing."""
-
-    def snapshot(self) -> BytesSnapshot:
-        """Save nothing."""
-        return BytesSnapshot(b"")
-
-    def restore(self, source: BinaryIO) -> None:
-        """Restore nothing."""
+class NoState(StateMachine):
+    """A job needs no fields of the application."""
 
 
-async def job(name: str) -> None:
+name, address, data_dir, *members = sys.argv[1:]
+node = Node(NoState, id=name, address=address, data_dir=data_dir, members=members)
+
+
+@node.job(ttl=3)  # seconds until another member takes over after a crash
+async def work(lock: Lock) -> None:
     """Do what only one member may do at a time."""
-    print(f"{name} works", flush=True)
+    print(f"{name} works with the fencing token {lock.fence}", flush=True)
     await asyncio.Event().wait()
 
 
-async def main(name: str, address: str, data_dir: str, *members: str) -> None:
+async def main() -> None:
     """Run a member until it is killed."""
-    node = Node(NoState(), id=name, address=address, data_dir=data_dir, members=members)
     host, _, port = address.rpartition(":")
-    work: asyncio.Task[None] | None = None
     async with node:
         assert node.handler is not None, "a running node has a handler"
         async with Listener(node.handler, host, int(port)):
-            async for leader in node.raft.leader_changes():
-                if leader is not None and leader.id == name:
-                    work = asyncio.create_task(job(name))
-                elif work is not None:
-                    work.cancel()
-                    work = None
+            await asyncio.Event().wait()
 
 
 if __name__ == "__main__":
-    asyncio.run(main(*sys.argv[1:]))
+    asyncio.run(main())

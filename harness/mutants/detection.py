@@ -22,6 +22,8 @@ SEEDS_MAX: Final = 400
 _STATES_MAX: Final = 50_000
 # Seeds of whole servers, of two seconds each at most.
 _SERVER_SEEDS_MAX: Final = 40
+# A mutant that no longer fits the product raises these. That does not show that a checker works.
+_OUTDATED: Final = (AttributeError, NameError, TypeError)
 
 
 def caught_by_dialogue(mutant: Mutant, dialogue: str) -> bool:
@@ -34,6 +36,8 @@ def caught_by_dialogue(mutant: Mutant, dialogue: str) -> bool:
     with planted(mutant):
         try:
             return run_dialogue(dialogue) != dialogue
+        except _OUTDATED:
+            raise
         except Exception:  # noqa: BLE001 - whatever a broken core raises
             return True
 
@@ -65,6 +69,8 @@ def caught_by_link_check(mutant: Mutant) -> str | None:
     with planted(mutant):
         try:
             check()
+        except _OUTDATED:
+            raise
         except Exception as error:  # noqa: BLE001 - whatever a broken transport raises
             return repr(error)
     return None
@@ -76,6 +82,8 @@ def caught_by_simulator(mutant: Mutant, seeds: Iterable[int]) -> Failure | None:
         for seed in seeds:
             try:
                 Cluster(seed).run(EVENTS)
+            except _OUTDATED:
+                raise
             except Exception as error:  # noqa: BLE001 - whatever a broken core raises
                 return Failure(seed, f"{type(error).__name__}: {error}")
     return None

@@ -75,7 +75,6 @@ class Applier:
         # The cache has no decoded entries up to here, because they were taken before.
         self._taken: Index = 0
         self._holder = asyncio.Lock()
-        self._is_held = False
         self.ended = False
         self.batch_time = Histogram()
         self.on_applied: Callable[[Index, int], None] | None = None
@@ -99,7 +98,7 @@ class Applier:
     @property
     def waits(self) -> bool:
         """Whether the next entries wait for the disk or for a restore, which may hang."""
-        return self._task is not None or self._is_held
+        return self._task is not None or self._holder.locked()
 
     async def hold(self) -> None:
         """Apply nothing until `release`, so that the caller can use the state machine on a thread.
@@ -107,7 +106,6 @@ class Applier:
         Only one caller at a time holds the applier; others wait.
         """
         await self._holder.acquire()
-        self._is_held = True
         if self._slice is not None:
             self._slice.cancel()
             self._slice = None
@@ -121,7 +119,6 @@ class Applier:
         If the whole state was replaced, `applied` is the index at which it ends.
         """
         self._holder.release()
-        self._is_held = False
         if applied is not None:
             self.applied = self._target = applied
             self._ready, self._records = [], []
@@ -165,7 +162,7 @@ class Applier:
         now = time.perf_counter()
         ends = now + _SLICE_SECONDS
         try:
-            while self.applied < self._target and not self._is_held and not self.ended:
+            while self.applied < self._target and not self._holder.locked() and not self.ended:
                 if not self._ready and not self._take():
                     self._task = self._loop.create_task(self._read_disk())
                     return

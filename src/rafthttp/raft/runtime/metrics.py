@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
@@ -30,10 +31,7 @@ class Histogram:
 
     def observe(self, seconds: float, count: int = 1) -> None:
         """Count a duration, `count` times."""
-        bucket = 0
-        while bucket < len(BOUNDS) and seconds > BOUNDS[bucket]:
-            bucket += 1
-        self.counts[bucket] += count
+        self.counts[bisect_left(BOUNDS, seconds)] += count
         self.seconds += seconds * count
 
 

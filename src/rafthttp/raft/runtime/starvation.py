@@ -28,8 +28,8 @@ _BUSY_SHARE: Final = 0.5
 # A disk thread that starved once will starve again while the loop stays busy. So the loop sleeps at
 # this many checks in a row.
 _STARVED_CHECKS: Final = 24
-# Without progress for 20 s the disk is the cause, not the event loop. A leader waits less than that
-# (`Config.disk_timeout`, S74).
+# Without progress for 20 to 50 s the disk is the cause, not the event loop. A leader waits less
+# than that (`Config.disk_timeout`, S74).
 _CHECKS_MAX: Final = 10_000
 
 

@@ -31,7 +31,7 @@ class Kind(IntEnum):
     ONCE = 3
 
 
-_REQUEST: Final = Kind.REQUEST.value  # Python 3.11 is slow to look up the member of an enum
+REQUEST: Final = Kind.REQUEST.value  # Python 3.11 is slow to look up the member of an enum
 
 
 class SessionRequest(NamedTuple):
@@ -80,7 +80,7 @@ def numbered(request: SessionRequest, payload: bytes | None, command: bytes) -> 
     if span >= _SPAN_END:
         raise ConfigError(f"sequence {sequence} is {span} above lowest; less than 2**32 is allowed")
     b = span << 32 | _fingerprint(payload, 4)
-    return HEAD.pack(MAGIC, VERSION, _REQUEST, session, sequence, b) + command
+    return HEAD.pack(MAGIC, VERSION, REQUEST, session, sequence, b) + command
 
 
 def once(key: str | bytes, payload: bytes | None, command: bytes) -> bytes:

@@ -16,7 +16,7 @@ from rafthttp.raft.errors import (
     SessionFormatError,
 )
 from rafthttp.state.sessions.answers import FORGOTTEN
-from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES, HEAD, VERSION, Kind
+from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES, HEAD, REQUEST, VERSION, Kind
 
 _SECOND: Final = 1_000_000_000
 
@@ -49,7 +49,6 @@ KEYS_SIZE_BYTES_MAX = 64 << 20
 
 _NEVER: Final = 1 << 80
 # Python 3.11 is slow to look up the member of an enum.
-_REQUEST: Final = Kind.REQUEST.value
 _ONCE: Final = Kind.ONCE.value
 
 
@@ -152,7 +151,7 @@ class SessionTable:
             )
         if appended_at_ns != self.last_ns:
             self._advance_clock(appended_at_ns)
-        if kind == _REQUEST:
+        if kind == REQUEST:
             return self._request(key, a, a - (b >> 32), b & 0xFFFFFFFF)
         if kind == _ONCE:
             return self._once(key, b)

@@ -22,7 +22,7 @@ import uvloop
 from bench.peers.stream_end import handler_of, uvicorn_served
 from rafthttp.http import ForwardRequest, ForwardResponse, Handler, Layer, allow_everybody, dial_tcp
 from rafthttp.node.call_client import CallClient
-from rafthttp.raft.types import ServerAddress
+from rafthttp.raft.types import Leader, ServerAddress, ServerID
 
 _CARRIERS = {"raw stream": "raw", "WebSocket": "websocket", "HTTP request": "auto"}
 
@@ -40,9 +40,10 @@ async def _two_members(
     leader.forward = _echo
     leader.cluster_id = follower.cluster_id = "0" * 32
     layer = Layer("/raft", "127.0.0.1:1", follower, dial_tcp(), _CARRIERS[way])
-    calls = CallClient(layer.dial_calls, layer.forward)
+    calls = CallClient(layer, needs_receipts=True)  # as with a bare `FSM`, which costs most
     async with uvicorn_served(leader, ours=True) as port:
         address, body = ServerAddress(f"127.0.0.1:{port}"), bytes(64)
+        member = Leader(ServerID("n1"), address)
 
         async def run(count: int) -> float:
             begin = time.process_time()
@@ -50,7 +51,7 @@ async def _two_members(
                 if way == "HTTP request":
                     response = await layer.forward(address, "apply", body, 10)
                 else:
-                    response = await calls.call(address, "apply", body, 10, len(body))
+                    response = await calls.call(member, "apply", body, 10, len(body))
                 assert response.body == body
             return (time.process_time() - begin) / count * 1e6
 

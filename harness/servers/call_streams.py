@@ -10,11 +10,12 @@ from typing import Any, Final
 from harness.servers.endpoints import PATIENCE_SECONDS, ServerKind
 from harness.waiting import until
 from rafthttp.http import ForwardRequest, ForwardResponse, Handler, Layer, dial_tcp
+from rafthttp.http.call_frames import Receipt
 from rafthttp.http.carriers import OwnStream
 from rafthttp.http.identity import Identity
 from rafthttp.node.call_client import CallClient
 from rafthttp.raft.transport.protocols import Stream
-from rafthttp.raft.types import ServerAddress
+from rafthttp.raft.types import Leader, ServerAddress, ServerID
 
 SECRET: Final = "0123456789abcdef" * 2
 
@@ -24,21 +25,38 @@ def member(server_id: str, secret: str = SECRET, **options: Any) -> Handler:
     return Handler(identity=Identity(server_id, [secret]), **options)
 
 
+class _RecordingLayer(Layer):
+    def __init__(self, carrier: str) -> None:
+        super().__init__("/raft", "127.0.0.1:1", member("n2"), dial_tcp(), carrier)
+        self.streams: list[OwnStream] = []
+
+    async def dial_calls(
+        self, address: ServerAddress, timeout: float, peer_id: ServerID | None = None
+    ) -> OwnStream:
+        self.streams.append(await super().dial_calls(address, timeout, peer_id))
+        return self.streams[-1]
+
+
 class Pair:
     """The leader answers each call with its body; the call `slow` only once it is `released`.
 
     Attributes:
         received: The bodies that the leader got.
         streams: All call streams that the follower has opened.
+        receipts: Those that the leader wants to send. The test delivers them.
     """
 
-    def __init__(self, carrier: str = "auto", **options: Any) -> None:
+    def __init__(
+        self, carrier: str = "auto", *, needs_receipts: bool = False, **options: Any
+    ) -> None:
         self.leader = member("n1", forward=self._answer, **options)
-        self.layer = Layer("/raft", "127.0.0.1:1", member("n2"), dial_tcp(), carrier)
-        self.calls = CallClient(self._dial, self.layer.forward)
+        self.layer = _RecordingLayer(carrier)
+        self.calls = CallClient(self.layer, needs_receipts=needs_receipts)
+        self.receipts = asyncio.Queue[Receipt]()
+        self.leader.call_streams.send_receipt = lambda _, receipt: self.receipts.put(receipt)
         self.port = 0
         self.received: list[bytes] = []
-        self.streams: list[OwnStream] = []
+        self.streams = self.layer.streams
         self.released = asyncio.Event()
 
     @property
@@ -49,7 +67,7 @@ class Pair:
     @property
     def accepted(self) -> list[Stream]:
         """The call streams that the leader serves now."""
-        return [served._stream for served in self.leader._calls._streams]
+        return [served._stream for served in self.leader.call_streams._streams]
 
     @asynccontextmanager
     async def over(self, server: AbstractAsyncContextManager[int]) -> AsyncGenerator[Pair]:
@@ -65,10 +83,16 @@ class Pair:
                 await self.leader.close()
 
     def call(
-        self, body: bytes, timeout: float = PATIENCE_SECONDS, op: str = "apply"
+        self,
+        body: bytes,
+        timeout: float = PATIENCE_SECONDS,
+        op: str = "apply",
+        answer_bytes_max: int = 1 << 20,
     ) -> asyncio.Future[ForwardResponse]:
         """Send a call."""
-        return self.calls.call(self.address, op, body, timeout, 1 << 20)
+        return self.calls.call(
+            Leader(ServerID("n1"), self.address), op, body, timeout, answer_bytes_max
+        )
 
     async def slow_call(self) -> asyncio.Future[ForwardResponse]:
         """Send the call `slow`, and wait until the leader has it."""
@@ -78,11 +102,7 @@ class Pair:
 
     async def dial(self) -> OwnStream:
         """Open a call stream on which the test itself writes."""
-        return await self._dial(self.address, PATIENCE_SECONDS)
-
-    async def _dial(self, address: ServerAddress, timeout: float) -> OwnStream:
-        self.streams.append(await self.layer.dial_calls(address, timeout))
-        return self.streams[-1]
+        return await self.layer.dial_calls(self.address, PATIENCE_SECONDS)
 
     async def _answer(self, request: ForwardRequest) -> ForwardResponse:
         self.received.append(request.body)

@@ -11,8 +11,8 @@ import shutil
 import signal
 import socket
 import subprocess
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Generator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Literal
@@ -25,6 +25,8 @@ Kind = Literal["nginx", "haproxy"]
 
 # How long a worker that was replaced keeps its streams; they are cut at the end of it.
 _DRAIN: Final = "100ms"
+TEMPLATES: Final = Path(__file__).parents[2] / "docs" / "how-to" / "proxies"
+
 _PLACEHOLDER: Final = re.compile(r"@([A-Z]+)@")
 
 _NGINX_CONF: Final = """
@@ -172,6 +174,27 @@ class Proxy:
 
     def _last_words(self) -> str:
         return self.log.read_text("utf-8", "replace")[-2000:] if self.log.exists() else ""
+
+
+def _kind(template: str) -> Kind:
+    return "nginx" if template.startswith("nginx") else "haproxy"
+
+
+@contextmanager
+def running_proxy(
+    directory: Path, template: str, members: list[Upstream], **values: str
+) -> Generator[Proxy]:
+    """Run a proxy with a configuration of `docs/how-to/proxies`, filled in for each member."""
+    text = (TEMPLATES / template).read_text()
+    proxy = Proxy(_kind(template), directory, text, members, {"IDLE": "1h", **values})
+    try:
+        proxy.start()
+        yield proxy
+    except BaseException:
+        print(proxy.log.read_text("utf-8", "replace")[-5000:])
+        raise
+    finally:
+        proxy.close()
 
 
 class ProxiedCluster(ServeCluster):

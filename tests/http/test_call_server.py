@@ -133,10 +133,10 @@ async def test_a_call_that_fails_on_the_leader_is_not_reported_as_not_done() -> 
 async def test_a_call_that_arrived_in_pieces_leaves_no_timer() -> None:
     async with listening() as pair:
         await pair.call(bytes(1 << 20))
-        assert [each._timer for each in pair.leader._calls._streams] == [None]
+        assert [each._timer for each in pair.leader.call_streams._streams] == [None]
 
 
-@pytest.mark.parametrize("data", [frame(3), frame(1) * 2, frame(1, b"half")[:-1], b"\0"])
+@pytest.mark.parametrize("data", [frame(99), frame(1) * 2, frame(1, b"half")[:-1], b"\0"])
 async def test_anything_but_one_whole_call_ends_the_stream(data: bytes) -> None:
     async with listening() as pair:
         pair.leader.timeout = 0.02

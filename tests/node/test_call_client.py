@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import time
 from contextlib import closing
 
 import pytest
@@ -15,9 +16,12 @@ from harness.waiting import until
 from rafthttp.http import ForwardResponse
 from rafthttp.http import handler as handler_module
 from rafthttp.http.call_frames import frame
+from rafthttp.http.call_server import KEPT_ANSWER_BYTES_MAX
 from rafthttp.http.client import IDLE_CONNECTIONS_MAX
+from rafthttp.http.messages import NOTHING_DONE
 from rafthttp.node import call_client
 from rafthttp.raft.errors import ForwardError, Outcome
+from rafthttp.raft.types import Leader, ServerID
 
 
 async def outcome_of(call: asyncio.Future[ForwardResponse], text: str) -> Outcome:
@@ -64,6 +68,16 @@ async def test_a_failed_dial_is_definite() -> None:
                 assert await outcome_of(pair.call(b"a", 0.05), "could not") is Outcome.DEFINITE
 
 
+async def test_a_dial_that_hangs_ends_when_another_member_leads() -> None:
+    async with listening() as pair:
+        with socket.create_server(("127.0.0.1", 0)) as silent:
+            pair.port = silent.getsockname()[1]
+            call = pair.call(b"a")
+            await until(lambda: pair.calls._opening)
+            pair.calls.follow(Leader(ServerID("n3"), pair.address))
+            assert await outcome_of(call, "n1 leads no longer") is Outcome.DEFINITE
+
+
 async def test_a_call_whose_stream_breaks_is_unknown_and_not_sent_again() -> None:
     async with listening() as pair:
         await pair.call(b"first")
@@ -94,7 +108,7 @@ async def test_an_idle_stream_fails_no_call(fate: str, monkeypatch: pytest.Monke
 
 async def test_an_answer_that_is_too_large_ends_the_stream() -> None:
     async with listening() as pair:
-        call = pair.calls.call(pair.address, "apply", bytes(101), 30, 100)
+        call = pair.call(bytes(101), answer_bytes_max=100)
         assert await outcome_of(call, "more than 100 bytes") is Outcome.UNKNOWN
         assert (await pair.call(b"next")).body == b"next"
 
@@ -121,6 +135,15 @@ async def test_a_call_goes_to_its_own_address_when_the_leader_changes() -> None:
         await slow
         await pair.call(b"b")
         assert other.received == [b"a", b"b"]
+
+
+async def test_a_call_to_a_former_leader_takes_no_stream_of_the_present_one() -> None:
+    async with listening() as pair, listening() as other:
+        former = Leader(ServerID("n1"), other.address)
+        await pair.call(b"first")
+        # The task of such a call may begin after calls to the present leader.
+        await pair.calls._open_and_call(former, "apply", b"late", time.monotonic() + 30, 100)
+        assert (pair.received, other.received) == ([b"first"], [b"late"])
 
 
 async def test_bytes_behind_an_answer_end_the_stream() -> None:
@@ -162,3 +185,84 @@ async def test_an_earlier_version_gets_requests_and_no_frame_until_it_is_upgrade
         pair.calls._requests_until -= call_client.REQUESTS_SECONDS
         await pair.call(b"c")
         assert len(pair.streams) == 1
+
+
+async def test_a_receipt_has_the_answer_to_a_call_whose_stream_was_cut() -> None:
+    async with listening(needs_receipts=True) as pair:
+        slow = await pair.slow_call()
+        await pair.call(b"other")
+        for stream in pair.accepted:
+            stream.abort()
+        pair.calls.take_receipt(await pair.receipts.get())  # of the other stream
+        await until(lambda: pair.streams[0].is_closing)
+        assert not slow.done()
+        pair.released.set()
+        pair.calls.take_receipt(await pair.receipts.get())
+        assert await slow == ForwardResponse(200, b"slow")
+        await until(lambda: not pair.calls._streams)
+
+
+@pytest.mark.parametrize("carrier", ["raw", "websocket"])
+async def test_whenever_a_stream_is_cut_the_caller_learns_the_outcome(carrier: str) -> None:
+    statuses: set[int] = set()
+    async with listening(carrier=carrier, needs_receipts=True) as pair:
+        for iterations in range(8):
+            await pair.call(b"the answer to another call")
+            body = b"%d" % iterations
+            call = pair.call(body)
+            pair.streams[-1].pause_reading()  # the answer is lost, too
+            for _ in range(iterations):
+                await asyncio.sleep(0)
+            pair.accepted[-1].abort()
+            pair.calls.take_receipt(await pair.receipts.get())
+            answer = await call
+            if body in pair.received:
+                assert answer == ForwardResponse(200, body)
+            else:
+                assert answer.headers == NOTHING_DONE
+            statuses.add(answer.status)
+    assert statuses == {200, 503}
+
+
+async def test_a_large_answer_is_not_kept_and_no_earlier_one_takes_its_place() -> None:
+    async with listening(needs_receipts=True) as pair:
+        await pair.call(b"first")
+        pair.streams[0].pause_reading()
+        call = pair.call(bytes(KEPT_ANSWER_BYTES_MAX + 1))
+        await until(lambda: len(pair.received) == 2)
+        pair.accepted[0].abort()
+        pair.calls.take_receipt(await pair.receipts.get())
+        assert (await call).status == 502
+
+
+@pytest.mark.parametrize("end", ["time", "new leader", "close", "wrong count"])
+async def test_without_a_fitting_receipt_the_outcome_is_unknown(
+    end: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(call_client, "RECEIPT_SECONDS", 0.01 if end == "time" else 1000)
+    async with listening(needs_receipts=True) as pair:
+        slow, successor = await pair.slow_call(), Leader(ServerID("n3"), pair.address)
+        pair.calls.follow(successor)
+        assert not slow.done(), "a former leader may still answer on an open stream"
+        pair.accepted[0].abort()
+        await until(lambda: pair.streams[0].is_closing)
+        if end == "new leader":
+            pair.calls.follow(Leader(ServerID("n1"), pair.address))
+            assert not slow.done(), "the same member was elected again"
+            pair.calls.follow(successor)
+        elif end == "close":
+            pair.calls.close()
+        elif end == "wrong count":
+            pair.released.set()
+            pair.calls.take_receipt((await pair.receipts.get())._replace(calls=0))
+        assert await outcome_of(slow, "stream|shutting down") is Outcome.UNKNOWN
+        assert not pair.calls._streams
+
+
+async def test_a_read_waits_for_no_receipt(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(call_client, "RECEIPT_SECONDS", 1000)
+    async with listening(needs_receipts=True) as pair:
+        read = pair.call(b"slow", op="read_index")
+        await until(lambda: pair.received)
+        pair.accepted[0].abort()
+        await outcome_of(read, "stream")

@@ -3,21 +3,18 @@
 from __future__ import annotations
 
 from contextlib import AsyncExitStack
-from typing import BinaryIO
 
 import pytest
 from starlette.applications import Starlette
 
+from harness.memory_cluster import Recorder
 from harness.servers.endpoints import uvicorn_server
 from harness.servers.in_memory import in_memory
 from harness.servers.ports import free_ports
 from harness.waiting import until
 from rafthttp import (
-    FSM,
-    BytesSnapshot,
     EntryTooLargeError,
     Leader,
-    Log,
     Node,
     Outcome,
     RaftError,
@@ -66,26 +63,12 @@ def test_a_refusal_is_definite_only_if_the_member_says_so(status: int) -> None:
         raise_for_status(LEADER, 502, "a proxy's", nothing_done=True)
 
 
-class Counter(FSM):
-    value = 0
-
-    def apply(self, log: Log) -> int:
-        self.value += int(log.data)
-        return self.value
-
-    def snapshot(self) -> BytesSnapshot:
-        return BytesSnapshot(b"%d" % self.value)
-
-    def restore(self, source: BinaryIO) -> None:
-        self.value = int(source.read())
-
-
 @pytest.mark.parametrize("applies_once", [False, True])
 async def test_a_command_under_way_succeeds_when_plain_uvicorn_stops(applies_once: bool) -> None:
     ports = free_ports(3)
     addresses = [f"127.0.0.1:{port}" for port in ports]
     nodes: list[Node] = [
-        Node(SessionFSM(Counter()) if applies_once else Counter(), **in_memory(number, addresses))
+        Node(SessionFSM(Recorder()) if applies_once else Recorder(), **in_memory(number, addresses))
         for number in (1, 2, 3)
     ]
     leader, follower, _ = nodes
@@ -117,4 +100,4 @@ async def test_a_command_under_way_succeeds_when_plain_uvicorn_stops(applies_onc
         leader.handler.forward = stop_before_answering
         await follower.linearizable()
         assert await follower.apply(b"1") == 2
-        assert on_stream == {applies_once}
+        assert on_stream == {True}

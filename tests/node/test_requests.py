@@ -139,13 +139,25 @@ async def applied(members: list[Member]) -> list[bytes]:
 async def test_without_sessions_a_command_that_is_repeated_is_applied_twice() -> None:
     async with cluster(sessions=False) as members:
         leader, follower = members[0], members[1].node
-        leader.relay.lose(1)
+        await follower.apply(b"first")
+        leader.relay.holds = True
         with pytest.raises(RaftError) as caught:
-            await follower.apply(b"a")
+            await follower.apply(b"a", timeout=0.3)
         assert caught.value.outcome is Outcome.UNKNOWN
-        assert leader.relay.lost == 1
+        await until(lambda: b"a" in leader.fsm.commands)
+        leader.relay.holds = False
+        assert await follower.apply(b"a") == 3
+        assert await applied(members) == [b"first", b"a", b"a"]
+
+
+async def test_without_sessions_an_answer_that_is_cut_off_comes_with_the_receipt() -> None:
+    async with cluster(sessions=False) as members:
+        leader, follower = members[0], members[1].node
+        await follower.apply(b"first")
+        leader.relay.lose(1)
         assert await follower.apply(b"a") == 2
-        assert await applied(members) == [b"a", b"a"]
+        assert leader.relay.lost == 1
+        assert await applied(members) == [b"first", b"a"]
 
 
 async def test_with_sessions_a_command_whose_answer_is_lost_is_applied_once() -> None:

@@ -3,13 +3,13 @@
 Without nginx and haproxy, only `test_installed.py` is collected, and reports what is missing.
 """
 
-from collections.abc import Callable, Generator, Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from harness.servers.proxies import Kind, ProxiedCluster, Proxy, Upstream, missing_proxies
+from harness.servers.proxies import ProxiedCluster, Proxy, missing_proxies, running_proxy
 
 if missing_proxies():
     collect_ignore = [
@@ -18,30 +18,8 @@ if missing_proxies():
         if "installed" not in path.name
     ]
 
-TEMPLATES = Path(__file__).parents[2] / "docs" / "how-to" / "proxies"
 
 ClusterFactory = Callable[..., tuple[ProxiedCluster, Proxy]]
-
-
-def _kind(template: str) -> Kind:
-    return "nginx" if template.startswith("nginx") else "haproxy"
-
-
-@contextmanager
-def running_proxy(
-    directory: Path, template: str, members: list[Upstream], **values: str
-) -> Generator[Proxy]:
-    """Run a proxy with a configuration of `docs/how-to/proxies`, filled in for each member."""
-    text = (TEMPLATES / template).read_text()
-    proxy = Proxy(_kind(template), directory, text, members, {"IDLE": "1h", **values})
-    try:
-        proxy.start()
-        yield proxy
-    except BaseException:
-        print(proxy.log.read_text("utf-8", "replace")[-5000:])
-        raise
-    finally:
-        proxy.close()
 
 
 @pytest.fixture

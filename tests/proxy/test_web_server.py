@@ -16,7 +16,7 @@ from harness.servers.endpoints import (
     uvicorn_server,
 )
 from harness.servers.ports import free_ports
-from harness.servers.proxies import Kind, Proxy, Upstream
+from harness.servers.proxies import TEMPLATES, Kind, Proxy, Upstream
 from harness.waiting import until
 from rafthttp.http import allow_everybody
 from rafthttp.http.dial import dial_tcp
@@ -25,8 +25,6 @@ from rafthttp.http.layer import Layer
 from rafthttp.raft.types import ServerAddress
 
 pytestmark = pytest.mark.proxy
-
-TEMPLATES = Path(__file__).parents[2] / "docs" / "how-to" / "proxies"
 
 
 @pytest.mark.parametrize("kind", ["nginx", "haproxy"])

@@ -5,6 +5,8 @@ Then the sides take turns: one call, one answer. So an answer needs no id. Each 
 
     code (2 bytes)   size of the body (8 bytes)   body
 
+A ping with a body gives the stream a name, and asks for a `Receipt` when the stream ends (ADR 27).
+
 `node/call_client.py` sends the calls, and `call_server.py` answers them.
 """
 
@@ -12,7 +14,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable
-from typing import Final
+from typing import Final, NamedTuple
 
 from rafthttp.raft.errors import TransportError
 
@@ -20,7 +22,7 @@ QUERY: Final = "stream=calls"
 CONFIRMATION: Final = ("Raft-Stream", "calls")
 """Members in Go and of earlier versions ignore the query, and accept a Raft stream without this."""
 
-OPERATIONS: Final = ("ping", "apply", "read_index")
+OPERATIONS: Final = ("ping", "apply", "read_index", "receipt")
 """The code of a call is its position here. All other operations need a signed request."""
 
 PING: Final = OPERATIONS.index("ping")
@@ -29,6 +31,39 @@ NOT_DONE: Final = 0
 """The code of the answer to a call that may be sent again. Other answers have an HTTP status."""
 
 HEAD: Final = struct.Struct("!HQ")
+
+NAME_SIZE_BYTES: Final = 16
+"""The name of a stream is random, so no two streams of any processes have the same one."""
+
+_RECEIPT_HEAD: Final = struct.Struct(f"!{NAME_SIZE_BYTES}sQH")
+
+
+class Receipt(NamedTuple):
+    """What became of the calls on a stream that has ended. It travels on a new stream.
+
+    Attributes:
+        name: Of the stream that has ended.
+        calls: How many calls the member took from it, pings included. It will take no more.
+        code: Of the answer to the last of these calls.
+        body: Of that answer.
+    """
+
+    name: bytes
+    calls: int
+    code: int
+    body: bytes
+
+    def pack(self) -> bytes:
+        """Encode the body of the call `receipt`."""
+        return _RECEIPT_HEAD.pack(self.name, self.calls, self.code) + self.body
+
+    @classmethod
+    def unpack(cls, data: bytes) -> Receipt | None:
+        """Decode the result of `pack`; return None if it is too short."""
+        if len(data) < _RECEIPT_HEAD.size:
+            return None
+        name, calls, code = _RECEIPT_HEAD.unpack_from(data)
+        return cls(name, calls, code, data[_RECEIPT_HEAD.size :])
 
 
 class NoCallStreamError(TransportError):

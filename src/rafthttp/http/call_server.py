@@ -12,25 +12,44 @@ from collections.abc import Awaitable, Callable
 from typing import Final, TypeAlias
 
 from rafthttp.http.bodies import CallBudget
-from rafthttp.http.call_frames import NOT_DONE, OPERATIONS, PING, FrameReader, frame
+from rafthttp.http.call_frames import (
+    NAME_SIZE_BYTES,
+    NOT_DONE,
+    OPERATIONS,
+    PING,
+    FrameReader,
+    Receipt,
+    frame,
+)
 from rafthttp.http.carriers import OwnStream
 from rafthttp.http.messages import NOTHING_DONE, ForwardResponse
 from rafthttp.http.servers.answering import STOP_SECONDS
-from rafthttp.raft.errors import RequestRefusedError
+from rafthttp.raft.errors import RaftHttpError, RequestRefusedError
 from rafthttp.raft.transport.protocols import Stream
+from rafthttp.raft.types import ServerID
 
 log: Final = logging.getLogger("rafthttp.http")
 
 STREAMS_MAX: Final = 1024
 """As for Raft streams. A busy follower has nine, and at most 16 idle ones."""
 
+KEPT_ANSWER_BYTES_MAX: Final = 1 << 20
+"""A stream with a name keeps its last answer for the receipt, unless the answer is larger."""
+
+_NOT_KEPT: Final = (502, b"the stream was cut, and the answer is lost")
+
 _Answer: TypeAlias = Callable[[str, bytes], Awaitable[ForwardResponse]]
 
 
 class CallServer:
-    """The call streams that other members have opened. End it with `close`."""
+    """The call streams that other members have opened. End it with `close`.
+
+    Attributes:
+        send_receipt: Delivers a receipt to a member. Without it, no receipts are sent.
+    """
 
     def __init__(self, budget: CallBudget) -> None:
+        self.send_receipt: Callable[[ServerID, Receipt], Awaitable[None]] | None = None
         self._budget = budget
         self._streams: dict[_ServedStream, asyncio.Task[None]] = {}
 
@@ -42,11 +61,30 @@ class CallServer:
     def serve(self, stream: Stream, answer: _Answer, timeout: float) -> None:
         """Pass operation and body of each call to `answer`. It has `timeout` seconds to arrive."""
         served = _ServedStream(stream, self._budget, timeout)
-        task = self._streams[served] = asyncio.create_task(served.run(answer))
+        task = asyncio.create_task(self._run(served, answer, stream.peer_id))
+        self._streams[served] = task
         task.add_done_callback(lambda _: self._streams.pop(served))
         if isinstance(stream, OwnStream):
             stream.stop_with(served.stop)
         stream.start(served)
+
+    async def _run(self, served: _ServedStream, answer: _Answer, member: ServerID | None) -> None:
+        receipt = await served.run(answer)
+        if receipt.name and member is not None and self.send_receipt is not None:
+            try:
+                await self.send_receipt(member, receipt)
+            except RaftHttpError as error:  # usually the member has stopped
+                log.debug("could not send a receipt to %s: %s", member, error)
+
+    async def settle(self, timeout: float) -> None:
+        """End each stream once its call is answered, and wait until the receipts are sent.
+
+        A leader that stops does this first, because members stop waiting once another one leads.
+        """
+        for served in self._streams:
+            served.stop()
+        if named := [task for served, task in self._streams.items() if served.name]:
+            await asyncio.wait(named, timeout=timeout)
 
     async def close(self) -> None:
         """Close each stream once its call is answered, within `STOP_SECONDS`. Idempotent."""
@@ -75,8 +113,12 @@ class _ServedStream:
         """For the call that is arriving."""
         self._timer: asyncio.TimerHandle | None = None
         self._is_ending = False
+        self.name = b""
+        """Empty unless the member has asked for a receipt."""
+        self._calls = 0
+        self._last_answer: tuple[int, bytes] = _NOT_KEPT
 
-    async def run(self, answer: _Answer) -> None:
+    async def run(self, answer: _Answer) -> Receipt:
         """Answer calls until the stream or the server ends."""
         try:
             while call := await self._call:
@@ -94,6 +136,7 @@ class _ServedStream:
             self._is_ending = True
             self._release()
             self._stream.close()
+        return Receipt(self.name, self._calls, *self._last_answer)
 
     def stop(self) -> None:
         """Take no more calls, and give the one under way `STOP_SECONDS`."""
@@ -117,7 +160,12 @@ class _ServedStream:
         code, body, has_more = read
         if has_more or code >= len(OPERATIONS):
             self._abort("it sent something other than one call")
-        elif self._refusal is not None or code == PING:
+            return
+        self._calls += 1
+        self._last_answer = _NOT_KEPT
+        if code == PING and len(body) == NAME_SIZE_BYTES:
+            self.name = body
+        if self._refusal is not None or code == PING:
             self._write(self._refusal or ForwardResponse(200))
             self._release()
         else:
@@ -150,6 +198,8 @@ class _ServedStream:
 
     def _write(self, response: ForwardResponse) -> None:
         code = NOT_DONE if response.headers == NOTHING_DONE else response.status
+        if self.name and len(response.body) <= KEPT_ANSWER_BYTES_MAX:
+            self._last_answer = (code, response.body)
         self._stream.write(frame(code, response.body))
 
     def _abort(self, reason: str) -> None:

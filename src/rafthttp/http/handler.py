@@ -130,6 +130,7 @@ class Handler:
         first_request_at: The event loop's time at the first request, None before it.
         join_refusal: Why this server adds no others, if it does not.
         conflict: Whether a member of another cluster takes this server for one of its own.
+        call_streams: Answers the calls that other members forward on streams.
 
     Raises:
         ConfigError: A timeout is not positive, or the cluster id is not valid.
@@ -176,7 +177,7 @@ class Handler:
         self._unanswered: set[ChangeRequest] = set()
         self._deadlines = Deadlines()
         self._budgets = {role: CallBudget(forwards_max, forward_size_bytes_max) for role in Role}
-        self._calls = CallServer(self._budgets[Role.MEMBER])
+        self.call_streams = CallServer(self._budgets[Role.MEMBER])
 
     # -- for the server's owner
 
@@ -259,7 +260,7 @@ class Handler:
         self._requests.close()
         for request in list(self._unanswered):
             request.fail(ShutdownError("the server is shutting down"))
-        await self._calls.close()
+        await self.call_streams.close()
 
     # -- for web servers
 
@@ -394,14 +395,14 @@ class Handler:
     def _serve_calls(self, request: Request, principal: Principal) -> None:
         """Accept a call stream, and pass its calls to the function `forward`."""
         accept, headers = check_stream_request(request, self._ping_seconds), request.headers
-        if self._calls.is_full:
+        if self.call_streams.is_full:
             raise self._busy("too many call streams are open")
 
         def answer(op: str, body: bytes) -> Awaitable[ForwardResponse]:
             assert self.forward is not None, "checked by _dispatch"
             return self.forward(ForwardRequest(op, headers, body, principal))
 
-        self._calls.serve(self._open(request, accept, CONFIRMATION), answer, self.timeout)
+        self.call_streams.serve(self._open(request, accept, CONFIRMATION), answer, self.timeout)
 
     async def _change(self, purpose: Purpose, request: Request, fields: dict[str, str]) -> Response:
         """Wait until `handle_change_requests` has made a membership change."""

@@ -2,29 +2,35 @@
 
 A stream carries one call at a time, and is closed if its caller stops waiting. So no call waits
 behind another one, and a late answer reaches nobody. No call is sent twice.
+
+Web servers and proxies may cut a stream when they stop. A caller that cannot repeat its commands
+then learns their outcome from the leader's `Receipt`.
 """
 
 from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Awaitable, Callable
+import secrets
 from contextlib import suppress
-from typing import Final, Protocol
+from typing import Final
 
 from rafthttp.http.call_frames import (
+    NAME_SIZE_BYTES,
     NOT_DONE,
     OPERATIONS,
     FrameReader,
     NoCallStreamError,
+    Receipt,
     frame,
 )
 from rafthttp.http.carriers import OwnStream
 from rafthttp.http.client import IDLE_CONNECTIONS_MAX
+from rafthttp.http.layer import Layer
 from rafthttp.http.messages import NOTHING_DONE, ForwardResponse
 from rafthttp.raft.errors import ForwardError, HandshakeError, Outcome, TransportError
 from rafthttp.raft.runtime.timeouts import Timeouts
-from rafthttp.raft.types import ServerAddress
+from rafthttp.raft.types import Leader
 
 FRESH_SECONDS: Final = 4.0
 """A stream that was idle for longer must answer a ping before it gets a call. A firewall may have
@@ -36,83 +42,106 @@ PING_SECONDS_MAX: Final = 0.5
 REQUESTS_SECONDS: Final = 10.0
 """For how long a member without call streams gets requests. It may have been upgraded by then."""
 
-
-class _SendRequest(Protocol):
-    """`Layer.forward`."""
-
-    async def __call__(
-        self,
-        address: ServerAddress,
-        op: str,
-        body: bytes,
-        timeout: float,
-        *,
-        response_size_bytes_max: int,
-    ) -> ForwardResponse: ...
+RECEIPT_SECONDS: Final = 2.0
+"""How long commands wait for a receipt after their stream was cut. A leader that stops has one
+second to answer them, and then has to dial."""
 
 
 class CallClient:
     """The call streams that one member has opened. End it with `close`.
 
     Args:
-        dial: Opens a call stream within so many seconds.
-        send_request: Sends a call as an HTTP request, to a member that has no call streams.
+        layer: Opens the streams, and sends requests to a member that has no call streams.
+        needs_receipts: Whether commands whose stream is cut wait for a receipt.
     """
 
-    def __init__(
-        self,
-        dial: Callable[[ServerAddress, float], Awaitable[OwnStream]],
-        send_request: _SendRequest,
-    ) -> None:
+    def __init__(self, layer: Layer, *, needs_receipts: bool) -> None:
         self._loop = asyncio.get_running_loop()
         self._timeouts = Timeouts()
-        self._dial = dial
-        self._send_request = send_request
-        self._address: ServerAddress | None = None
+        self._layer = layer
+        self._needs_receipts = needs_receipts
+        self._member: Leader | None = None
         """Of the latest call. Only streams to this member are kept, as there is one leader."""
         self._idle: list[_CallStream] = []
         """The one that was used last is the last."""
         self._requests_until = -math.inf
-        self._streams: dict[_CallStream, None] = {}
+        self._streams: dict[bytes, _CallStream] = {}
+        """By name, those that are open or wait for a receipt."""
+        self._opening: dict[asyncio.Timeout, Leader] = {}
+        """`follow` lets these expire. A stopping web server may leave a dial unanswered."""
         self._is_closed = False
 
     def call(
-        self, address: ServerAddress, op: str, body: bytes, timeout: float, answer_bytes_max: int
+        self, member: Leader, op: str, body: bytes, timeout: float, answer_bytes_max: int
     ) -> asyncio.Future[ForwardResponse]:
         """Send a call once. The caller bounds how many are under way, and awaits or cancels each.
 
         The future raises `ForwardError` if there is no answer within `timeout` seconds. Its outcome
         is definite if nothing of the call was sent.
         """
-        if address != self._address:
-            self._address, self._requests_until = address, -math.inf
+        if member != self._member:
+            self._member, self._requests_until = member, -math.inf
             self._close_idle()
         now, idle = self._loop.time(), self._idle
         if idle and idle[-1].is_open and now - idle[-1].idle_since < FRESH_SECONDS:
             return self._send(idle.pop(), op, body, now + timeout, answer_bytes_max)
         return self._loop.create_task(
-            self._open_and_call(address, op, body, now + timeout, answer_bytes_max)
+            self._open_and_call(member, op, body, now + timeout, answer_bytes_max)
         )
+
+    def take_receipt(self, receipt: Receipt) -> None:
+        """End the stream that a receipt names, and answer its call."""
+        if (stream := self._streams.get(receipt.name)) is not None:
+            stream.take_receipt(receipt)
+
+    def follow(self, leader: Leader) -> None:
+        """Stop dialling others than a new leader, and stop waiting for their receipts."""
+        for opening, member in self._opening.items():
+            if member.id != leader.id and not opening.expired():
+                opening.reschedule(self._loop.time())
+        for stream in list(self._streams.values()):
+            if stream.member.id != leader.id and not stream.is_open:
+                stream.abort(f"the stream was closed, and {leader.id} leads now")
+
+    async def send_receipt(self, member: Leader, receipt: Receipt) -> None:
+        """Deliver a receipt on a new stream, so that only the proven member gets the answer in it.
+
+        Raises:
+            RaftHttpError: The member has not confirmed it.
+        """
+        deadline = self._loop.time() + RECEIPT_SECONDS
+        stream = await self._dial(member, deadline)
+        try:
+            await self._exchange(stream, "receipt", receipt.pack(), deadline, 0)
+        finally:
+            stream.abort()
 
     def close(self) -> None:
         """Close all streams; calls under way end with an unknown outcome. Idempotent."""
         self._is_closed = True
-        for stream in list(self._streams):
+        for stream in list(self._streams.values()):
             stream.abort("this server is shutting down")
 
     def _send(
         self, stream: _CallStream, op: str, body: bytes, deadline: float, answer_bytes_max: int
     ) -> asyncio.Future[ForwardResponse]:
+        """Send a call, and keep the stream for the next one."""
+        answer = self._exchange(stream, op, body, deadline, answer_bytes_max)
+        answer.add_done_callback(lambda _: self._keep(stream))
+        return answer
+
+    def _exchange(
+        self, stream: _CallStream, op: str, body: bytes, deadline: float, answer_bytes_max: int
+    ) -> asyncio.Future[ForwardResponse]:
         answer: asyncio.Future[ForwardResponse] = self._loop.create_future()
+        stream.needs_receipt = self._needs_receipts and op == "apply"
         stream.send(frame(OPERATIONS.index(op), body), answer, answer_bytes_max)
         self._timeouts.add(answer, deadline, stream.time_out)
-        if op != "ping":  # its sender needs the stream for a call
-            answer.add_done_callback(lambda _: self._keep(stream))
         return answer
 
     def _keep(self, stream: _CallStream) -> None:
         """Keep a stream whose call has ended, unless an answer may still arrive on it."""
-        is_wanted = stream.address == self._address and len(self._idle) < IDLE_CONNECTIONS_MAX
+        is_wanted = stream.member == self._member and len(self._idle) < IDLE_CONNECTIONS_MAX
         if is_wanted and stream.is_open and stream.answer is None:
             stream.idle_since = self._loop.time()
             self._idle.append(stream)
@@ -120,13 +149,13 @@ class CallClient:
             stream.abort()
 
     async def _open_and_call(
-        self, address: ServerAddress, op: str, body: bytes, deadline: float, answer_bytes_max: int
+        self, member: Leader, op: str, body: bytes, deadline: float, answer_bytes_max: int
     ) -> ForwardResponse:
-        if address != self._address or self._loop.time() >= self._requests_until:
+        if member != self._member or self._loop.time() >= self._requests_until:
             try:
-                stream = await self._ping(address, deadline) or await self._open(address, deadline)
+                stream = await self._stream_to(member, deadline)
             except NoCallStreamError:
-                if address == self._address:
+                if member == self._member:
                     self._requests_until = self._loop.time() + REQUESTS_SECONDS
             except TransportError as error:
                 # Some web servers turn every refusal of a WebSocket into a 403. Only the response
@@ -138,36 +167,61 @@ class CallClient:
             else:
                 return await self._send(stream, op, body, deadline, answer_bytes_max)
         seconds = max(deadline - self._loop.time(), 0.001)
-        return await self._send_request(
-            address, op, body, seconds, response_size_bytes_max=answer_bytes_max
+        return await self._layer.forward(
+            member.address, op, body, seconds, response_size_bytes_max=answer_bytes_max
         )
 
-    async def _ping(self, address: ServerAddress, deadline: float) -> _CallStream | None:
+    async def _stream_to(self, member: Leader, deadline: float) -> _CallStream:
+        opening = asyncio.timeout(None)
+        self._opening[opening] = member
+        try:
+            async with opening:
+                return await self._ping(member, deadline) or await self._open(member, deadline)
+        except TimeoutError:
+            raise TransportError(f"{member.id} leads no longer") from None
+        finally:
+            del self._opening[opening]
+
+    async def _ping(self, member: Leader, deadline: float) -> _CallStream | None:
         """Return a kept stream that has just answered, or None."""
-        if address != self._address or not self._idle:
+        if member != self._member or not self._idle:
             return None
-        stream, now, is_alive = self._idle.pop(), self._loop.time(), False
+        stream, now = self._idle.pop(), self._loop.time()
+        if await self._answers_ping(stream, b"", now + min(PING_SECONDS_MAX, (deadline - now) / 2)):
+            return stream
+        self._close_idle()  # they have been idle for even longer
+        return None
+
+    async def _answers_ping(self, stream: _CallStream, body: bytes, deadline: float) -> bool:
+        """Send a ping, and close the stream unless the member accepts it."""
+        is_alive = False
         try:
             with suppress(ForwardError):
                 if stream.is_open:
-                    until = now + min(PING_SECONDS_MAX, (deadline - now) / 2)
-                    answer = await self._send(stream, "ping", b"", until, 0)
+                    answer = await self._exchange(stream, "ping", body, deadline, 0)
                     is_alive = answer.status == 200 and stream.is_open
         finally:
             if not is_alive:
                 stream.abort()
-                self._close_idle()  # they have been idle for even longer
-        return stream if is_alive else None
+        return is_alive
 
-    async def _open(self, address: ServerAddress, deadline: float) -> _CallStream:
+    async def _open(self, member: Leader, deadline: float) -> _CallStream:
         # Ends before the caller's own timeout, which could not report that nothing was sent.
-        dialled = await self._dial(address, 0.9 * (deadline - self._loop.time()))
-        stream = _CallStream(dialled, address, self._streams.pop)
-        self._streams[stream] = None
+        deadline -= 0.1 * (deadline - self._loop.time())
+        stream = await self._dial(member, deadline)
+        # The name is not in the handshake, because one dial may make several of these.
+        if self._needs_receipts and not await self._answers_ping(stream, stream.name, deadline):
+            raise TransportError(f"{member.address} takes no calls on the new stream")
+        return stream
+
+    async def _dial(self, member: Leader, deadline: float) -> _CallStream:
+        seconds = deadline - self._loop.time()
+        dialled = await self._layer.dial_calls(member.address, seconds, member.id)
+        stream = _CallStream(dialled, member, self._streams)
         dialled.start(stream)
         if self._is_closed or not stream.is_open:
             stream.abort()
-            raise TransportError(f"the new stream to {address} was closed")
+            raise TransportError(f"the new stream to {member.address} was closed")
         return stream
 
     def _close_idle(self) -> None:
@@ -178,18 +232,25 @@ class CallClient:
 class _CallStream:
     """The calling end of one stream; implements `StreamReceiver`.
 
+    It is in `streams` until it is aborted.
+
     Attributes:
+        needs_receipt: Whether the latest call waits for a receipt if the stream is cut.
         answer: Of the call that was sent and is not answered yet, even if it was cancelled.
     """
 
     def __init__(
-        self, stream: OwnStream, address: ServerAddress, on_closed: Callable[[_CallStream], None]
+        self, stream: OwnStream, member: Leader, streams: dict[bytes, _CallStream]
     ) -> None:
-        self.address = address
+        self.member = member
         self.answer: asyncio.Future[ForwardResponse] | None = None
         self.idle_since = 0.0
+        self.name = secrets.token_bytes(NAME_SIZE_BYTES)
+        self.needs_receipt = False
+        self._calls = 0
         self._stream = stream
-        self._on_closed = on_closed
+        self._streams = streams
+        streams[self.name] = self
         self._reader = FrameReader()
         self._answer_bytes_max = 0
 
@@ -200,6 +261,7 @@ class _CallStream:
     def send(self, call: bytes, answer: asyncio.Future[ForwardResponse], bytes_max: int) -> None:
         assert self.answer is None, "a stream carries one call at a time"
         self.answer, self._answer_bytes_max = answer, bytes_max
+        self._calls += 1
         self._stream.write(call)
 
     def time_out(self, _: object) -> None:
@@ -207,26 +269,36 @@ class _CallStream:
 
     def abort(self, reason: str = "the stream was closed") -> None:
         self._stream.abort()
+        self._streams.pop(self.name, None)
         answer, self.answer = self.answer, None
         if answer is not None and not answer.done():
-            text = f"no answer from {self.address}: {reason}"
+            text = f"no answer from {self.member.address}: {reason}"
             answer.set_exception(ForwardError(text, outcome=Outcome.UNKNOWN))
 
+    def take_receipt(self, receipt: Receipt) -> None:
+        if receipt.calls == self._calls - 1:
+            self._answer_with(NOT_DONE, b"the stream was closed before the call arrived")
+        elif receipt.calls == self._calls and self._admit(len(receipt.body)):
+            self._answer_with(receipt.code, receipt.body)
+        self.abort()
+
     def data_received(self, data: bytes) -> None:
-        answer = self.answer
-        if answer is None:  # the member stops
+        if self.answer is None:  # the member stops
             self.abort()
         elif (read := self._reader.read(data, self._admit)) is not None:
             code, body, has_more = read
-            self.answer = None
+            self._answer_with(code, body)
             if has_more:
                 self.abort()
-            if answer.done():
-                return
-            if code == NOT_DONE:
-                answer.set_result(ForwardResponse(503, body, NOTHING_DONE))
-            else:
-                answer.set_result(ForwardResponse(code, body))
+
+    def _answer_with(self, code: int, body: bytes) -> None:
+        answer, self.answer = self.answer, None
+        if answer is None or answer.done():
+            return
+        if code == NOT_DONE:
+            answer.set_result(ForwardResponse(503, body, NOTHING_DONE))
+        else:
+            answer.set_result(ForwardResponse(code, body))
 
     def _admit(self, size_bytes: int) -> bool:
         if size_bytes > self._answer_bytes_max:
@@ -234,8 +306,12 @@ class _CallStream:
         return self.answer is not None
 
     def closed(self, error: Exception | None) -> None:
-        self.abort("the stream was closed" if error is None else f"the stream broke: {error}")
-        self._on_closed(self)
+        reason = "the stream was closed" if error is None else f"the stream broke: {error}"
+        if self.answer is not None and self.needs_receipt:
+            timer = self.answer.get_loop().call_later(RECEIPT_SECONDS, self.abort, reason)
+            self.answer.add_done_callback(lambda _: timer.cancel())
+        else:
+            self.abort(reason)
 
     def pause_writing(self) -> None:
         """Do nothing: the buffer has one call at most."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
+from rafthttp.http.call_frames import Receipt
 from rafthttp.http.layer import Layer
 from rafthttp.http.messages import ForwardResponse
 from rafthttp.node import forward_messages as messages
@@ -35,8 +36,11 @@ class LeaderClient:
         address_of: returns the address at which to dial a member now.
         pending_bytes_max: how many bytes of commands may be under way before new ones are refused
             with `OverloadedError`.
-        applies_once: whether a command may be sent again. If not, requests are used instead of call
-            streams: a web server or proxy that stops finishes a request, but may cut a stream.
+        applies_once: whether a command may be sent again. If not, a command whose stream is cut
+            waits for the leader's receipt.
+
+    Attributes:
+        calls: the streams to the leader.
     """
 
     def __init__(
@@ -47,14 +51,7 @@ class LeaderClient:
         pending_bytes_max: int,
         applies_once: bool,
     ) -> None:
-        self._ids: dict[ServerAddress, ServerID] = {}
-        """By address, the member that was last called there."""
-        self._calls = CallClient(
-            lambda address, timeout: layer.dial_calls(address, timeout, self._ids[address]),
-            layer.forward,
-        )
-        self._layer = layer
-        self._call = self._calls.call if applies_once else self._send_request
+        self.calls = CallClient(layer, needs_receipts=not applies_once)
         self._address_of = address_of
         self._found: Leader | None = None
         """The leader that `find_leader` found. What the server itself hears takes precedence."""
@@ -108,30 +105,28 @@ class LeaderClient:
             RaftError: always definite, as a read changes nothing.
         """
         body = messages.encode_read_index(timeout)
-        response = await self._call(
+        response = await self.calls.call(
             self._locate(leader), messages.READ_INDEX, body, timeout, _INDEX_RESPONSE_BYTES_MAX
         )
         return messages.decode_index(leader, messages.body_of(leader, response))
 
+    async def send_receipt(self, raft: Raft, member: ServerID, receipt: Receipt) -> None:
+        """Send a receipt to a member that has called this server, unless it was removed."""
+        server = raft.get_configuration().configuration.get(member)
+        if server is not None:
+            await self.calls.send_receipt(self._locate(Leader(member, server.address)), receipt)
+
     async def close(self) -> None:
         """End the requests under way. Idempotent."""
         await self._forwarder.close()
-        self._calls.close()
+        self.calls.close()
 
-    def _locate(self, leader: Leader) -> ServerAddress:
+    def _locate(self, leader: Leader) -> Leader:
         address = self._address_of(leader)
-        self._ids[address] = leader.id
-        return address
+        return leader if address == leader.address else Leader(leader.id, address)
 
     def _send_commands(
         self, leader: Leader, body: bytes, timeout: float, response_bytes_max: int
     ) -> Awaitable[ForwardResponse]:
-        address = self._locate(leader)
-        return self._call(address, messages.APPLY, body, timeout, response_bytes_max)
-
-    def _send_request(
-        self, address: ServerAddress, op: str, body: bytes, timeout: float, answer_bytes_max: int
-    ) -> Awaitable[ForwardResponse]:
-        return self._layer.forward(
-            address, op, body, timeout, response_size_bytes_max=answer_bytes_max
-        )
+        member = self._locate(leader)
+        return self.calls.call(member, messages.APPLY, body, timeout, response_bytes_max)

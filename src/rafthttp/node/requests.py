@@ -112,8 +112,10 @@ class Requests:
         """Wake up waiting requests whenever the leader changes. Runs until it is cancelled."""
         loop = asyncio.get_running_loop()
         async for leader in self._raft.leader_changes():
-            if leader is not None and self._session_client is not None:
-                loop.call_later(_DEPOSED_SECONDS, self._leader_client.leave_deposed, self._raft)
+            if leader is not None:
+                self._leader_client.calls.follow(leader)
+                if self._session_client is not None:
+                    loop.call_later(_DEPOSED_SECONDS, self._leader_client.leave_deposed, self._raft)
             self._leader_changed.set()
             self._leader_changed = asyncio.Event()
 

@@ -16,6 +16,7 @@ from typing import (
     Protocol,
 )
 
+from rafthttp.http.call_frames import Receipt
 from rafthttp.http.handler import ForwardHandler, ForwardRequest, ForwardResponse, Handler
 from rafthttp.http.layer import Layer
 from rafthttp.node.administration import AdministeredNode, answer_request
@@ -197,6 +198,7 @@ class Runner:
                 serving=membership.has_state and not membership.is_restoring,
             )
             on_failure.pop_all()  # from now on the server closes its stores and its transport
+        handler.call_streams.send_receipt = partial(leader_client.send_receipt, raft)
         self.running = self._parts(raft, handler, layer, transport, leader_client, membership)
         self._was_started = True
         stack.callback(self._forget_running)
@@ -222,16 +224,21 @@ class Runner:
         if typed is not None:
             clients = ClientEndpoint(node, typed.fsm, typed.calls, answer)
             answer = partial(answer_state_request, typed.fsm, clients)
-        return partial(self._answer_report, answer)
+        return partial(self._answer_member, answer)
 
-    async def _answer_report(
+    async def _answer_member(
         self,
         answer: Callable[[ForwardRequest], Awaitable[ForwardResponse]],
         request: ForwardRequest,
     ) -> ForwardResponse:
-        """Answer a member that requests a report, and pass other requests to `answer`."""
+        """Return a report or take a receipt, and pass other requests to `answer`."""
         if request.op == REPORT and self.running is not None:
             return self.running.monitor.answer()
+        if request.op == "receipt" and self.running is not None:
+            if (receipt := Receipt.unpack(request.body)) is None:
+                return ForwardResponse(400, b"the receipt is too short")
+            self.running.leader_client.calls.take_receipt(receipt)
+            return ForwardResponse(200)
         return await answer(request)
 
     def _parts(
@@ -301,4 +308,5 @@ class Runner:
         if running is not None and running.locks is not None:
             await running.locks.close(seconds)
         if seconds > 0 and running is not None:
+            await running.handler.call_streams.settle(seconds)
             await running.raft.hand_over(timeout=seconds)

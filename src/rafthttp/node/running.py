@@ -82,6 +82,7 @@ class RunningNode:
         watching_web_server = hand_over_when_web_server_stops(
             self.raft,
             self.leader_client,
+            self.handler.call_streams,
             lambda: self.handler.port or advertised_port,
             HAND_OVER_SECONDS,
             self.end_streams,

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from contextlib import closing, suppress
 from typing import Final
 
+from rafthttp.http.call_server import CallServer
 from rafthttp.http.servers.descriptors import DescriptorGuard
 from rafthttp.http.servers.listening_socket import Listening
 from rafthttp.node.leader_client import LeaderClient
@@ -39,6 +40,7 @@ socket: behind a Unix socket, or if another process serves the endpoint."""
 async def hand_over_when_web_server_stops(
     raft: Raft,
     leader_client: LeaderClient,
+    call_streams: CallServer,
     port: Callable[[], int | None],
     seconds: float,
     end_streams: Callable[[], None],
@@ -55,6 +57,7 @@ async def hand_over_when_web_server_stops(
     Args:
         raft: the consensus server.
         leader_client: finds the next leader.
+        call_streams: those of the followers, which the web server may cut.
         port: returns the port at which the web server listens, as far as is known now. Without one,
             any listening socket of this process counts.
         seconds: for one attempt to hand over. It is repeated as long as this server leads.
@@ -81,6 +84,7 @@ async def hand_over_when_web_server_stops(
             continue
         end_streams()
         if raft.state is State.LEADER:
+            await call_streams.settle(seconds)
             if not await raft.hand_over(timeout=seconds):
                 await asyncio.sleep(seconds)  # there is no other voter, or none answers
                 continue

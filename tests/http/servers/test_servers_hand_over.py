@@ -1,7 +1,7 @@
 """A leader hands over leadership when its web server stops, without waiting for open responses.
 
 The leader runs in a process on each kind of web server. It has an event stream open that never ends
-and that writes before each event. The other members run in the test, and write too.
+and that writes before each event. The other members run in the test, and write all the time.
 """
 
 from __future__ import annotations
@@ -15,33 +15,26 @@ from pathlib import Path
 
 import pytest
 
+from harness.memory_cluster import Recorder
 from harness.servers.in_memory import in_memory
 from harness.servers.ports import free_ports
 from harness.servers.table import SERVERS, uvicorn_command
 from harness.servers.web_servers import Served, served
+from harness.servers.writers import writing_without_failure
 from harness.waiting import until
-from rafthttp import FSM, BytesSnapshot, Log, Node
+from rafthttp import Node
 from rafthttp.http import Listener
 
 pytestmark = pytest.mark.process
 
 LEADER = """
 import asyncio, sys
-from rafthttp import FSM, BytesSnapshot, Node
+from rafthttp import Node
+from harness.memory_cluster import Recorder
 from harness.servers import applications
 from harness.servers.in_memory import in_memory
 
-class Counter(FSM):
-    value = 0
-    def apply(self, log):
-        self.value += int(log.data)
-        return self.value
-    def snapshot(self):
-        return BytesSnapshot(str(self.value).encode())
-    def restore(self, source):
-        self.value = int(source.read())
-
-node = Node(Counter(), **in_memory(1, ["127.0.0.1:PORT", "127.0.0.1:1"]))
+node = Node(Recorder(), **in_memory(1, ["127.0.0.1:PORT", "127.0.0.1:1"]))
 
 def run():
     return node
@@ -65,20 +58,6 @@ COMMANDS: dict[str, tuple[Callable[[int], list[str]], str]] = {
 COMMANDS["uvicorn, lame duck"] = (partial(uvicorn_command, timeout_lame_duck=1), "asgi_app")
 
 
-class Counter(FSM):
-    value = 0
-
-    def apply(self, log: Log) -> int:
-        self.value += int(log.data)
-        return self.value
-
-    def snapshot(self) -> BytesSnapshot:
-        return BytesSnapshot(str(self.value).encode())
-
-    def restore(self, source: object) -> None:
-        raise AssertionError("the log is short")
-
-
 @asynccontextmanager
 async def followers(leader: int) -> AsyncGenerator[list[Node]]:
     async with AsyncExitStack() as stack:
@@ -86,7 +65,7 @@ async def followers(leader: int) -> AsyncGenerator[list[Node]]:
         ports = free_ports(2)
         addresses = [f"127.0.0.1:{port}" for port in (leader, *ports)]
         for number, port in enumerate(ports, 2):
-            node = Node(Counter(), **in_memory(number, addresses))
+            node = Node(Recorder(), **in_memory(number, addresses))
             await stack.enter_async_context(node)
             assert node.handler is not None
             await stack.enter_async_context(Listener(node.handler, "127.0.0.1", port))
@@ -117,7 +96,7 @@ def test_a_leader_hands_over_while_its_server_waits_for_an_open_response(
             return int((await reader.readuntil(b">")).rpartition(b"<")[2][:-1])
 
         assert await event() == 1
-        async with followers(process.port) as nodes:
+        async with followers(process.port) as nodes, writing_without_failure(nodes):
             process.process.send_signal(signal.SIGTERM)
 
             def leads() -> bool:

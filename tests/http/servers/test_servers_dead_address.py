@@ -16,7 +16,7 @@ from harness.servers.served_nodes import ServedNode, served_nodes
 from harness.servers.table import SERVERS
 from harness.waiting import until
 from rafthttp.http.handshake import switching_protocols
-from rafthttp.http.websocket import switching_to_websocket
+from rafthttp.http.websocket import proof_message, switching_to_websocket
 
 pytestmark = pytest.mark.slow
 
@@ -31,6 +31,7 @@ ROWS = [
     for carrier in server.carriers
 ]
 USE_WEBSOCKET = b"HTTP/1.1 426 x\r\nUpgrade: websocket\r\nContent-Length: 0\r\n\r\n"
+FORGED = (("Signature-Input", 'raft=("@status");keyid="n2"'), ("Signature", "raft=:AAAA:"))
 LIE = b"the stranger's text"
 
 
@@ -60,10 +61,12 @@ class Stranger:
             elif self.victim is not None and head.startswith(b"GET"):
                 writer.write(await self._pass_on(head, self.victim))
             elif is_raw:
-                writer.write(switching_protocols("raft", ()))
+                writer.write(switching_protocols("raft", FORGED))
                 self.streams.append(await reader.read(1000))
             elif key := re.search(r"Sec-WebSocket-Key: (\S+)", head.decode()):
-                writer.write(switching_to_websocket(key[1], ()) + b"\x81%c" % len(LIE) + LIE)
+                proof = str(proof_message(FORGED)).encode()
+                text_message = b"\x81%c" % len(proof) + proof
+                writer.write(switching_to_websocket(key[1], FORGED) + text_message)
                 self.streams.append(await reader.read(1000))
             else:
                 writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(LIE) + LIE)

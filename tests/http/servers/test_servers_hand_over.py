@@ -108,6 +108,9 @@ def test_a_leader_hands_over_while_its_server_waits_for_an_open_response(
             async with asyncio.timeout(30):
                 while await event() <= written[-1]:
                     pass
+            # Read now: hypercorn logs a traceback of its own when its grace period is over.
+            log = process.log.read_text()
+            assert "Traceback" not in log, log
         writer.close()
 
     (port,) = free_ports(1)
@@ -115,5 +118,3 @@ def test_a_leader_hands_over_while_its_server_waits_for_an_open_response(
     with served(command, source, tmp_path, port=port) as process:
         process.connect().close()
         asyncio.run(main(process))
-        log = process.log.read_text()
-    assert "Traceback" not in log, log

@@ -240,6 +240,25 @@ async def test_a_node_joins_even_if_it_cannot_note_that(tmp_path: Path) -> None:
     await notes.end_join("c1")
 
 
+async def test_a_joining_node_asks_each_member_first_in_turn(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A member that hangs may use up the whole time of a request."""
+    asked: list[list[str]] = []
+
+    async def refuse(_layer: Layer, _id: str, members: list[str], _timeout: float) -> None:
+        asked.append(members)
+        raise MembershipError("no answer")
+
+    monkeypatch.setattr(Layer, "readmit", refuse)
+    monkeypatch.setattr("rafthttp.node.join_cluster._JOIN_PAUSES", (0.001, 0.001))
+    async with two_hosts(tmp_path) as hosts, hosts.runs(1):
+        a, b, c = sorted([hosts.addresses[0], "127.0.0.1:1", "127.0.0.1:2"])
+        async with hosts.runs(2, members=[a, b, c, hosts.addresses[1]]):
+            await until(lambda: len(asked) >= 4, "n2 has asked four times")
+    assert asked[:4] == [[a, b, c], [b, c, a], [c, a, b], [a, b, c]]
+
+
 def is_member(member: Node) -> bool:
     return member.is_member
 

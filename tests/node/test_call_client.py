@@ -13,14 +13,14 @@ from harness.servers.call_streams import SECRET, listening, member
 from harness.servers.endpoints import RecordingReceiver
 from harness.servers.ports import free_ports
 from harness.waiting import until
-from rafthttp.http import ForwardResponse
+from rafthttp.http import ForwardRequest, ForwardResponse
 from rafthttp.http import handler as handler_module
-from rafthttp.http.call_frames import frame
+from rafthttp.http.call_frames import Receipt, frame
 from rafthttp.http.call_server import KEPT_ANSWER_BYTES_MAX
 from rafthttp.http.client import IDLE_CONNECTIONS_MAX
 from rafthttp.http.messages import NOTHING_DONE
 from rafthttp.node import call_client
-from rafthttp.raft.errors import ForwardError, Outcome
+from rafthttp.raft.errors import ForwardError, Outcome, TransportError
 from rafthttp.raft.types import Leader, ServerID
 
 
@@ -68,14 +68,24 @@ async def test_a_failed_dial_is_definite() -> None:
                 assert await outcome_of(pair.call(b"a", 0.05), "could not") is Outcome.DEFINITE
 
 
-async def test_a_dial_that_hangs_ends_when_another_member_leads() -> None:
+@pytest.mark.parametrize("has_begun", [True, False])
+async def test_a_dial_that_hangs_ends_when_another_member_leads(has_begun: bool) -> None:
     async with listening() as pair:
         with socket.create_server(("127.0.0.1", 0)) as silent:
             pair.port = silent.getsockname()[1]
-            call = pair.call(b"a")
-            await until(lambda: pair.calls._opening)
+            call = pair.call(b"a", 5)
+            if has_begun:
+                await until(lambda: pair.calls._opening)
             pair.calls.follow(Leader(ServerID("n3"), pair.address))
             assert await outcome_of(call, "n1 leads no longer") is Outcome.DEFINITE
+
+
+async def test_a_dial_goes_on_when_its_member_is_elected_again() -> None:
+    async with listening() as pair:
+        call = pair.call(b"a")
+        await asyncio.sleep(0)
+        pair.calls.follow(Leader(ServerID("n1"), pair.address))
+        assert (await call).body == b"a"
 
 
 async def test_a_call_whose_stream_breaks_is_unknown_and_not_sent_again() -> None:
@@ -266,3 +276,32 @@ async def test_a_read_waits_for_no_receipt(monkeypatch: pytest.MonkeyPatch) -> N
         await until(lambda: pair.received)
         pair.accepted[0].abort()
         await outcome_of(read, "stream")
+
+
+async def test_a_call_that_arrives_after_the_count_for_the_receipt_is_not_taken() -> None:
+    async with listening(needs_receipts=True) as pair:
+        await pair.call(b"first")
+        (served,) = pair.leader.call_streams._streams
+        served.data_received(frame(1, b"late")[:-1])
+        served.stop()
+        served.data_received(b"e")
+        assert (await pair.receipts.get())[1:] == (2, 200, b"first")
+        assert pair.received == [b"first"]
+
+
+async def test_a_receipt_reaches_only_its_member_and_leaves_no_stream() -> None:
+    async with listening(needs_receipts=True) as pair:
+        receipt = Receipt(bytes(16), 1, 200, b"answer")
+        with pytest.raises(TransportError, match="leads to n1, not to n3"):
+            await pair.calls.send_receipt(Leader(ServerID("n3"), pair.address), receipt)
+
+        async def confirm(request: ForwardRequest) -> ForwardResponse:
+            pair.received.append(request.body)
+            return ForwardResponse(200)
+
+        pair.leader.forward = confirm
+        await pair.calls.send_receipt(Leader(ServerID("n1"), pair.address), receipt)
+        assert [Receipt.unpack(body) for body in pair.received] == [receipt]
+        assert not pair.calls._streams
+        await until(lambda: not pair.accepted)
+        assert pair.receipts.empty(), "members would send receipts for receipts without end"

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from contextlib import AsyncExitStack
+import asyncio
+from collections.abc import AsyncGenerator
+from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
+import uvicorn
 from starlette.applications import Starlette
 
 from harness.memory_cluster import Recorder
 from harness.servers.endpoints import uvicorn_server
 from harness.servers.in_memory import in_memory
+from harness.servers.in_process import address_of, loopback_listener
 from harness.servers.ports import free_ports
 from harness.waiting import until
 from rafthttp import (
@@ -23,6 +27,8 @@ from rafthttp import (
     SessionFSM,
 )
 from rafthttp.http import ForwardRequest, ForwardResponse
+from rafthttp.http.call_frames import Receipt
+from rafthttp.node import forwarder
 from rafthttp.node.forward_messages import ForwardRefusedError, raise_for_status
 from rafthttp.raft import ForwardError
 from rafthttp.raft.errors import UnknownLeaderError
@@ -63,8 +69,11 @@ def test_a_refusal_is_definite_only_if_the_member_says_so(status: int) -> None:
         raise_for_status(LEADER, 502, "a proxy's", nothing_done=True)
 
 
-@pytest.mark.parametrize("applies_once", [False, True])
-async def test_a_command_under_way_succeeds_when_plain_uvicorn_stops(applies_once: bool) -> None:
+@asynccontextmanager
+async def on_plain_uvicorn(
+    *, applies_once: bool = False
+) -> AsyncGenerator[tuple[Node, Node, uvicorn.Server]]:
+    """Run three nodes. Yield the leader, a follower that has written, and the leader's server."""
     ports = free_ports(3)
     addresses = [f"127.0.0.1:{port}" for port in ports]
     nodes: list[Node] = [
@@ -83,6 +92,12 @@ async def test_a_command_under_way_succeeds_when_plain_uvicorn_stops(applies_onc
         ]
         await until(lambda: len(follower.raft.get_configuration().configuration.voters) == 3)
         assert await follower.apply(b"1") == 1
+        yield leader, follower, server
+
+
+@pytest.mark.parametrize("applies_once", [False, True])
+async def test_a_command_under_way_succeeds_when_plain_uvicorn_stops(applies_once: bool) -> None:
+    async with on_plain_uvicorn(applies_once=applies_once) as (leader, follower, server):
         assert leader.handler is not None
         answer = leader.handler.forward
         on_stream: set[bool] = set()
@@ -101,3 +116,46 @@ async def test_a_command_under_way_succeeds_when_plain_uvicorn_stops(applies_onc
         await follower.linearizable()
         assert await follower.apply(b"1") == 2
         assert on_stream == {True}
+
+
+@pytest.mark.parametrize("stopping", ["node", "web server"])
+async def test_a_leader_that_stops_sends_its_receipts_before_it_hands_over(
+    stopping: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with on_plain_uvicorn() as (leader, _, server):
+        steps: list[str] = []
+
+        async def send_receipt(member: ServerID, _: Receipt) -> None:
+            await asyncio.sleep(0)
+            steps.append(f"receipt for {member}")
+
+        async def hand_over(**_: float) -> bool:
+            steps.append("hand over")
+            return False
+
+        assert leader.handler is not None
+        leader.handler.call_streams.send_receipt = send_receipt
+        monkeypatch.setattr(leader.raft, "hand_over", hand_over)
+        if stopping == "node":
+            await leader.stop()
+        else:
+            server.servers[0].close()
+        await until(lambda: "hand over" in steps)
+        assert steps[:2] == ["receipt for n2", "hand over"]
+
+
+async def test_no_command_waits_for_a_dial_to_a_former_leader(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(forwarder, "REQUESTS_MAX", 1)
+    async with on_plain_uvicorn() as (leader, follower, _):
+        client = follower._runner.check_running().leader_client
+        with loopback_listener() as silent:
+            address = ServerAddress(address_of(silent))
+            client._address_of = lambda _: address
+            dialling = asyncio.ensure_future(follower.apply(b"2", timeout=1000))
+            await until(lambda: client.calls._opening)
+            queued = asyncio.ensure_future(follower.apply(b"3", timeout=1000))
+            await leader.leadership_transfer(follower.id)
+            await until(lambda: dialling.done() and queued.done(), "both are answered", 5)
+            assert {await dialling, await queued} == {2, 3}

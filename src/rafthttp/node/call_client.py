@@ -96,9 +96,7 @@ class CallClient:
 
     def follow(self, leader: Leader) -> None:
         """Stop dialling others than a new leader, and stop waiting for their receipts."""
-        for opening, member in self._opening.items():
-            if member.id != leader.id and not opening.expired():
-                opening.reschedule(self._loop.time())
+        self._loop.call_soon(self._end_dials, leader)  # the task of a call may not have begun yet
         for stream in list(self._streams.values()):
             if stream.member.id != leader.id and not stream.is_open:
                 stream.abort(f"the stream was closed, and {leader.id} leads now")
@@ -181,6 +179,11 @@ class CallClient:
             raise TransportError(f"{member.id} leads no longer") from None
         finally:
             del self._opening[opening]
+
+    def _end_dials(self, leader: Leader) -> None:
+        for opening, member in self._opening.items():
+            if member.id != leader.id and not opening.expired():
+                opening.reschedule(self._loop.time())
 
     async def _ping(self, member: Leader, deadline: float) -> _CallStream | None:
         """Return a kept stream that has just answered, or None."""

@@ -173,19 +173,27 @@ class Forwarder:
             self._pending_bytes -= len(data)
             self._drop(queue, command)
 
+    def follow(self, leader: Leader) -> None:
+        """Fail the unsent commands for a server which `leader` has replaced. That is definite."""
+        for queue in self._queues.values():
+            if queue.leader.id == leader.id:
+                continue
+            text = f"{leader.id} leads now, and the command was not sent to {queue.leader.id}"
+            for command in queue.waiting:
+                _fail(command, DifferentLeaderError(text, leader=leader))
+            queue.waiting.clear()  # now, or they could be sent before their callers run again
+
     def leave_deposed(self, leader: Leader) -> None:
         """Fail the commands that wait for a server which `leader` has replaced.
 
         A deposed leader may be frozen or cut off, and never answer. Only for commands that may be
         sent again although their outcome is unknown.
         """
+        self.follow(leader)
         for queue in self._queues.values():
             if queue.leader.id == leader.id:
                 continue
             text = f"{leader.id} leads now, and {queue.leader.id} has not answered"
-            for command in queue.waiting:
-                _fail(command, DifferentLeaderError(text, leader=leader))
-            queue.waiting.clear()  # now, or they could be sent before their callers run again
             for request in queue.requests:
                 for command in request.commands:
                     _fail(command, ForwardError(text, outcome=Outcome.UNKNOWN, leader=leader))

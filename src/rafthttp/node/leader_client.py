@@ -74,6 +74,11 @@ class LeaderClient:
                 self._found = error.leader
             raise
 
+    def follow(self, leader: Leader) -> None:
+        """Send nothing more to others than a new leader, and stop waiting for their receipts."""
+        self._forwarder.follow(leader)
+        self.calls.follow(leader)
+
     def leave_deposed(self, raft: Raft) -> None:
         """Fail commands that wait for a former leader (`Forwarder.leave_deposed`)."""
         leader = raft.leader_with_id()

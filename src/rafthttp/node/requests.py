@@ -113,7 +113,7 @@ class Requests:
         loop = asyncio.get_running_loop()
         async for leader in self._raft.leader_changes():
             if leader is not None:
-                self._leader_client.calls.follow(leader)
+                self._leader_client.follow(leader)
                 if self._session_client is not None:
                     loop.call_later(_DEPOSED_SECONDS, self._leader_client.leave_deposed, self._raft)
             self._leader_changed.set()

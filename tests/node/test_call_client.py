@@ -69,15 +69,20 @@ async def test_a_failed_dial_is_definite() -> None:
 
 
 @pytest.mark.parametrize("has_begun", [True, False])
-async def test_a_dial_that_hangs_ends_when_another_member_leads(has_begun: bool) -> None:
+async def test_a_dial_that_hangs_ends_when_another_member_leads(
+    has_begun: bool, caplog: pytest.LogCaptureFixture
+) -> None:
     async with listening() as pair:
         with socket.create_server(("127.0.0.1", 0)) as silent:
             pair.port = silent.getsockname()[1]
             call = pair.call(b"a", 5)
             if has_begun:
                 await until(lambda: pair.calls._opening)
-            pair.calls.follow(Leader(ServerID("n3"), pair.address))
+            for successor in ("n3", "n4") if has_begun else ("n3",):
+                pair.calls.follow(Leader(ServerID(successor), pair.address))
+                await asyncio.sleep(0)
             assert await outcome_of(call, "n1 leads no longer") is Outcome.DEFINITE
+    assert "Exception in callback" not in caplog.text
 
 
 async def test_a_dial_goes_on_when_its_member_is_elected_again() -> None:
@@ -245,7 +250,7 @@ async def test_a_large_answer_is_not_kept_and_no_earlier_one_takes_its_place() -
         assert (await call).status == 502
 
 
-@pytest.mark.parametrize("end", ["time", "new leader", "close", "wrong count"])
+@pytest.mark.parametrize("end", ["time", "new leader", "close", "fewer", "more", "too large"])
 async def test_without_a_fitting_receipt_the_outcome_is_unknown(
     end: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -262,10 +267,16 @@ async def test_without_a_fitting_receipt_the_outcome_is_unknown(
             pair.calls.follow(successor)
         elif end == "close":
             pair.calls.close()
-        elif end == "wrong count":
+        elif end != "time":
             pair.released.set()
-            pair.calls.take_receipt((await pair.receipts.get())._replace(calls=0))
-        assert await outcome_of(slow, "stream|shutting down") is Outcome.UNKNOWN
+            receipt = await pair.receipts.get()
+            unfitting = {
+                "fewer": receipt._replace(calls=receipt.calls - 2),
+                "more": receipt._replace(calls=receipt.calls + 1),
+                "too large": receipt._replace(body=bytes(2 << 20)),
+            }
+            pair.calls.take_receipt(unfitting[end])
+        assert await outcome_of(slow, "stream|shutting down|more than") is Outcome.UNKNOWN
         assert not pair.calls._streams
 
 
@@ -278,15 +289,11 @@ async def test_a_read_waits_for_no_receipt(monkeypatch: pytest.MonkeyPatch) -> N
         await outcome_of(read, "stream")
 
 
-async def test_a_call_that_arrives_after_the_count_for_the_receipt_is_not_taken() -> None:
+async def test_a_leader_that_stops_does_not_wait_for_ever_for_a_command() -> None:
     async with listening(needs_receipts=True) as pair:
-        await pair.call(b"first")
-        (served,) = pair.leader.call_streams._streams
-        served.data_received(frame(1, b"late")[:-1])
-        served.stop()
-        served.data_received(b"e")
-        assert (await pair.receipts.get())[1:] == (2, 200, b"first")
-        assert pair.received == [b"first"]
+        slow = await pair.slow_call()
+        await asyncio.wait_for(pair.leader.call_streams.settle(0.01), 5)
+        slow.cancel()
 
 
 async def test_a_receipt_reaches_only_its_member_and_leaves_no_stream() -> None:

@@ -151,8 +151,11 @@ async def test_no_command_waits_for_a_dial_to_a_former_leader(
     async with on_plain_uvicorn() as (leader, follower, _):
         client = follower._runner.check_running().leader_client
         with loopback_listener() as silent:
-            address = ServerAddress(address_of(silent))
-            client._address_of = lambda _: address
+
+            def silent_address(_: Leader) -> ServerAddress:
+                return ServerAddress(address_of(silent))
+
+            client._address_of = silent_address
             dialling = asyncio.ensure_future(follower.apply(b"2", timeout=1000))
             await until(lambda: client.calls._opening)
             queued = asyncio.ensure_future(follower.apply(b"3", timeout=1000))

@@ -57,6 +57,23 @@ async def test_a_change_counts_soon_and_a_broken_file_changes_nothing(
     assert caplog.text.count("still using") == 1
 
 
+async def test_a_secret_that_kubernetes_replaces_counts_within_five_seconds(tmp_path: Path) -> None:
+    """Kubernetes changes no file. It replaces a symbolic link to the directory."""
+    for version in ("one", "two"):
+        (tmp_path / version).mkdir()
+        secret_file(tmp_path / version / "secret", version)
+    (tmp_path / "..data").symlink_to("one")
+    path = tmp_path / "secret"
+    path.symlink_to("..data/secret")
+    seen: asyncio.Queue[tuple[str, ...]] = asyncio.Queue()
+    following = asyncio.create_task(follow(path, read_lines(path), seen.put_nowait))
+    await asyncio.sleep(0)  # the task starts before the change
+    (tmp_path / "..new").symlink_to("two")
+    (tmp_path / "..new").replace(tmp_path / "..data")
+    assert await asyncio.wait_for(seen.get(), 5) == ("two",)
+    following.cancel()
+
+
 def test_programs_that_start_together_share_one_secret(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -84,3 +84,13 @@ def test_the_environment_names_the_files_of_a_node(tmp_path: Path) -> None:
         Settings().with_environment({"RAFTHTTP_TLS_CERT": files["RAFTHTTP_TLS_CERT"]})
     networks = {"RAFTHTTP_TRUST": "10.0.0.0/8, fd00::/8"}
     assert Settings().with_environment(networks).trust == ("10.0.0.0/8", "fd00::/8")
+
+
+@pytest.mark.parametrize(("mode", "warnings"), [(0o600, 0), (0o644, 1)])
+def test_a_private_key_that_others_can_read_gives_a_warning(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, mode: int, warnings: int
+) -> None:
+    files = issue(tmp_path, trustme.CA())
+    (tmp_path / "key").chmod(mode)
+    TLSFiles.from_environment(files)
+    assert caplog.text.count(f"{tmp_path / 'key'} can be read by other users") == warnings

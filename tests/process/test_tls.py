@@ -36,6 +36,7 @@ class Files:
         """A new certificate, in the same files."""
         made = self.authority.issue_cert("127.0.0.1", common_name="member")
         made.private_key_pem.write_to_path(self.key)
+        self.key.chmod(0o600)
         self.cert.write_bytes(b"".join(pem.bytes() for pem in made.cert_chain_pems))
 
     @property
@@ -101,7 +102,12 @@ def serial(node: ServeProcess, files: Files) -> str:
 def test_a_cluster_with_mutual_tls_reloads_its_certificates(
     cluster: TLSCluster, files: Files
 ) -> None:
-    leader = cluster.start_all()
+    """The members get the names of their files from the environment."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(cluster, "options", ())
+        for name, path in (("CERT", files.cert), ("KEY", files.key), ("CA", files.ca)):
+            patch.setenv(f"RAFTHTTP_TLS_{name}", str(path))
+        leader = cluster.start_all()
     follower = next(node for node in cluster.nodes if node is not leader)
     url = f"https://{follower.address}"
     put = run_cli("kv", "put", "k", "v1", "--url", url, *files.options)

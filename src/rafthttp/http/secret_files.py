@@ -34,7 +34,7 @@ def read_lines(path: Path) -> tuple[str, ...]:
         ConfigError: The file cannot be read, is too large, or has no entry.
     """
     lines, mode = _read(path)
-    _warn_if_open(path, mode)
+    warn_if_readable(path, mode)
     return lines
 
 
@@ -55,7 +55,8 @@ def _read(path: Path) -> tuple[tuple[str, ...], int]:
     return lines, stat.S_IMODE(mode)
 
 
-def _warn_if_open(path: Path, mode: int) -> None:
+def warn_if_readable(path: Path, mode: int) -> None:
+    """Log a warning if the permissions of a secret file let other users in."""
     if mode & 0o077 and os.name == "posix":  # on Windows, the mode says nothing
         _log.warning(
             "%s can be read by other users of this machine (mode %04o); `chmod 600 %s` ends that",
@@ -85,7 +86,7 @@ async def follow(
             if new != lines:
                 on_change(new)
                 lines = new
-                _warn_if_open(path, mode)
+                warn_if_readable(path, mode)
                 _log.info("%s has changed and is in use", path)
             refused = ""
         except ConfigError as error:

@@ -6,6 +6,7 @@ import asyncio
 import logging
 import ssl
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, Self
 
@@ -92,7 +93,7 @@ class TLSFiles:
 
     def _contexts(self) -> tuple[ssl.SSLContext, ssl.SSLContext | None]:
         client = self._context(ssl.Purpose.SERVER_AUTH)
-        if self.cert is None:
+        if self.cert is None or self.key is None:
             return client, None
         server = self._context(ssl.Purpose.CLIENT_AUTH)
         if self.ca is not None:
@@ -106,6 +107,9 @@ class TLSFiles:
                     f"cannot use the certificate {self.cert} with the key {self.key}:"
                     f" {_reason(error)}"
                 ) from None
+        key = Path(self.key)
+        with suppress(OSError):  # it may be replaced at this moment
+            secret_files.warn_if_readable(key, key.stat().st_mode & 0o777)
         return client, server
 
     def _context(self, purpose: ssl.Purpose) -> ssl.SSLContext:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 import socket
 from collections.abc import AsyncGenerator, Callable
@@ -20,6 +21,10 @@ from harness.waiting import until
 from rafthttp import Config, ConfigError, Node, ServerID
 from rafthttp.admin import admin_app
 from rafthttp.node import find_cluster, membership
+from rafthttp.node.formation import Stage
+from rafthttp.node.stores import Stores
+from rafthttp.raft.storage.memory import MemoryStore
+from rafthttp.raft.types import ServerAddress
 
 SECRET = "0123456789abcdef0123456789abcdef"
 
@@ -133,6 +138,35 @@ async def test_a_node_that_is_alone_in_its_list_adds_nobody(hosts: Callable[[int
             assert len(n1.raft.get_configuration().configuration.servers) == 1
     async with two.node(1) as n1, two.node(2) as n2:
         await until(lambda: is_whole([n1, n2]), "with the longer list it is added")
+
+
+async def test_a_node_that_lost_its_disk_joins_although_its_old_list_names_only_itself(
+    hosts: Callable[[int], Hosts], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Only the dials of its cluster keep it from forming another one."""
+    three = hosts(3)
+    async with three.node(2) as n2, three.node(3) as n3:
+        async with three.node(1) as n1:
+            await until(lambda: is_whole([n1, n2, n3]), "a cluster of three")
+            await n1.apply(b"one")
+        shutil.rmtree(three.disk(1))
+        monkeypatch.setattr(membership, "EMPTY_SECONDS", find_cluster.EMPTY_SECONDS)
+        async with three.node(1, members=1) as back:
+            await until(lambda: not back.joining, "it belongs to a cluster")
+            assert back.cluster_id == n2.cluster_id
+
+
+@pytest.mark.parametrize(("timeout", "seconds"), [(0.5, 3), (1, 3), (5, 15)])
+async def test_a_node_is_not_empty_before_a_cluster_without_a_leader_has_campaigned(
+    monkeypatch: pytest.MonkeyPatch, timeout: float, seconds: float
+) -> None:
+    monkeypatch.setattr(membership, "EMPTY_SECONDS", find_cluster.EMPTY_SECONDS)
+    config = Config(ServerID("n1"), heartbeat_timeout=timeout, election_timeout=timeout)
+    own = ServerAddress("127.0.0.1:1")
+    node = await membership.Membership.open(config, own, (own,), Stores(MemoryStore(), None, ""))
+    now = asyncio.get_running_loop().time()
+    assert node.introduction(now - seconds + 1).stage is Stage.STARTING
+    assert node.introduction(now - seconds).stage is Stage.EMPTY
 
 
 async def test_a_node_that_lost_its_disk_and_its_list_reports_a_conflict(

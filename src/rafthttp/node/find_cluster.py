@@ -22,8 +22,9 @@ PAUSE_SECONDS: Final = 0.25
 """Between two rounds."""
 
 EMPTY_SECONDS: Final = 3.0
-"""How long a server must have answered requests before it calls itself empty. Members dial every
-server of their configuration at least twice a second, so it has heard of its cluster by then."""
+"""How long a server must have answered requests before it calls itself empty. By then its cluster
+has dialled it: even without a leader, voters campaign within two timeouts of one second. The time
+grows with a longer election timeout."""
 
 
 async def find_cluster(

@@ -28,7 +28,7 @@ from rafthttp.raft.errors import DataDirectoryError, MembershipError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.status import LatestConfiguration
 from rafthttp.raft.transport.network import NetworkTransport
-from rafthttp.raft.types import Configuration, LogPosition, Server, ServerAddress, ServerID, State
+from rafthttp.raft.types import Configuration, LogPosition, Server, ServerAddress, State
 
 _log = logging.getLogger("rafthttp.node")
 
@@ -39,7 +39,7 @@ class Membership:
     Create it with `open`.
 
     Args:
-        server_id: The node.
+        config: The node's id and timeouts.
         address: Where the other members reach it.
         members: The addresses that all servers of the cluster are started with; none if the node
             runs alone.
@@ -57,7 +57,7 @@ class Membership:
 
     def __init__(
         self,
-        server_id: ServerID,
+        config: Config,
         address: ServerAddress,
         members: tuple[ServerAddress, ...],
         notes: Notes,
@@ -65,7 +65,8 @@ class Membership:
         has_state: bool,
         is_restoring: bool = False,
     ) -> None:
-        self._id = server_id
+        self._id = config.local_id
+        self._empty_seconds = EMPTY_SECONDS * max(1.0, config.election_timeout)
         self._address = address
         self._members = members
         self.notes = notes
@@ -121,7 +122,7 @@ class Membership:
                 " snapshots too and let the node join its cluster again"
             )
         restoring = restore is not None and len(members) > 1
-        return cls(server_id, address, members, notes, has_state=has_state, is_restoring=restoring)
+        return cls(config, address, members, notes, has_state=has_state, is_restoring=restoring)
 
     def start(
         self,
@@ -172,7 +173,7 @@ class Membership:
             answers_since: When it answered its first request, in the event loop's time.
         """
         now = asyncio.get_running_loop().time()
-        has_answered_long = answers_since is not None and now - answers_since >= EMPTY_SECONDS
+        has_answered_long = answers_since is not None and now - answers_since >= self._empty_seconds
         stage = Stage.STARTING
         if self.has_state:
             stage = Stage.MEMBER

@@ -41,7 +41,7 @@ async def add(n: int) -> int:
 
 @app.get("/value")
 async def value() -> int:
-    return (await node.read()).value  # has every addition answered before
+    return (await node.read()).value  # includes every acknowledged addition
 
 
 if __name__ == "__main__":

@@ -16,7 +16,7 @@ from rafthttp.http import Listener
 
 
 class NoState(StateMachine):
-    """A job needs no fields of the application."""
+    """An empty state: the job stores nothing."""
 
 
 name, address, data_dir, *members = sys.argv[1:]

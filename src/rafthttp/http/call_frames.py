@@ -5,7 +5,7 @@ Then the sides take turns: one call, one answer. So an answer needs no id. Each 
 
     code (2 bytes)   size of the body (8 bytes)   body
 
-A ping with a body gives the stream a name, and asks for a `Receipt` when the stream ends (ADR 27).
+A ping with a body of 16 bytes names the stream, and requests a `Receipt` at its end (ADR 27).
 
 `node/call_client.py` sends the calls, and `call_server.py` answers them.
 """
@@ -42,10 +42,10 @@ class Receipt(NamedTuple):
     """What became of the calls on a stream that has ended. It travels on a new stream.
 
     Attributes:
-        name: Of the stream that has ended.
-        calls: How many calls the member took from it, pings included. It will take no more.
-        code: Of the answer to the last of these calls.
-        body: Of that answer.
+        name: The name of the stream that has ended.
+        calls: How many calls the leader read from it, pings included. It will read no more.
+        code: The code of the answer to the last of these calls.
+        body: The body of that answer.
     """
 
     name: bytes

@@ -61,14 +61,14 @@ class CallClient:
         self._layer = layer
         self._needs_receipts = needs_receipts
         self._member: Leader | None = None
-        """Of the latest call. Only streams to this member are kept, as there is one leader."""
+        """The receiver of the latest call. Only streams to it are kept, as there is one leader."""
         self._idle: list[_CallStream] = []
         """The one that was used last is the last."""
         self._requests_until = -math.inf
         self._streams: dict[bytes, _CallStream] = {}
         """By name, those that are open or wait for a receipt."""
         self._opening: dict[asyncio.Timeout, Leader] = {}
-        """`follow` lets these expire. A stopping web server may leave a dial unanswered."""
+        """Dials and pings under way. `follow` ends them: a stopping web server may never answer."""
         self._is_closed = False
 
     def call(
@@ -212,7 +212,7 @@ class CallClient:
         # Ends before the caller's own timeout, which could not report that nothing was sent.
         deadline -= 0.1 * (deadline - self._loop.time())
         stream = await self._dial(member, deadline)
-        # The name is not in the handshake, because one dial may make several of these.
+        # The name is not in the handshake, because one dial may make several handshakes.
         if self._needs_receipts and not await self._answers_ping(stream, stream.name, deadline):
             raise TransportError(f"{member.address} takes no calls on the new stream")
         return stream

@@ -13,7 +13,7 @@ what they are (`Introduction`), again and again, and `Formation.next_step` decid
 
 *Twice* makes sure that there was one moment at which no listed server had state. *Its disk* is the
 random directory id that each data directory gets: a server that lost its disk has forgotten its
-votes, and must not adopt what it was part of before. `harness/formation.py` checks these rules.
+votes, and must not adopt what it was part of before. `harness/formation/` checks these rules.
 """
 
 from __future__ import annotations

@@ -57,7 +57,7 @@ async def hand_over_when_web_server_stops(
     Args:
         raft: the consensus server.
         leader_client: finds the next leader.
-        call_streams: those of the followers, which the web server may cut.
+        call_streams: serves the followers' call streams, which the web server may cut.
         port: returns the port at which the web server listens, as far as is known now. Without one,
             any listening socket of this process counts.
         seconds: for one attempt to hand over. It is repeated as long as this server leads.

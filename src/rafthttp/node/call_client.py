@@ -95,7 +95,7 @@ class CallClient:
             stream.take_receipt(receipt)
 
     def follow(self, leader: Leader) -> None:
-        """Stop dialling others than a new leader, and stop waiting for their receipts."""
+        """Stop dialling former leaders, and stop waiting for their receipts."""
         self._loop.call_soon(self._end_dials, leader)  # the task of a call may not have begun yet
         for stream in list(self._streams.values()):
             if stream.member.id != leader.id and not stream.is_open:

@@ -2,8 +2,8 @@
 
 Start two members, each in a terminal of its own, with the addresses of both at the end:
 
-    python examples/aiohttp_lock.py n1 127.0.0.1:8001 data/n1 127.0.0.1:8001 127.0.0.1:8002
-    python examples/aiohttp_lock.py n2 127.0.0.1:8002 data/n2 127.0.0.1:8001 127.0.0.1:8002
+    python examples/aiohttp_lock.py n1 127.0.0.1:8001 data/lock1 127.0.0.1:8001 127.0.0.1:8002
+    python examples/aiohttp_lock.py n2 127.0.0.1:8002 data/lock2 127.0.0.1:8001 127.0.0.1:8002
 
 Take a lock on one member, and release it on the other:
 

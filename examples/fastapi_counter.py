@@ -2,8 +2,8 @@
 
 Start two members, each in a terminal of its own, with the addresses of both at the end:
 
-    python examples/fastapi_counter.py n1 127.0.0.1:8001 data/n1 127.0.0.1:8001 127.0.0.1:8002
-    python examples/fastapi_counter.py n2 127.0.0.1:8002 data/n2 127.0.0.1:8001 127.0.0.1:8002
+    python examples/fastapi_counter.py n1 127.0.0.1:8001 data/count1 127.0.0.1:8001 127.0.0.1:8002
+    python examples/fastapi_counter.py n2 127.0.0.1:8002 data/count2 127.0.0.1:8001 127.0.0.1:8002
 
 Add to the counter on one member, and read it on the other:
 

@@ -3,13 +3,16 @@
 Start three members, each in a terminal of its own, with the same list at the end:
 
     MEMBERS="127.0.0.1:8001 127.0.0.1:8002 127.0.0.1:8003"
-    python examples/plain.py n1 127.0.0.1:8001 data/n1 $MEMBERS
-    python examples/plain.py n2 127.0.0.1:8002 data/n2 $MEMBERS
-    python examples/plain.py n3 127.0.0.1:8003 data/n3 $MEMBERS
+    python examples/plain.py n1 127.0.0.1:8001 data/job1 $MEMBERS
+    python examples/plain.py n2 127.0.0.1:8002 data/job2 $MEMBERS
+    python examples/plain.py n3 127.0.0.1:8003 data/job3 $MEMBERS
+
+They form a cluster in about five seconds. Then one prints that it works; end it with Ctrl-C.
 """
 
 import asyncio
 import sys
+from contextlib import suppress
 
 from rafthttp import Lock, Node, StateMachine
 from rafthttp.http import Listener
@@ -40,4 +43,5 @@ async def main() -> None:
 
 
 if __name__ == "__main__":
-    asyncio.run(main())
+    with suppress(KeyboardInterrupt):
+        asyncio.run(main())

@@ -292,7 +292,7 @@ async def test_a_read_waits_for_no_receipt(monkeypatch: pytest.MonkeyPatch) -> N
 async def test_a_leader_that_stops_does_not_wait_for_ever_for_a_command() -> None:
     async with listening(needs_receipts=True) as pair:
         slow = await pair.slow_call()
-        await asyncio.wait_for(pair.leader.call_streams.settle(0.01), 5)
+        await asyncio.wait_for(pair.leader.call_streams.settle(0.01, lambda _: False), 5)
         slow.cancel()
 
 

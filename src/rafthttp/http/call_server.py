@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Final, TypeAlias
 
 from rafthttp.http.bodies import CallBudget
@@ -36,6 +37,8 @@ STREAMS_MAX: Final = 1024
 KEPT_ANSWER_BYTES_MAX: Final = 1 << 20
 """A stream with a name keeps its last answer for the receipt, unless the answer is larger."""
 
+_SILENCE_CHECK_SECONDS: Final = 0.05
+
 _NOT_KEPT: Final = (502, b"the stream was cut, and the answer is lost")
 
 _Answer: TypeAlias = Callable[[str, bytes], Awaitable[ForwardResponse]]
@@ -61,37 +64,45 @@ class CallServer:
     def serve(self, stream: Stream, answer: _Answer, timeout: float) -> None:
         """Pass operation and body of each call to `answer`. It has `timeout` seconds to arrive."""
         served = _ServedStream(stream, self._budget, timeout)
-        task = asyncio.create_task(self._run(served, answer, stream.peer_id))
+        task = asyncio.create_task(self._run(served, answer))
         self._streams[served] = task
         task.add_done_callback(lambda _: self._streams.pop(served))
         if isinstance(stream, OwnStream):
             stream.stop_with(served.stop)
         stream.start(served)
 
-    async def _run(self, served: _ServedStream, answer: _Answer, member: ServerID | None) -> None:
-        receipt = await served.run(answer)
+    async def _run(self, served: _ServedStream, answer: _Answer) -> None:
+        receipt, member = await served.run(answer), served.member
         if receipt.name and member is not None and self.send_receipt is not None:
             try:
                 await self.send_receipt(member, receipt)
             except RaftHttpError as error:  # usually the member has stopped
                 log.debug("could not send a receipt to %s: %s", member, error)
 
-    async def settle(self, timeout: float) -> None:
+    async def settle(self, timeout: float, is_silent: Callable[[ServerID], bool]) -> None:
         """End each stream once its call is answered, and wait until the receipts are sent.
 
         A leader that stops does this first, because members stop waiting once another one leads.
+        All writes pause meanwhile, so it does not wait for a silent member, nor does `close` later.
         """
         for served in self._streams:
             served.stop()
-        if named := [task for served, task in self._streams.items() if served.name]:
-            await asyncio.wait(named, timeout=timeout)
+        named = {served: task for served, task in self._streams.items() if served.name}
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout):
+                for served, task in named.items():
+                    while served.is_awaited and not task.done():
+                        if served.member is not None and is_silent(served.member):
+                            served.is_awaited = False
+                        else:
+                            await asyncio.wait([task], timeout=_SILENCE_CHECK_SECONDS)
 
     async def close(self) -> None:
         """Close each stream once its call is answered, within `STOP_SECONDS`. Idempotent."""
         for served in self._streams:
             served.stop()
-        if self._streams:
-            await asyncio.wait(self._streams.values(), timeout=STOP_SECONDS)
+        if awaited := [task for served, task in self._streams.items() if served.is_awaited]:
+            await asyncio.wait(awaited, timeout=STOP_SECONDS)
         for task in self._streams.values():
             task.cancel()
         await asyncio.gather(*self._streams.values(), return_exceptions=True)
@@ -113,6 +124,9 @@ class _ServedStream:
         """For the call that is arriving."""
         self._timer: asyncio.TimerHandle | None = None
         self._is_ending = False
+        self.member = stream.peer_id
+        self.is_awaited = True
+        """Whether a server that stops waits for its call and its receipt."""
         self.name = b""
         """Empty unless the member has asked for a receipt."""
         self._calls = 0

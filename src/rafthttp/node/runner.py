@@ -41,6 +41,7 @@ from rafthttp.node.requests import Requests
 from rafthttp.node.running import RunningNode
 from rafthttp.node.settings import NO_ADDRESS, Settings
 from rafthttp.node.stores import Stores, open_stores
+from rafthttp.node.web_server_stop import settle_calls
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ShutdownError
 from rafthttp.raft.raft import Raft
@@ -308,5 +309,5 @@ class Runner:
         if running is not None and running.locks is not None:
             await running.locks.close(seconds)
         if seconds > 0 and running is not None:
-            await running.handler.call_streams.settle(seconds)
+            await settle_calls(running.raft, running.handler.call_streams, seconds)
             await running.raft.hand_over(timeout=seconds)

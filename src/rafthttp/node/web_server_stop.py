@@ -17,7 +17,7 @@ from rafthttp.http.servers.descriptors import DescriptorGuard
 from rafthttp.http.servers.listening_socket import Listening
 from rafthttp.node.leader_client import LeaderClient
 from rafthttp.raft.raft import Raft
-from rafthttp.raft.types import State
+from rafthttp.raft.types import ServerID, State
 
 _log = logging.getLogger("rafthttp.node")
 
@@ -84,7 +84,7 @@ async def hand_over_when_web_server_stops(
             continue
         end_streams()
         if raft.state is State.LEADER:
-            await call_streams.settle(seconds)
+            await settle_calls(raft, call_streams, seconds)
             if not await raft.hand_over(timeout=seconds):
                 await asyncio.sleep(seconds)  # there is no other voter, or none answers
                 continue
@@ -95,6 +95,19 @@ async def hand_over_when_web_server_stops(
         if raft.leader_with_id() is None:
             await leader_client.find_leader(raft, seconds)
         await asyncio.sleep(_STOPPED_CHECK_SECONDS)
+
+
+async def settle_calls(raft: Raft, call_streams: CallServer, seconds: float) -> None:
+    """Finish the calls of the members that still answer heartbeats, within so many seconds."""
+    loop = asyncio.get_running_loop()
+
+    def is_silent(member: ServerID) -> bool:
+        progress = raft.peer_progress(member)
+        if progress is None:
+            return False
+        return loop.time() - progress.contact > raft.reloadable_config().heartbeat_timeout / 2
+
+    await call_streams.settle(seconds, is_silent)
 
 
 async def _guard_while_open(listening: Listening, port: Callable[[], int | None]) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import signal
+import socket
 from collections.abc import AsyncGenerator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
@@ -21,9 +22,10 @@ from harness.servers.ports import free_ports
 from harness.servers.table import SERVERS, uvicorn_command
 from harness.servers.web_servers import Served, served
 from harness.servers.writers import writing_without_failure
-from harness.waiting import until
+from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import Node
-from rafthttp.http import Listener
+from rafthttp.http import Listener, call_server
+from rafthttp.node import call_client
 
 pytestmark = pytest.mark.process
 
@@ -118,3 +120,28 @@ def test_a_leader_hands_over_while_its_server_waits_for_an_open_response(
     with served(command, source, tmp_path, port=port) as process:
         process.connect().close()
         asyncio.run(main(process))
+
+
+@pytest.mark.slow
+async def test_a_leader_that_stops_does_not_wait_for_a_frozen_follower(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    too_long = 2 * TIMEOUT_SECONDS
+    monkeypatch.setattr(call_client, "RECEIPT_SECONDS", too_long)
+    monkeypatch.setattr(call_server, "STOP_SECONDS", too_long)
+    ports = free_ports(4)
+    addresses = [f"127.0.0.1:{port}" for port in ports]
+    nodes = [Node(Recorder(), **in_memory(number, addresses)) for number in range(1, 5)]
+    async with AsyncExitStack() as stack, AsyncExitStack() as last_listener:
+        for node, port, owner in zip(nodes, ports, [stack] * 3 + [last_listener], strict=True):
+            await stack.enter_async_context(node)
+            assert node.handler is not None
+            await owner.enter_async_context(Listener(node.handler, "127.0.0.1", port))
+        await until(lambda: len(nodes[-1].raft.get_configuration().configuration.voters) == 4)
+        await nodes[-1].apply(b"opens a call stream")
+        await nodes[-1].raft.shutdown()
+        await last_listener.aclose()
+        with socket.create_server(("127.0.0.1", ports[-1])):  # accepts, and never answers
+            stopping = asyncio.create_task(nodes[0].stop(hand_over=too_long))
+            await until(stopping.done, "the leader stops")
+            await stopping

@@ -17,7 +17,7 @@ from harness.waiting import until
 from rafthttp.http import ForwardResponse, PeerInfo, Refusal, call_server
 from rafthttp.http.access import Purpose
 from rafthttp.http.bodies import LARGEST_BODIES_MAX
-from rafthttp.http.call_frames import HEAD, frame
+from rafthttp.http.call_frames import HEAD, Receipt, frame
 from rafthttp.http.messages import NOTHING_DONE
 from rafthttp.http.roles import Role
 from rafthttp.raft.errors import ForwardError, Outcome
@@ -204,3 +204,28 @@ async def test_a_web_server_that_stops_lets_a_call_finish(server: str, carrier: 
         pair.released.set()
         assert (await slow).body == b"slow"
         await stopping
+
+
+async def test_few_receipts_wait_for_a_member_that_accepts_no_connection(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def send_slowly(_: str, receipt: Receipt) -> None:
+        sent.append(receipt.body)
+        await pair.released.wait()
+
+    async def call_and_cut(body: bytes) -> None:
+        await pair.call(body)
+        pair.streams[-1].abort()
+
+    sent: list[bytes] = []
+    monkeypatch.setattr(call_server, "RECEIPTS_MAX", 2)
+    async with listening(needs_receipts=True) as pair:
+        pair.leader.call_streams.send_receipt = send_slowly
+        for body in (b"a", b"b", b"dropped"):
+            await call_and_cut(body)
+        await until(lambda: len(pair.accepted) == 2 or len(sent) > 2)
+        pair.released.set()
+        await until(lambda: not pair.accepted)
+        await call_and_cut(b"c")
+        await until(lambda: b"c" in sent)
+        assert sent == [b"a", b"b", b"c"]

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import Counter
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final, TypeAlias
@@ -37,6 +38,10 @@ STREAMS_MAX: Final = 1024
 KEPT_ANSWER_BYTES_MAX: Final = 1 << 20
 """A stream with a name keeps its last answer for the receipt, unless the answer is larger."""
 
+RECEIPTS_MAX: Final = 80
+"""Receipts under way to one member; more are dropped. Each takes a file descriptor for seconds if
+the member accepts no connection. A follower has 56 streams with commands, and 16 idle ones."""
+
 _SILENCE_CHECK_SECONDS: Final = 0.05
 
 _NOT_KEPT: Final = (502, b"the stream was cut, and the answer is lost")
@@ -55,6 +60,7 @@ class CallServer:
         self.send_receipt: Callable[[ServerID, Receipt], Awaitable[None]] | None = None
         self._budget = budget
         self._streams: dict[_ServedStream, asyncio.Task[None]] = {}
+        self._receipts: Counter[ServerID] = Counter()
 
     @property
     def is_full(self) -> bool:
@@ -73,11 +79,18 @@ class CallServer:
 
     async def _run(self, served: _ServedStream, answer: _Answer) -> None:
         receipt, member = await served.run(answer), served.member
-        if receipt.name and member is not None and self.send_receipt is not None:
-            try:
-                await self.send_receipt(member, receipt)
-            except RaftHttpError as error:  # usually the member has stopped
-                log.debug("could not send a receipt to %s: %s", member, error)
+        if not receipt.name or member is None or self.send_receipt is None:
+            return
+        if self._receipts[member] >= RECEIPTS_MAX:
+            log.debug("dropped a receipt for %s: too many are under way", member)
+            return
+        self._receipts[member] += 1
+        try:
+            await self.send_receipt(member, receipt)
+        except RaftHttpError as error:  # usually the member has stopped
+            log.debug("could not send a receipt to %s: %s", member, error)
+        finally:
+            self._receipts -= Counter([member])  # also deletes a count of zero
 
     async def settle(self, timeout: float, is_silent: Callable[[ServerID], bool]) -> None:
         """End each stream once its call is answered, and wait until the receipts are sent.

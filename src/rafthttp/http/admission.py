@@ -11,7 +11,7 @@ from typing import Final
 
 from rafthttp.http.access import ip_address, is_forwarded
 from rafthttp.http.identity import NOBODY, Freshness, Identity
-from rafthttp.http.messages import NOTHING_DONE, Request
+from rafthttp.http.messages import CLUSTER_ID_HEADER, NOTHING_DONE, Request
 from rafthttp.http.roles import Role
 from rafthttp.raft.errors import RequestRefusedError
 
@@ -62,6 +62,13 @@ def asks_who_this_is(request: Request) -> bool:
     if request.method != "GET" or signature is None:
         return False
     return signature.nonce.startswith(f"{NOBODY}.")
+
+
+def cluster_id_of(request: Request) -> str | None:
+    """Return the sender's cluster id. One that was added to a signed request does not count."""
+    if request.signature is None:
+        return request.headers.get(CLUSTER_ID_HEADER)
+    return request.signature.fields.get("raft-cluster-id")
 
 
 def _may_send(role: Role, request: Request) -> bool:

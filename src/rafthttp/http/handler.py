@@ -31,7 +31,7 @@ from rafthttp.http.access import (
     allow_loopback,
     anybody,
 )
-from rafthttp.http.admission import asks_who_this_is, check_signature
+from rafthttp.http.admission import asks_who_this_is, check_signature, cluster_id_of
 from rafthttp.http.bodies import CallBudget, drain
 from rafthttp.http.call_frames import CONFIRMATION, QUERY
 from rafthttp.http.call_server import CallServer
@@ -246,7 +246,7 @@ class Handler:
         stream = accept(self._signed(signature, 101, self._response_headers() + fields))
         if signature is not None:
             stream.peer_id = ServerID(signature.server_id)
-        theirs = request.headers.get(CLUSTER_ID_HEADER)
+        theirs = cluster_id_of(request)
         if self._cluster_id is None and theirs is not None:
             self._unchecked[stream] = theirs
         log.debug("accepted a stream from %s", stream.peer)
@@ -364,7 +364,7 @@ class Handler:
 
     def _check_cluster(self, request: Request) -> None:
         """Refuse a member of another cluster, if both sides know their cluster."""
-        theirs = request.headers.get(CLUSTER_ID_HEADER)
+        theirs = cluster_id_of(request)
         if theirs is not None and self._cluster_id is not None and theirs != self._cluster_id:
             theirs = printable(theirs, validation.CLUSTER_ID_LENGTH_MAX)
             signature = request.signature

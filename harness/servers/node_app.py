@@ -12,14 +12,28 @@ import json
 import os
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
+from io import BytesIO
 from pathlib import Path
+from typing import BinaryIO
 
 from harness.memory_cluster import Recorder
 from harness.servers.table import SERVERS, TlsFiles
 from rafthttp import Node
 from rafthttp.http import ForwardRequest, ForwardResponse, Handler
 
-node = Node(Recorder())
+
+class _Checking(Recorder):
+    """Refuses the snapshot `garbage`."""
+
+    def restore(self, source: BinaryIO) -> None:
+        data = source.read()
+        if data == b"garbage":
+            raise ValueError("this is no state")
+        super().restore(BytesIO(data))
+
+
+fsm = _Checking()
+node = Node(fsm)
 
 
 def handler() -> Handler:
@@ -50,6 +64,8 @@ async def _call(request: ForwardRequest) -> ForwardResponse:
         "leader": node.leader and node.leader.id,
         "term": raft.current_term,
         "last_index": raft.last_index,
+        "commands": len(fsm.logs),
+        "cluster_id": handler().cluster_id,
         "conflict": handler().conflict.text,
     }
     return ForwardResponse(200, json.dumps(state).encode())

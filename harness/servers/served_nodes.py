@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import socket
 from collections.abc import Generator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -11,7 +12,7 @@ from typing import Any, Final
 from harness.servers.ports import free_ports
 from harness.servers.table import SERVERS, TlsFiles
 from harness.servers.web_servers import served
-from harness.waiting import TIMEOUT_SECONDS
+from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import form_cluster
 from rafthttp.http import Handler, Layer, dial_tcp, dial_tls
 from rafthttp.http.identity import Identity
@@ -32,7 +33,7 @@ class ServedNode:
 
     Args:
         server: The name of its web server in the table.
-        environment: Its settings.
+        environment: Its settings; a change counts from the next `start`.
         tls: For the web server, and for the connections to it.
     """
 
@@ -42,16 +43,21 @@ class ServedNode:
         self.id = environment["RAFTHTTP_ID"]
         self.address = ServerAddress(environment["RAFTHTTP_ADDRESS"])
         self.port = int(self.address.rpartition(":")[2])
-        self._environment = environment
+        self.environment = environment
         self._directory = Path(environment["RAFTHTTP_DATA_DIR"]).with_suffix(".served")
         self._running = ExitStack()
 
     def start(self) -> None:
         """Start the process, and wait until it listens."""
+        wait_until(self._is_port_closed, "the workers of a killed process have ended")
         application = SERVERS[self.server].application
-        code = _CODE.format(environment=self._environment, application=application)
+        code = _CODE.format(environment=self.environment, application=application)
         process = served(self._arguments, code, self._directory, port=self.port)
         self._running.enter_context(process).connect().close()
+
+    def _is_port_closed(self) -> bool:
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", self.port)) != 0
 
     def _arguments(self, port: int) -> list[str]:
         server = SERVERS[self.server]
@@ -70,7 +76,7 @@ class ServedNode:
 
     def identity(self, server_id: str, role: Role = Role.MEMBER) -> Identity:
         """Return the identity of a new process that has the key of a role."""
-        (secret,) = read_lines(Path(self._environment["RAFTHTTP_SECRET_FILE"]))
+        (secret,) = read_lines(Path(self.environment["RAFTHTTP_SECRET_FILE"]))
         return Identity(server_id, [role_key(secret, role)])
 
     def layer(self, identity: Identity | None, address: str = "a:1", **options: Any) -> Layer:

@@ -76,6 +76,12 @@ def missing_paths(page: Path) -> Iterator[str]:
             yield span
 
 
+def missing_tests(page: Path) -> Iterator[str]:
+    for name, path in re.findall(r"\[`(test_\w+)`\]\(([^)]+\.py)\)", text_of(page)):
+        if f"def {name}(" not in text_of(page.parent / path):
+            yield name
+
+
 def module_exists(name: str) -> bool:
     """Whether a dotted name is a module, or a name in the text of one."""
     parts = name.split(".")
@@ -152,6 +158,10 @@ def test_every_link_leads_to_a_page_and_a_heading() -> None:
 
 def test_every_path_exists() -> None:
     assert found(missing_paths) == {}
+
+
+def test_every_linked_test_is_in_its_file() -> None:
+    assert found(missing_tests) == {}
 
 
 def test_every_module_exists() -> None:

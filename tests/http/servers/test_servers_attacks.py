@@ -19,7 +19,7 @@ from harness.servers.table import SERVERS, TlsFiles
 from harness.waiting import until
 from rafthttp.http import token_headers
 from rafthttp.http.bodies import LARGEST_BODIES_MAX
-from rafthttp.http.call_frames import OPERATIONS, frame
+from rafthttp.http.call_frames import OPERATIONS, QUERY, frame
 from rafthttp.http.handshake import ClientHandshake
 from rafthttp.http.heads import request_head
 from rafthttp.http.identity import NOBODY, Identity
@@ -101,12 +101,19 @@ async def call_head(node: ServedNode, body: bytes, size: int, role: Role = Role.
     return request_head("PUT", "/raft?op=call", (*fields, ("Content-Length", str(size))))
 
 
-async def upgrades(node: ServedNode) -> list[bytes]:
-    """Return a member's handshake for each carrier of the node's web server."""
+def handshakes(node: ServedNode, query: str, fields: HeaderFields) -> list[bytes]:
+    """Return a handshake with these headers for each carrier of the node's web server."""
     kinds = {"raw": ClientHandshake, "websocket": WebSocketHandshake}
+    target = f"/raft?{query}" if query else "/raft"
+    return [kinds[carrier](target, fields).request() for carrier in SERVERS[node.server].carriers]
+
+
+async def upgrades(node: ServedNode) -> list[bytes]:
+    """Return a member's handshake for each carrier and kind of stream."""
     return [
-        kinds[carrier]("/raft", await signed(node, Role.MEMBER, "GET")).request()
-        for carrier in SERVERS[node.server].carriers
+        handshakes(node, query, await signed(node, Role.MEMBER, "GET", query))[carrier]
+        for carrier in range(len(SERVERS[node.server].carriers))
+        for query in ("", QUERY)
     ]
 
 
@@ -162,11 +169,42 @@ async def test_outsiders_can_neither_join_nor_remove_nor_forward(node: ServedNod
             for method, query in (
                 ("POST", "id=n1&address=127.0.0.1:1"),
                 ("DELETE", "id=n1"),
+                ("DELETE", "id=n1&address=127.0.0.1:1"),
                 ("PUT", "op=apply"),
+                ("PUT", "op=receipt"),
+                ("PUT", "op=transfer"),
+                ("PUT", "op=backup"),
             ):
                 proof = () if identity is None else identity.sign_request(run_id, method, query)
                 fields = (("Host", "a"), ("Authorization", "Bearer a-clients-token"), *proof)
                 assert await status_of(node, request_head(method, f"/raft?{query}", fields)) == 403
+
+
+async def test_an_administrator_can_neither_join_nor_send_a_receipt(node: ServedNode) -> None:
+    async with unharmed(node):
+        for method, query in (
+            ("POST", "id=n2&address=127.0.0.1:1"),
+            ("DELETE", "id=n2&address=127.0.0.1:1"),
+            ("PUT", "op=apply"),
+            ("PUT", "op=receipt"),
+        ):
+            fields = await signed(node, Role.ADMIN, method, query)
+            assert await status_of(node, request_head(method, f"/raft?{query}", fields)) == 403
+
+
+async def test_a_proof_for_something_else_opens_no_stream(node: ServedNode) -> None:
+    member, stranger = node.identity("n2"), Identity("n2", ["another secret " * 3])
+    (run_id,) = re.findall(r'nonce="(\w+)', str(await signed(node, Role.MEMBER, "GET")))
+    async with unharmed(node):
+        for query, other_query in (("", QUERY), (QUERY, "")):
+            for proof, status in (
+                (stranger.sign_request(run_id, "GET", query), 403),
+                (member.sign_request(run_id, "GET", other_query), 403),
+                (member.sign_request("0123456789abcdef", "GET", query), 401),
+                (member.sign_request(NOBODY, "GET", query), 200),
+            ):
+                for handshake in handshakes(node, query, (("Host", "a"), *proof)):
+                    assert await status_of(node, handshake) in (status, 403)
 
 
 async def forward_on_a_stream(
@@ -198,6 +236,19 @@ async def test_a_member_can_neither_speak_nor_join_as_another(node: ServedNode) 
         assert "it is n3, and speaks as n2" in node.output()
         with pytest.raises(MembershipError, match="n3 cannot join as n1"):
             await node.layer(node.identity("n3")).join(N1, node.address, 30)
+        with pytest.raises(MembershipError, match="n3 cannot join as n1"):
+            await node.layer(node.identity("n3")).readmit(N1, node.address, 30)
+
+
+async def test_a_cluster_id_added_to_a_recorded_request_is_ignored(node: ServedNode) -> None:
+    """A server without state signs no cluster id, and its first request fits every member."""
+    recorded = node.identity("n2").sign_request(NOBODY, "GET", "")
+    fields = (("Host", "a"), ("Raft-Cluster-Id", "invented"), *recorded)
+    for handshake in handshakes(node, "", fields):
+        await status_of(node, handshake)
+    status = await status_of(node, request_head("GET", "/raft", fields))
+    assert "invented" not in str((await node.call())["conflict"])
+    assert status == 200
 
 
 async def test_a_member_of_an_old_cluster_is_refused_and_reported(node: ServedNode) -> None:
@@ -253,13 +304,50 @@ async def test_a_recorded_request_cannot_be_repeated_or_changed(node: ServedNode
 
 @pytest.mark.soak
 async def test_a_recorded_request_is_worthless_after_a_restart(node: ServedNode) -> None:
-    call, handshakes = await call_head(node, b"hello", 5) + b"hello", await upgrades(node)
+    call, recorded = await call_head(node, b"hello", 5) + b"hello", await upgrades(node)
     node.kill()
     node.start()
     async with unharmed(node):
         assert await status_of(node, call) == 401
-        for upgrade in handshakes:
+        for upgrade in recorded:
             assert await status_of(node, upgrade) in (401, 403)
+
+
+@pytest.mark.soak
+async def test_a_members_snapshot_of_garbage_destroys_nothing(node: ServedNode) -> None:
+    for carrier in SERVERS[node.server].carriers:
+        before = await node.call(b"kept")
+        async with usurper(node, node.identity("n2"), carrier) as member:
+            member.term += before["term"]
+            assert not (await member.install(1000, member.term, b"garbage")).success
+        assert "this is no state" in node.output()
+        assert (await node.call())["commands"] == before["commands"]
+        node.kill()
+        node.start()
+        assert (await node.call())["commands"] == before["commands"]
+
+
+@pytest.mark.soak
+async def test_the_clients_of_a_proxy_on_a_trusted_host_are_no_members(node: ServedNode) -> None:
+    """Some web servers read these headers themselves, and change the client's address."""
+    host = ("Host", "a")
+    node.kill()
+    node.environment["RAFTHTTP_TRUST"] = "127.0.0.0/8"
+    try:
+        node.start()
+        async with unharmed(node):
+            for query in ("", QUERY):
+                for handshake in handshakes(node, query, (host,)):
+                    assert await status_of(node, handshake) == 101
+                for name in ("Forwarded", "X-Forwarded-For", "X-Real-IP", "Via"):
+                    fields = (host, (name, "127.0.0.1"))
+                    removal = request_head("DELETE", "/raft?id=n2", fields)
+                    for request in (removal, *handshakes(node, query, fields)):
+                        assert await status_of(node, request) == 403
+    finally:
+        node.kill()
+        del node.environment["RAFTHTTP_TRUST"]
+        node.start()
 
 
 @pytest.mark.soak

@@ -12,11 +12,14 @@ from pathlib import Path
 
 import pytest
 
+from harness.servers.endpoints import RecordingReceiver
 from harness.servers.served_nodes import ServedNode, served_nodes
 from harness.servers.table import SERVERS
 from harness.waiting import until
+from rafthttp.http.call_frames import CONFIRMATION, NAME_SIZE_BYTES, PING, QUERY, frame
 from rafthttp.http.handshake import switching_protocols
-from rafthttp.http.websocket import proof_message, switching_to_websocket
+from rafthttp.http.signatures import Key, sign_response
+from rafthttp.http.websocket import switching_to_websocket
 
 pytestmark = pytest.mark.slow
 
@@ -31,7 +34,10 @@ ROWS = [
     for carrier in server.carriers
 ]
 USE_WEBSOCKET = b"HTTP/1.1 426 x\r\nUpgrade: websocket\r\nContent-Length: 0\r\n\r\n"
-FORGED = (("Signature-Input", 'raft=("@status");keyid="n2"'), ("Signature", "raft=:AAAA:"))
+FORGED = (
+    CONFIRMATION,
+    *sign_response(Key("another secret"), "n2", "0123456789abcdef", 101, "", (CONFIRMATION,)),
+)
 LIE = b"the stranger's text"
 
 
@@ -41,6 +47,7 @@ class Stranger:
     Attributes:
         heads: Of all requests.
         streams: What it got on each stream that it has accepted.
+        call_streams: How many of these were call streams.
         statuses: Of the victim's responses.
     """
 
@@ -49,6 +56,7 @@ class Stranger:
         self.victim: ServedNode | None = None
         self.heads = b""
         self.streams: list[bytes] = []
+        self.call_streams = 0
         self.statuses: list[int] = []
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -62,14 +70,16 @@ class Stranger:
                 writer.write(await self._pass_on(head, self.victim))
             elif is_raw:
                 writer.write(switching_protocols("raft", FORGED))
-                self.streams.append(await reader.read(1000))
+                await self._listen(head, reader)
             elif key := re.search(r"Sec-WebSocket-Key: (\S+)", head.decode()):
-                proof = str(proof_message(FORGED)).encode()
-                text_message = b"\x81%c" % len(proof) + proof
-                writer.write(switching_to_websocket(key[1], FORGED) + text_message)
-                self.streams.append(await reader.read(1000))
+                writer.write(switching_to_websocket(key[1], FORGED))
+                await self._listen(head, reader)
             else:
                 writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(LIE) + LIE)
+
+    async def _listen(self, head: bytes, reader: asyncio.StreamReader) -> None:
+        self.streams.append(await reader.read(1000))
+        self.call_streams += QUERY.encode() in head
 
     async def _pass_on(self, request: bytes, victim: ServedNode) -> bytes:
         reader, writer = await asyncio.open_connection("127.0.0.1", victim.port)
@@ -79,6 +89,16 @@ class Stranger:
             self.statuses.append(int(head.split()[1]))
             size = re.search(rb"(?i)content-length: (\d+)", head)
             return head + await reader.readexactly(int(size[1]) if size else 0)
+
+
+async def cause_a_receipt(leader: ServedNode, member: ServedNode) -> None:
+    """End a named call stream of a member, as its death does."""
+    layer = leader.layer(member.identity(member.id))
+    with closing(await layer.dial_calls(leader.address, 30)) as stream:
+        answer = RecordingReceiver(stream)
+        stream.write(frame(PING, bytes(NAME_SIZE_BYTES)))
+        await answer.until_data(frame(200))
+    await layer.close()
 
 
 def listen_at(port: int) -> socket.socket | None:
@@ -101,9 +121,13 @@ async def test_a_stranger_at_a_dead_members_address_gets_no_secret_entry_or_stre
         with closing(await asyncio.start_server(stranger.serve, sock=taken)):
             await victim.call(b"an entry that the dead member lacks")
             await until(lambda: len(stranger.streams) > 1, "the leader dials the stranger")
+            await cause_a_receipt(leader, dead)
+            await until(lambda: stranger.call_streams, "the leader dials for the receipt")
             assert not any(stranger.streams)
 
             stranger.victim, statuses = victim, stranger.statuses
+            await until(lambda: 200 in statuses, "the leader learns the victim's run id")
+            await cause_a_receipt(leader, dead)
             await until(lambda: 101 in statuses or statuses.count(200) > 3, "it asks again")
             assert 101 not in statuses
         assert dead.identity("n1").secrets[0].encode() not in stranger.heads

@@ -95,8 +95,13 @@ async def on_plain_uvicorn(
         yield leader, follower, server
 
 
-@pytest.mark.parametrize("applies_once", [False, True])
-async def test_a_command_under_way_succeeds_when_plain_uvicorn_stops(applies_once: bool) -> None:
+@pytest.mark.parametrize(
+    ("applies_once", "seconds"),
+    [(False, 0), (True, 0), pytest.param(False, 2.5, marks=pytest.mark.slow)],
+)
+async def test_a_command_under_way_succeeds_when_plain_uvicorn_stops(
+    applies_once: bool, seconds: float
+) -> None:
     async with on_plain_uvicorn(applies_once=applies_once) as (leader, follower, server):
         assert leader.handler is not None
         answer = leader.handler.forward
@@ -110,6 +115,7 @@ async def test_a_command_under_way_succeeds_when_plain_uvicorn_stops(applies_onc
             if request.op == "apply":
                 server.should_exit = True
                 await until(lambda: not server.servers[0].is_serving(), "uvicorn stops")
+                await asyncio.sleep(seconds)  # as with a slow disk
             return response
 
         leader.handler.forward = stop_before_answering

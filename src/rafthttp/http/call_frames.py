@@ -22,7 +22,8 @@ QUERY: Final = "stream=calls"
 CONFIRMATION: Final = ("Raft-Stream", "calls")
 """Members in Go and of earlier versions ignore the query, and accept a Raft stream without this."""
 
-OPERATIONS: Final = ("ping", "apply", "read_index", "receipt")
+RECEIPT: Final = "receipt"
+OPERATIONS: Final = ("ping", "apply", "read_index", RECEIPT)
 """The code of a call is its position here. All other operations need a signed request."""
 
 PING: Final = OPERATIONS.index("ping")
@@ -34,6 +35,10 @@ HEAD: Final = struct.Struct("!HQ")
 
 NAME_SIZE_BYTES: Final = 16
 """The name of a stream is random, so no two streams of any processes have the same one."""
+
+SETTLE_SECONDS: Final = 5.0
+"""How long a leader that stops waits for the commands on named streams. That is enough for a slow
+disk, and half of the time after which Docker kills a process."""
 
 _RECEIPT_HEAD: Final = struct.Struct(f"!{NAME_SIZE_BYTES}sQH")
 

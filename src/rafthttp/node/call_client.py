@@ -19,6 +19,8 @@ from rafthttp.http.call_frames import (
     NAME_SIZE_BYTES,
     NOT_DONE,
     OPERATIONS,
+    RECEIPT,
+    SETTLE_SECONDS,
     FrameReader,
     NoCallStreamError,
     Receipt,
@@ -42,9 +44,11 @@ PING_SECONDS_MAX: Final = 0.5
 REQUESTS_SECONDS: Final = 10.0
 """For how long a member without call streams gets requests. It may have been upgraded by then."""
 
-RECEIPT_SECONDS: Final = 2.0
-"""How long commands wait for a receipt after their stream was cut. A leader that stops has one
-second to answer them, and then has to dial."""
+DELIVERY_SECONDS: Final = 2.0
+"""How long a leader tries to deliver a receipt."""
+
+RECEIPT_SECONDS: Final = SETTLE_SECONDS + DELIVERY_SECONDS
+"""How long commands wait for a receipt after their stream was cut."""
 
 
 class CallClient:
@@ -107,10 +111,10 @@ class CallClient:
         Raises:
             RaftHttpError: The member has not confirmed it.
         """
-        deadline = self._loop.time() + RECEIPT_SECONDS
+        deadline = self._loop.time() + DELIVERY_SECONDS
         stream = await self._dial(member, deadline)
         try:
-            await self._exchange(stream, "receipt", receipt.pack(), deadline, 0)
+            await self._exchange(stream, RECEIPT, receipt.pack(), deadline, 0)
         finally:
             stream.abort()
 

@@ -209,7 +209,7 @@ class Node(Generic[M]):
         Args:
             hand_over: how many seconds a leader may take to let another member lead first, so that
                 clients need not wait for an election. With 0 it does not try. With a bare `FSM`,
-                it may take as long again before that, to answer the commands of other members.
+                it first waits up to 5 s for the commands that other members have forwarded.
         """
         if self._runner.running is not None:
             self._runner.check_running()

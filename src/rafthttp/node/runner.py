@@ -16,7 +16,7 @@ from typing import (
     Protocol,
 )
 
-from rafthttp.http.call_frames import Receipt
+from rafthttp.http.call_frames import RECEIPT, Receipt
 from rafthttp.http.handler import ForwardHandler, ForwardRequest, ForwardResponse, Handler
 from rafthttp.http.layer import Layer
 from rafthttp.node.administration import AdministeredNode, answer_request
@@ -41,7 +41,7 @@ from rafthttp.node.requests import Requests
 from rafthttp.node.running import RunningNode
 from rafthttp.node.settings import NO_ADDRESS, Settings
 from rafthttp.node.stores import Stores, open_stores
-from rafthttp.node.web_server_stop import settle_calls
+from rafthttp.node.web_server_stop import settle_and_hand_over
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ShutdownError
 from rafthttp.raft.raft import Raft
@@ -235,7 +235,7 @@ class Runner:
         """Return a report or take a receipt, and pass other requests to `answer`."""
         if request.op == REPORT and self.running is not None:
             return self.running.monitor.answer()
-        if request.op == "receipt" and self.running is not None:
+        if request.op == RECEIPT and self.running is not None:
             if (receipt := Receipt.unpack(request.body)) is None:
                 return ForwardResponse(400, b"the receipt is too short")
             self.running.leader_client.calls.take_receipt(receipt)
@@ -309,5 +309,4 @@ class Runner:
         if running is not None and running.locks is not None:
             await running.locks.close(seconds)
         if seconds > 0 and running is not None:
-            await settle_calls(running.raft, running.handler.call_streams, seconds)
-            await running.raft.hand_over(timeout=seconds)
+            await settle_and_hand_over(running.raft, running.handler.call_streams, seconds)

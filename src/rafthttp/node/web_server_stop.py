@@ -12,6 +12,7 @@ from collections.abc import Callable
 from contextlib import closing, suppress
 from typing import Final
 
+from rafthttp.http.call_frames import SETTLE_SECONDS
 from rafthttp.http.call_server import CallServer
 from rafthttp.http.servers.descriptors import DescriptorGuard
 from rafthttp.http.servers.listening_socket import Listening
@@ -84,8 +85,7 @@ async def hand_over_when_web_server_stops(
             continue
         end_streams()
         if raft.state is State.LEADER:
-            await settle_calls(raft, call_streams, seconds)
-            if not await raft.hand_over(timeout=seconds):
+            if not await settle_and_hand_over(raft, call_streams, seconds):
                 await asyncio.sleep(seconds)  # there is no other voter, or none answers
                 continue
             _log.info(
@@ -97,8 +97,8 @@ async def hand_over_when_web_server_stops(
         await asyncio.sleep(_STOPPED_CHECK_SECONDS)
 
 
-async def settle_calls(raft: Raft, call_streams: CallServer, seconds: float) -> None:
-    """Finish the calls of the members that still answer heartbeats, within so many seconds."""
+async def settle_and_hand_over(raft: Raft, call_streams: CallServer, seconds: float) -> bool:
+    """Finish the calls of the members that still answer heartbeats, then `Raft.hand_over`."""
     loop = asyncio.get_running_loop()
 
     def is_silent(member: ServerID) -> bool:
@@ -107,7 +107,8 @@ async def settle_calls(raft: Raft, call_streams: CallServer, seconds: float) -> 
             return False
         return loop.time() - progress.contact > raft.reloadable_config().heartbeat_timeout / 2
 
-    await call_streams.settle(seconds, is_silent)
+    await call_streams.settle(SETTLE_SECONDS, is_silent)
+    return await raft.hand_over(timeout=seconds)
 
 
 async def _guard_while_open(listening: Listening, port: Callable[[], int | None]) -> None:

@@ -127,7 +127,8 @@ async def test_a_leader_that_stops_does_not_wait_for_a_frozen_follower(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     too_long = 2 * TIMEOUT_SECONDS
-    monkeypatch.setattr(call_client, "RECEIPT_SECONDS", too_long)
+    monkeypatch.setattr(call_client, "DELIVERY_SECONDS", too_long)
+    monkeypatch.setattr("rafthttp.node.web_server_stop.SETTLE_SECONDS", too_long)
     monkeypatch.setattr(call_server, "STOP_SECONDS", too_long)
     ports = free_ports(4)
     addresses = [f"127.0.0.1:{port}" for port in ports]

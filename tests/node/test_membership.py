@@ -28,6 +28,8 @@ from rafthttp import (
     Suffrage,
     form_cluster,
 )
+from rafthttp.http import Handler, dial_tcp
+from rafthttp.http.identity import Identity
 from rafthttp.http.layer import Layer
 from rafthttp.node.formation import FirstConfiguration, FirstServer
 from rafthttp.node.membership import Membership
@@ -333,3 +335,19 @@ async def two_hosts(directory: Path, stabilization_time: float = 0.0) -> AsyncGe
         yield hosts
     finally:
         hosts.close()
+
+
+async def test_only_the_process_that_answers_at_an_address_may_join_with_it(tmp_path: Path) -> None:
+    """An empty twin that got the address later would lack what the member has acknowledged."""
+    async with two_hosts(tmp_path) as hosts, hosts.runs(1) as n1, hosts.runs(2) as n2:
+        await until(lambda: not n2.joining, "n2 is a member")
+        before = n1.raft.get_configuration().index
+        assert n2.handler is not None
+        assert n2.handler.identity is not None
+        handler = Handler(identity=Identity(n2.id, n2.handler.identity.secrets))
+        twin = Layer("/raft", n2.address, handler, dial_tcp())
+        for change in (twin.readmit, twin.join):
+            with pytest.raises(MembershipError, match="another process with the id n2"):
+                await change(n2.id, n1.address, 30)
+        await twin.close()
+        assert n1.raft.get_configuration().index == before

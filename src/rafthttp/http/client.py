@@ -160,6 +160,14 @@ class MemberClient:
         _, introduction = await self._introduce(address, timeout)
         return introduction
 
+    async def run_id_of(self, address: ServerAddress, peer_id: ServerID, timeout: float) -> str:
+        """Ask which process proves this id at an address now; return "" if none does."""
+        try:
+            run_id, _ = await self._introduce(address, timeout)
+        except PeerUnreachableError:
+            return ""
+        return run_id if self._server_ids.get(address) == peer_id else ""
+
     async def _introduce(self, address: ServerAddress, timeout: float) -> tuple[str, bytes]:
         """Return the run id of the member's process, too; "" for a trusted host."""
         assert self._identity is not None, "only members with an identity ask"

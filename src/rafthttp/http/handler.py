@@ -40,7 +40,7 @@ from rafthttp.http.closable_queue import ClosableQueue, QueueClosedError
 from rafthttp.http.conflict import Conflict
 from rafthttp.http.deadlines import Deadlines
 from rafthttp.http.handshake import printable
-from rafthttp.http.identity import Identity
+from rafthttp.http.identity import Identity, sender_run_id
 from rafthttp.http.membership import ChangeKind, ChangeRequest, refusal_of
 from rafthttp.http.messages import (
     CLUSTER_ID_HEADER,
@@ -425,7 +425,8 @@ class Handler:
         if kind is not ChangeKind.LEAVE and self.join_refusal and server_id != own_id:
             raise RequestRefusedError(403, self.join_refusal)
         deadline = asyncio.get_running_loop().time() + self.timeout
-        change = ChangeRequest(kind, server_id, address, deadline=deadline)
+        run_id = None if signature is None else sender_run_id(signature)
+        change = ChangeRequest(kind, server_id, address, deadline=deadline, run_id=run_id)
         if not self._requests.put(change):
             raise self._busy("too many membership changes are waiting")
         self._unanswered.add(change)

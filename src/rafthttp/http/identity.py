@@ -49,6 +49,11 @@ class Freshness(Enum):
     """A request with this count was received before."""
 
 
+def sender_run_id(request: Signature) -> str:
+    """Return the run id of the process that signed a request, which must be `Freshness.NEW`."""
+    return request.nonce.split(".")[1]
+
+
 class Identity:
     """One process's id, run id and secrets.
 

@@ -208,6 +208,10 @@ class Layer:
         """
         return await self._client.introduce(address, timeout)
 
+    async def run_id_of(self, address: ServerAddress, peer_id: ServerID, timeout: float) -> str:
+        """Ask which process proves this id at an address now; return "" if none does."""
+        return await self._client.run_id_of(address, peer_id, timeout)
+
     async def join(
         self, server_id: ServerID, members: str | Sequence[str], timeout: float
     ) -> str | None:

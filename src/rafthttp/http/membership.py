@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from enum import StrEnum
-from typing import Final, Protocol
+from typing import Final, Protocol, TypeAlias
 
 from rafthttp.http.messages import Request
 from rafthttp.http.removal import check_quorum_without, check_state_lost
@@ -65,6 +65,7 @@ class ChangeRequest:
         id: The server's id.
         address: The server's address; None when it leaves.
         deadline: On the event loop's clock. The client has disconnected by then.
+        run_id: Of the process that signed the request, if one did.
     """
 
     def __init__(
@@ -74,7 +75,9 @@ class ChangeRequest:
         address: ServerAddress | None = None,
         *,
         deadline: float,
+        run_id: str | None = None,
     ) -> None:
+        self.run_id = run_id
         self.kind = kind
         self.id = server_id
         self.address = address
@@ -224,6 +227,9 @@ class WaitStable(Protocol):
         ...
 
 
+CheckSender: TypeAlias = Callable[[ChangeRequest, float], Awaitable[None]]
+
+
 async def handle_change_requests(
     raft: MembershipRaft,
     requests: AsyncIterator[ChangeRequest],
@@ -231,6 +237,7 @@ async def handle_change_requests(
     timeout: float = 10.0,
     changes_max: int = CHANGES_MAX,
     wait_stable: WaitStable | None = None,
+    check_sender: CheckSender | None = None,
 ) -> None:
     """Make the requested changes until there are no more requests (Go's `HandleChangeRequests`).
 
@@ -243,6 +250,7 @@ async def handle_change_requests(
         changes_max: How many changes may be in progress at a time.
         wait_stable: Delays the promotion of a server that has caught up until it has been healthy
             for long enough (`Autopilot.wait_stable`).
+        check_sender: May refuse a request with `ConfigurationChangeError`, within so many seconds.
 
     Raises:
         ConfigError: The timeout is not positive.
@@ -257,7 +265,7 @@ async def handle_change_requests(
         deadline = min(request.deadline, loop.time() + timeout)
         if request.kind is not ChangeKind.JOIN and _leads(raft):
             await _end_joins(tasks, request, _remaining(deadline))
-        await _make_change(raft, request, deadline, wait_stable)
+        await _make_change(raft, request, deadline, wait_stable, check_sender)
 
     def ended(task: asyncio.Task[None]) -> None:  # also if it was cancelled before it started
         del tasks[task]
@@ -310,6 +318,7 @@ async def _make_change(
     request: ChangeRequest,
     deadline: float,
     wait_stable: WaitStable | None,
+    check_sender: CheckSender | None,
 ) -> None:
     """Make one change and answer its request.
 
@@ -321,6 +330,8 @@ async def _make_change(
     votes_from: LogPosition | None = None
     try:
         try:
+            if check_sender is not None and _leads(raft):
+                await check_sender(request, _remaining(deadline) / 4)
             if request.kind is ChangeKind.JOIN:
                 await _Join(raft, request, deadline, wait_stable).run()
             elif request.kind is ChangeKind.READMIT:

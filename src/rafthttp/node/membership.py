@@ -13,6 +13,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Sequence
 
 from rafthttp.http.layer import Layer
+from rafthttp.http.membership import ChangeRequest
 from rafthttp.http.membership_client import Changed
 from rafthttp.node.find_cluster import EMPTY_SECONDS, find_cluster
 from rafthttp.node.formation import Adopt, FirstConfiguration, Introduction, Join, Stage
@@ -24,7 +25,7 @@ from rafthttp.node.stores import Stores
 from rafthttp.raft.bootstrap import bootstrap_cluster, has_existing_state
 from rafthttp.raft.cluster_id import CLUSTER_ID, RESTORE, RESTORE_BEGUN, finish_recovery
 from rafthttp.raft.config import Config
-from rafthttp.raft.errors import DataDirectoryError, MembershipError
+from rafthttp.raft.errors import ConfigurationChangeError, DataDirectoryError, MembershipError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.status import LatestConfiguration
 from rafthttp.raft.transport.network import NetworkTransport
@@ -165,6 +166,21 @@ class Membership:
             await cancel(self._task)
 
     # -- what this node is
+
+    async def check_sender(self, request: ChangeRequest, timeout: float) -> None:
+        """Refuse a server that joins, if another process answers with its id at its address.
+
+        If it got the address later, it would lack what that process has acknowledged. `Raft`
+        refuses an address at which nobody answers.
+        """
+        if request.address is None or request.run_id is None:
+            return
+        address = self._transport.address_of(Server(request.id, request.address))
+        if await self._layer.run_id_of(address, request.id, timeout) not in ("", request.run_id):
+            raise ConfigurationChangeError(
+                f"another process with the id {request.id} answers at {request.address}: stop one"
+                " of the two, or give the new one its own id and address"
+            )
 
     def introduction(self, answers_since: float | None) -> Introduction:
         """Return what this server tells other members about itself.

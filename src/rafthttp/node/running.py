@@ -70,7 +70,10 @@ class RunningNode:
     def start_tasks(self, stack: AsyncExitStack) -> None:
         """Start the background tasks. `stack` ends them, and shuts the server down between them."""
         changes = handle_change_requests(
-            self.raft, self.handler.requests(), wait_stable=self.autopilot.wait_stable
+            self.raft,
+            self.handler.requests(),
+            wait_stable=self.autopilot.wait_stable,
+            check_sender=self.membership.check_sender,
         )
         stack.push_async_callback(_finish, asyncio.create_task(changes))
         stack.push_async_callback(self.requests.close)

@@ -81,7 +81,7 @@ async def test_a_dial_that_hangs_ends_when_another_member_leads(
             for successor in ("n3", "n4") if has_begun else ("n3",):
                 pair.calls.follow(Leader(ServerID(successor), pair.address))
                 await asyncio.sleep(0)
-            assert await outcome_of(call, "n1 leads no longer") is Outcome.DEFINITE
+            assert await outcome_of(call, "n1 is no longer the leader") is Outcome.DEFINITE
     assert "Exception in callback" not in caplog.text
 
 

@@ -96,7 +96,7 @@ class CallServer:
         """End each stream once its call is answered, and wait until the receipts are sent.
 
         A leader that stops does this first, because members stop waiting once another one leads.
-        All writes pause meanwhile, so it does not wait for a silent member, nor does `close` later.
+        Forwarded writes pause meanwhile, so neither this nor `close` waits for a silent member.
         """
         for served in self._streams:
             served.stop()

@@ -65,7 +65,7 @@ class ChangeRequest:
         id: The server's id.
         address: The server's address; None when it leaves.
         deadline: On the event loop's clock. The client has disconnected by then.
-        run_id: Of the process that signed the request, if one did.
+        run_id: The run id of the process that signed the request; None if it is not signed.
     """
 
     def __init__(

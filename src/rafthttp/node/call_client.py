@@ -30,6 +30,7 @@ from rafthttp.http.carriers import OwnStream
 from rafthttp.http.client import IDLE_CONNECTIONS_MAX
 from rafthttp.http.layer import Layer
 from rafthttp.http.messages import NOTHING_DONE, ForwardResponse
+from rafthttp.node.forward_messages import APPLY
 from rafthttp.raft.errors import ForwardError, HandshakeError, Outcome, TransportError
 from rafthttp.raft.runtime.timeouts import Timeouts
 from rafthttp.raft.types import Leader
@@ -136,7 +137,7 @@ class CallClient:
         self, stream: _CallStream, op: str, body: bytes, deadline: float, answer_bytes_max: int
     ) -> asyncio.Future[ForwardResponse]:
         answer: asyncio.Future[ForwardResponse] = self._loop.create_future()
-        stream.needs_receipt = self._needs_receipts and op == "apply"
+        stream.needs_receipt = self._needs_receipts and op == APPLY
         stream.send(frame(OPERATIONS.index(op), body), answer, answer_bytes_max)
         self._timeouts.add(answer, deadline, stream.time_out)
         return answer
@@ -180,7 +181,7 @@ class CallClient:
             async with opening:
                 return await self._ping(member, deadline) or await self._open(member, deadline)
         except TimeoutError:
-            raise TransportError(f"{member.id} leads no longer") from None
+            raise TransportError(f"{member.id} is no longer the leader") from None
         finally:
             del self._opening[opening]
 

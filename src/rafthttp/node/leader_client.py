@@ -75,7 +75,7 @@ class LeaderClient:
             raise
 
     def follow(self, leader: Leader) -> None:
-        """Send nothing more to others than a new leader, and stop waiting for their receipts."""
+        """Send nothing more to former leaders, and stop waiting for their receipts."""
         self._forwarder.follow(leader)
         self.calls.follow(leader)
 

@@ -23,9 +23,10 @@ GO ?= go
 unexport PYTHONDONTWRITEBYTECODE
 INTEROP := build/interop/rafthttp-interop
 COMPILED := build/compiled
+OLDEST := .venv-oldest
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-all test-compiled compiled dist site test-site docs pictures interop soak mutants fuzz bench verify fix clean
+.PHONY: help run test test-all test-oldest test-types test-compiled compiled dist site test-site docs pictures interop soak mutants fuzz bench verify fix clean
 
 help:  ## list the commands
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -69,6 +70,18 @@ test-all: $(STAMP)  ## run the slow tests, which `make test` leaves out
 	@if command -v $(GO) >/dev/null; then $(MAKE) --no-print-directory interop || true; fi
 	@# Only three at a time: most of them start a cluster of three processes.
 	$(BIN)/python -m pytest -m 'slow and not soak' $(if $(JOBS),-n 3)
+
+$(OLDEST)/.installed: $(STAMP)
+	python="$$($(BIN)/python -m tools.pythons 3.11)" && "$$python" -m venv --clear --without-pip $(OLDEST)
+	$(BIN)/python -m pip --python $(OLDEST) install --quiet --disable-pip-version-check --no-compile \
+		--group oldest --editable .
+	@touch $@
+
+test-oldest: $(OLDEST)/.installed  ## run the tests of values (or TESTS) with the oldest Python, msgspec, pydantic and attrs
+	$(OLDEST)/bin/python -m pytest -m 'not soak' $(if $(JOBS),-n 2) $(or $(TESTS),tests/state/values)
+
+test-types: $(CHECKERS)  ## check that mypy and pyright accept the examples, and find mistakes in users' code
+	$(BIN)/python -m pytest tests/type_checkers/check_types.py
 
 compiled: $(COMPILED)/.built  ## build the package with its hot path compiled, into build/compiled
 
@@ -131,11 +144,10 @@ bench: $(STAMP)  ## compare the speed with Redis, etcd and other Raft libraries 
 mutants: $(STAMP)  ## put known bugs into the code, one at a time, and check that the tests find each
 	$(BIN)/python -m harness.mutants tests/raft/core/testdata
 
-verify: $(CHECKERS)  ## check format, types and imports, without changing anything
+verify: $(CHECKERS)  ## check format, the types of src, and imports, without changing anything
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy
-	$(BIN)/pyright
 	$(BIN)/lint-imports --no-cache
 	@if command -v $(GO) >/dev/null; then cd interop/go && test -z "$$(gofmt -l .)" && $(GO) vet .; fi
 

@@ -7,6 +7,10 @@ must leave neither tasks nor open sockets behind. It waits for conditions with
 `make test` runs the tests that are not marked `slow`, and `make test-all` those that are. All tests
 of the directories in `CLUSTERS` start clusters of real processes, and are marked here.
 
+A busy machine can make a test of a duration fail. So a test marked `timing` is repeated after a
+failed assertion, and the summary names it in a line that begins with RERUN. No other test is
+repeated: a rare failure may be a real race.
+
 Each worker of `pytest -n` gets whole files. Those that take longest come first, so that no worker
 is left alone with one at the end: the simulators, then the clusters.
 """
@@ -29,6 +33,7 @@ import pytest
 ASYNC_TEST_SECONDS_MAX: Final = 120.0
 # What asyncio itself begins, such as taking in an accepted connection, ends within milliseconds.
 _TASKS_END_SECONDS: Final = 5.0
+_TIMING_REPEATS_MAX: Final = 3
 
 CLUSTERS: Final = ("tests/process/", "tests/proxy/", "tests/interop/")
 
@@ -85,6 +90,15 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     for item in items:
         if item.nodeid.startswith(CLUSTERS):
             item.add_marker("slow")
+        if item.get_closest_marker("flaky"):
+            raise pytest.UsageError(
+                f"{item.nodeid} is marked `flaky`. Mend the test, or mark it `timing` if it "
+                "asserts only how long something takes."
+            )
+        if item.get_closest_marker("timing"):
+            item.add_marker(
+                pytest.mark.flaky(reruns=_TIMING_REPEATS_MAX, only_rerun="AssertionError")
+            )
     if hasattr(config, "workerinput"):
         items.sort(key=lambda item: not item.nodeid.startswith((*CLUSTERS, "tests/docs/")))
         items.sort(key=lambda item: not item.nodeid.startswith("tests/harness/"))

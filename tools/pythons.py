@@ -1,13 +1,15 @@
-"""Find one CPython for each version that the package supports.
+"""Find a CPython of a version that the package supports.
 
-`python -m tools.pythons` prints a version and a path on each line, beginning with the Python that
-runs it. It names the supported versions that it did not find on stderr.
+`python -m tools.pythons 3.14` prints the path of that version. If it is not installed, micromamba
+installs it from conda-forge into `build`.
 """
 
 from __future__ import annotations
 
+import argparse
 import os
 import re
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -25,24 +27,50 @@ _PROBE: Final = "import ensurepip, sys; print(sys.implementation.cache_tag + sys
 
 def find_pythons() -> dict[str, str]:
     """Return the path of each supported version that is installed, and report the others."""
-    found = {THIS_VERSION: sys.executable}
-    for version in SUPPORTED:
-        if version not in found:
-            working = (path for path in _candidates(version) if _runs(path, version))
-            if path := next(working, None):
-                found[version] = str(path)
+    found = {version: path for version in SUPPORTED if (path := _find(version))}
     if missing := [version for version in SUPPORTED if version not in found]:
         print(f"supported, but not found here: CPython {', '.join(missing)}", file=sys.stderr)
-    return found
+    return {THIS_VERSION: sys.executable} | found
+
+
+def find_or_install(version: str) -> str:
+    """Return the path of this version, or exit if it is missing and cannot be installed."""
+    if path := _find(version):
+        return path
+    if not shutil.which("micromamba"):
+        sys.exit(
+            f"CPython {version} is needed, but is not in PATH, pyenv or uv. "
+            "Install it, or install micromamba, which then gets it from conda-forge."
+        )
+    prefix = _prefix(version)
+    print(f"installing CPython {version} from conda-forge into {prefix}", file=sys.stderr)
+    shutil.rmtree(prefix, ignore_errors=True)  # left by an installation that was interrupted
+    create = ["micromamba", "create", "--yes", "--quiet", "--prefix", str(prefix)]
+    source = ["--override-channels", "-c", "conda-forge", f"python={version}"]
+    failed = subprocess.run([*create, *source], stdout=sys.stderr, check=False).returncode
+    if failed or not (path := _find(version)):
+        sys.exit(f"micromamba did not install a working CPython {version} into {prefix}")
+    return path
+
+
+def _find(version: str) -> str | None:
+    if version == THIS_VERSION:
+        return sys.executable
+    return next((str(path) for path in _candidates(version) if _runs(path, version)), None)
+
+
+def _prefix(version: str) -> Path:
+    return ROOT / "build" / f"python-{version}"
 
 
 def _candidates(version: str) -> Iterator[Path]:
-    """Yield the programs with this version in their name: in PATH, of pyenv, and of uv."""
+    """Yield the programs with this version in their name: in PATH, pyenv, uv and `build`."""
     name = f"python{version}"
     yield from (Path(directory, name) for directory in os.get_exec_path())
     pyenv = Path(os.environ.get("PYENV_ROOT", Path.home() / ".pyenv"), "versions")
     for installations in (pyenv, Path.home() / ".local/share/uv/python"):
         yield from sorted(installations.glob(f"*/bin/{name}"), reverse=True)
+    yield _prefix(version) / "bin" / name
 
 
 def _runs(path: Path, version: str) -> bool:
@@ -55,5 +83,6 @@ def _runs(path: Path, version: str) -> bool:
 
 
 if __name__ == "__main__":
-    for line in find_pythons().items():
-        print(*line)
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("version", choices=SUPPORTED)
+    print(find_or_install(parser.parse_args().version))

@@ -22,6 +22,8 @@ jobs:
     timeout-minutes: 20
     steps:
       - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0  # tests build the previous release from the history
       - uses: actions/setup-python@v6
         with:
           python-version: ${{ matrix.python }}
@@ -46,6 +48,11 @@ jobs:
     timeout-minutes: 45
     steps:
       - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+      # In the container, the checkout belongs to another user, and git would refuse to read it.
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: mamba-org/setup-micromamba@v2  # the script installs CPython 3.14 with it
       - run: bash .ci/run
 
   source:

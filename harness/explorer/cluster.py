@@ -36,9 +36,6 @@ from rafthttp.raft.types import (
     Term,
 )
 
-# pyright: reportPrivateUsage=false
-# It reads a core's campaign and peers.
-
 
 class Committed(NamedTuple):
     """An entry that a leader committed, and the term in which it did."""

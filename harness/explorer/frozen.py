@@ -26,9 +26,6 @@ from rafthttp.raft.core.server import Server
 from rafthttp.raft.core.snapshots import Snapshots
 from rafthttp.raft.core.termruns import SizeWindow
 
-# pyright: reportPrivateUsage=false
-# It copies whole objects.
-
 NOW_NS: Final = 100_000_000_000
 """The time at which every event happens. The explorer decides whether a timer expires."""
 _NEVER_NS: Final = 1 << 60

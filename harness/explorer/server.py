@@ -32,9 +32,6 @@ from rafthttp.raft.core.ready import CoreConfig, ProgressState, Ready
 from rafthttp.raft.errors import RaftError
 from rafthttp.raft.types import Configuration, Index, LogPosition, ServerID, State, Term
 
-# pyright: reportPrivateUsage=false
-# It lets a core's timers expire, and renumbers its writes.
-
 # Each RPC is answered before the next one arrives, except for one that brings a snapshot.
 _RPC = 1
 _INSTALL_RPC = 2

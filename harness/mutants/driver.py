@@ -16,9 +16,6 @@ from rafthttp.raft.runtime.changes import Change
 from rafthttp.raft.runtime.proposals import Pending
 from rafthttp.raft.types import Index, Log, State
 
-# pyright: reportPrivateUsage=false
-# The bugs replace private parts of the product.
-
 
 def answers_are_counted_from_the_end(patch: Patch) -> None:
     """Clients get the last results of a batch, though entries of another leader follow theirs."""

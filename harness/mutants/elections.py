@@ -17,9 +17,6 @@ from rafthttp.raft.core.role import Role
 from rafthttp.raft.core.server import Server
 from rafthttp.raft.types import Configuration, Index, ServerID, Term
 
-# pyright: reportPrivateUsage=false
-# The bugs replace private parts of the product.
-
 
 def minority(patch: Patch) -> None:
     """Raft §5.2: one voter less than a majority elects."""

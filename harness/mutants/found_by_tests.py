@@ -12,9 +12,6 @@ from rafthttp.raft.runtime.driver import Driver
 from rafthttp.raft.storage import connection
 from rafthttp.raft.types import State
 
-# pyright: reportPrivateUsage=false
-# The bugs replace private parts of the product.
-
 
 def failed_transfers_are_definite(patch: Patch) -> None:
     """A transfer that is given up counts as definitely failed, though `TimeoutNow` was sent."""

@@ -11,9 +11,6 @@ from rafthttp.raft.core.membership import Membership
 from rafthttp.raft.core.server import Server
 from rafthttp.raft.types import Configuration, Index, LogPosition, Term
 
-# pyright: reportPrivateUsage=false
-# The bugs replace private parts of the product.
-
 
 def early_configuration(patch: Patch) -> None:
     """S50: a leader changes the configuration before it has committed an entry of its term."""

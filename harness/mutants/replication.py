@@ -12,9 +12,6 @@ from rafthttp.raft.core.replication import Progress
 from rafthttp.raft.core.server import Server
 from rafthttp.raft.types import Index, Term
 
-# pyright: reportPrivateUsage=false
-# The bugs replace private parts of the product.
-
 
 def commit_by_counting(patch: Patch) -> None:
     """S28: an entry of an older term is committed by counting replicas."""

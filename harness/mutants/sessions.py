@@ -12,9 +12,6 @@ from rafthttp.state.sessions.envelope import once
 from rafthttp.state.sessions.fsm import SessionFSM
 from rafthttp.state.sessions.table import SessionTable
 
-# pyright: reportPrivateUsage=false
-# The bugs replace private parts of the product.
-
 
 class Count(FSM):
     """Counts the applied commands, and returns the count."""

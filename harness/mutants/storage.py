@@ -15,9 +15,6 @@ from rafthttp.raft.core.server import Server
 from rafthttp.raft.core.snapshots import Snapshots
 from rafthttp.raft.types import Index, Term
 
-# pyright: reportPrivateUsage=false
-# The bugs replace private parts of the product.
-
 
 def vote_before_write(patch: Patch) -> None:
     """S1: a reply does not wait for term and vote."""

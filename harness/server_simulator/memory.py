@@ -18,9 +18,6 @@ from rafthttp.raft.runtime.cache import LogCache
 from rafthttp.raft.runtime.driver import Driver
 from rafthttp.raft.types import Index, ServerID
 
-# pyright: reportPrivateUsage=false
-# It measures private buffers.
-
 _RETAINED_BYTES_MAX: Final = 4 << 10
 _UNAPPLIED_BYTES_MAX: Final = 16 << 10
 _INFLIGHT_BYTES_MAX: Final = 64 << 10

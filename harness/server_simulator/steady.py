@@ -20,9 +20,6 @@ from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.core.reasons import RoleCause
 from rafthttp.raft.types import ServerID, State, Term
 
-# pyright: reportPrivateUsage=false
-# It reads why a core's role changed.
-
 # A quorum must have been healthy for this long. The leader's own timeouts are half of it.
 _QUORUM_SECONDS: Final = 0.15
 # Longer than any server waits before an election, with the slowest clock and the longest draw.

@@ -1,33 +1,84 @@
-"""All supported Pythons are looked for, and the hosted workflow has the same list."""
+"""Supported Pythons are found or installed, and CI tests the oldest and the newest versions."""
 
-import subprocess
+import re
 import sys
 import tomllib
-from pathlib import Path
 
-from tools.pythons import ROOT, SUPPORTED, THIS_VERSION
+import pytest
+
+from tools import pythons
+from tools.pythons import ROOT, SUPPORTED, THIS_VERSION, find_or_install, find_pythons
+
+OTHER, *MISSING = (one for one in SUPPORTED if one != THIS_VERSION)
+AS_OTHER = f"echo cpython-3{OTHER[2:]}"
 
 
-def test_a_python_of_pyenv_is_found_behind_a_broken_shim_and_missing_ones_are_named(
-    tmp_path: Path,
-) -> None:
-    version, *missing = (one for one in SUPPORTED if one != THIS_VERSION)
-    shim = tmp_path / "shims" / f"python{version}"
-    installed = tmp_path / ".pyenv" / "versions" / f"{version}.1" / "bin" / shim.name
-    for path, line in {shim: "exit 127", installed: f"echo cpython-3{version[2:]}"}.items():
-        path.parent.mkdir(parents=True)
-        path.write_text(f"#!/bin/sh\n{line}\n")
-        path.chmod(0o700)
-    done = subprocess.run(
-        [sys.executable, "-m", "tools.pythons"],
-        cwd=ROOT,
-        env={"PATH": str(shim.parent), "HOME": str(tmp_path)},
-        capture_output=True,
-        text=True,
-        check=True,
+@pytest.fixture
+def home(tmp_path, monkeypatch):
+    """Make a directory the repository and the home of a user whose PATH is its `bin`."""
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("PATH", str(tmp_path / "bin"))
+    monkeypatch.delenv("PYENV_ROOT", raising=False)
+    monkeypatch.setattr(pythons, "ROOT", tmp_path)
+    return tmp_path
+
+
+def script(path, lines):
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(f"#!/bin/sh\nPATH=/usr/bin:/bin\n{lines}\n")
+    path.chmod(0o700)
+    return path
+
+
+def test_a_python_of_pyenv_is_found_behind_a_broken_shim_and_missing_ones_are_named(home, capfd):
+    shim = script(home / "bin" / f"python{OTHER}", "exit 127")
+    installed = script(home / ".pyenv" / "versions" / f"{OTHER}.1" / "bin" / shim.name, AS_OTHER)
+    assert find_pythons() == {THIS_VERSION: sys.executable, OTHER: str(installed)}
+    assert capfd.readouterr().err == (
+        f"supported, but not found here: CPython {', '.join(MISSING)}\n"
     )
-    assert done.stdout == f"{THIS_VERSION} {sys.executable}\n{version} {installed}\n"
-    assert done.stderr == f"supported, but not found here: CPython {', '.join(missing)}\n"
+    assert find_or_install(OTHER) == str(installed)
+
+
+def test_a_missing_python_is_installed_from_conda_forge_once(home, capfd):
+    prefix = home / "build" / f"python-{OTHER}"
+    package = script(home / "package" / "bin" / f"python{OTHER}", AS_OTHER)
+    install = f"echo \"$@\"; mkdir -p '{prefix.parent}'; cp -R '{home}/package' '{prefix}'"
+    script(home / "bin" / "micromamba", install)
+    for _ in range(2):
+        assert find_or_install(OTHER) == str(prefix / "bin" / package.name)
+    output = capfd.readouterr()
+    assert output.out == "", "scripts read the path from stdout"
+    assert output.err.count(f"{prefix} --override-channels -c conda-forge python={OTHER}\n") == 1
+
+
+def test_a_missing_python_is_an_error_without_micromamba(home):
+    with pytest.raises(SystemExit, match=f"CPython {OTHER} is needed.*or install micromamba"):
+        find_or_install(OTHER)
+
+
+@pytest.mark.parametrize("code", [0, 1])
+def test_an_installation_that_leaves_no_python_is_an_error(home, code):
+    script(home / "bin" / "micromamba", f"exit {code}")
+    with pytest.raises(SystemExit, match=f"did not install a working CPython {OTHER}"):
+        find_or_install(OTHER)
+
+
+def test_ci_requests_the_oldest_and_the_newest_python():
+    def requested(name):
+        return re.findall(r"tools\.pythons ([\d.]+)", (ROOT / name).read_text("utf-8"))
+
+    assert requested(".ci/run") == [SUPPORTED[0], SUPPORTED[-1]]
+    assert requested("Makefile") == [SUPPORTED[0]]
+
+
+@pytest.mark.parametrize("name", ["msgspec", "pydantic", "attrs"])
+def test_the_oldest_environment_pins_the_lower_bound(name):
+    settings = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
+    project = settings["project"]
+    declared = [*project["dependencies"], *project["optional-dependencies"]["test"]]
+    (bound,) = (one.partition(">=")[2] for one in declared if one.startswith(f"{name}>="))
+    assert {f"{name}=={bound}.0", f"{name}=={bound}.*"} & {*settings["dependency-groups"]["oldest"]}
 
 
 def test_every_supported_python_is_tested_and_gets_wheels_in_the_hosted_workflow() -> None:

@@ -1,0 +1,65 @@
+"""A user's program for `check_types.py`. Type checkers must report exactly the marked lines."""
+
+from datetime import datetime
+from typing import assert_type
+
+from rafthttp import AsyncClient, Client, Node, StateMachine, command, query
+
+
+class Seats(StateMachine):
+    taken: dict[int, str]
+
+    @command
+    def book(self, seat: int, *, by: str) -> int:
+        assert_type(self.entry.time, datetime)
+        self.taken[seat] = by
+        return len(self.taken)
+
+    @query
+    def of(self, user: str) -> list[int]:
+        return [seat for seat, by in self.taken.items() if by == user]
+
+
+class Counter(StateMachine):
+    value: int
+
+    @command
+    def add(self) -> None:
+        self.value += 1
+
+
+def as_a_plain_class() -> None:
+    assert_type(Seats().book(1, by="ada"), int)
+    Seats().book("1", by="ada")  # mistake: the type of an argument
+
+
+async def on_a_member() -> str:
+    node = assert_type(Node(Seats), Node[Seats])
+    assert_type(await node.call(Seats.book, 1, by="ada"), int)
+    assert_type(await node.call(Seats.of, "ada"), list[int])
+    assert_type(await node.call_once("key", Seats.book, 1, by="ada"), int)
+    assert_type(await node.read(), Seats)
+    assert_type(node.state, Seats)
+    await node.call(Seats.book, "1", by="ada")  # mistake: the type of an argument
+    await node.call(Seats.book, 1)  # mistake: a missing argument
+    await node.call(Seats.of, "ada", limit=1)  # mistake: an unknown argument
+    await node.call(Counter.add)  # mistake: a command of another class
+    await node.call_once("key", Seats.book, 1, by=2)  # mistake: the type of an argument
+    (await node.read()).taken[1] = 2  # mistake: the type of a field
+    return await node.call(Seats.book, 1, by="ada")  # mistake: the type of the result
+
+
+def with_a_client(client: Client) -> str:
+    assert_type(client.call(Seats.of, "ada"), list[int])
+    assert_type(client.call_once("key", Seats.book, 1, by="ada"), int)
+    client.call(Seats.book, "1", by="ada")  # mistake: the type of an argument
+    client.call_once("key", Seats.book, 1)  # mistake: a missing argument
+    return client.call(Seats.book, 1, by="ada")  # mistake: the type of the result
+
+
+async def with_an_async_client(client: AsyncClient) -> int:
+    assert_type(await client.call(Seats.of, "ada"), list[int])
+    assert_type(await client.call_once("key", Seats.book, 1, by="ada"), int)
+    await client.call(Seats.book, "1", by="ada")  # mistake: the type of an argument
+    await client.call_once("key", Seats.book, 1)  # mistake: a missing argument
+    return client.call(Seats.book, 1, by="ada")  # mistake: no await

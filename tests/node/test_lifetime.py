@@ -135,17 +135,22 @@ async def test_a_cancelled_start_leaves_the_data_directory_free(tmp_path: Path) 
     assert turns > 2, "it was cancelled at several points"
 
 
+@pytest.mark.parametrize("fails", [False, True])
 async def test_a_cancelled_start_waits_for_the_thread_that_opens_the_store(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fails: bool
 ) -> None:
     from rafthttp.raft.storage.sqlite import SqliteStore
 
     opening, may_open = threading.Event(), threading.Event()
     real = SqliteStore.open
+    unhandled = []
+    asyncio.get_running_loop().set_exception_handler(lambda _, error: unhandled.append(error))
 
     def slow(*args: Any, **options: Any) -> SqliteStore:
         opening.set()
         assert may_open.wait(10)
+        if fails:
+            raise OSError("no space left")
         return real(*args, **options)
 
     monkeypatch.setattr(SqliteStore, "open", slow)
@@ -157,6 +162,8 @@ async def test_a_cancelled_start_waits_for_the_thread_that_opens_the_store(
     with pytest.raises(asyncio.CancelledError):
         await starting
     assert may_open.is_set()
+    assert unhandled == []
+    monkeypatch.setattr(SqliteStore, "open", real)
     await _starts(tmp_path)
 
 

@@ -378,3 +378,27 @@ async def test_a_backup_whose_index_leaves_no_room_is_refused() -> None:
         await leader.apply(b"y")
         await cluster.converged()
         assert all(recorded(cluster, i) == [b"x", b"y"] for i in cluster.ids)
+
+
+async def test_a_restore_that_fails_after_its_caller_was_cancelled_is_no_unhandled_error():
+    entered, go_on = threading.Event(), threading.Event()
+    unhandled = []
+    asyncio.get_running_loop().set_exception_handler(lambda _, error: unhandled.append(error))
+
+    def refuse(source):
+        entered.set()
+        assert go_on.wait(30)
+        raise ValueError("not a backup of this state machine")
+
+    async with cluster_of(1) as cluster:
+        leader = await cluster.leader()
+        await leader.barrier()
+        cluster.fsms[leader.id].restore = refuse
+        restoring = asyncio.create_task(outcome_of(leader, io.BytesIO(state_of(b"x")), 5))
+        await until(entered.is_set)
+        restoring.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await restoring
+        go_on.set()
+        await until(lambda: not leader._driver.restorer.is_busy)
+    assert unhandled == []

@@ -475,6 +475,28 @@ async def test_a_cancelled_recovery_ends_before_the_stores_are_free() -> None:
     assert store.first_index() == 4
 
 
+async def test_a_recovery_that_fails_after_it_was_cancelled_is_no_unhandled_error():
+    entered, go_on = threading.Event(), threading.Event()
+    unhandled = []
+    asyncio.get_running_loop().set_exception_handler(lambda _, error: unhandled.append(error))
+
+    class Failing(Recorder):
+        def snapshot(self):
+            entered.set()
+            assert go_on.wait(10)
+            raise OSError("no space left")
+
+    work = asyncio.create_task(
+        recover_cluster(fast_config(N1), Failing(), *stopped_server(), members(N1))
+    )
+    await until(entered.is_set)
+    work.cancel()
+    asyncio.get_running_loop().call_later(0.05, go_on.set)
+    with pytest.raises(asyncio.CancelledError):
+        await work
+    assert unhandled == []
+
+
 # -- what the state machine is told
 
 

@@ -86,7 +86,8 @@ async def open_stores(
         asyncio.to_thread(_open_directory, data_dir, server_id, id_if_new)
     )
     try:
-        return await asyncio.shield(opening)
+        await asyncio.wait({opening})  # `shield` would log a later error, from Python 3.14 on
+        return opening.result()
     except asyncio.CancelledError:
         await asyncio.wait({opening})
         if not opening.cancelled() and opening.exception() is None:

@@ -31,7 +31,8 @@ async def restore_live(
     running = restores.begin(meta, source)
     try:
         async with asyncio.timeout_at(deadline):
-            await asyncio.shield(running)
+            await asyncio.wait({running})  # `shield` would log a later error, from Python 3.14 on
+        running.result()
     except TimeoutError:
         given_up = restores.cancel_copying()
         raise TimedOutError(

@@ -88,7 +88,8 @@ async def recover_cluster(
         asyncio.to_thread(_recover, fsm, log_store, snapshot_store, configuration)
     )
     try:
-        return await asyncio.shield(work)
+        await asyncio.wait({work})  # `shield` would log a later error, from Python 3.14 on
+        return work.result()
     except asyncio.CancelledError:
         # The thread uses the stores until it has ended.
         await asyncio.gather(work, return_exceptions=True)

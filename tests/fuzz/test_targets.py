@@ -25,6 +25,7 @@ from fuzz.targets.rpc import (
     check_requests_memory,
 )
 from fuzz.targets.target import HEAD_SIZE_BYTES
+from harness.waiting import PROMPT_SECONDS_MAX
 
 TESTDATA: Final = Path(__file__).parent / "testdata"
 SECONDS_MAX: Final = 1.0
@@ -66,18 +67,14 @@ def test_an_endpoint_that_is_closed_leaves_the_logs_as_they_were() -> None:
 
 
 def check(target: Target, data: bytes, endpoint: Endpoint) -> None:
-    """Check one input, which must cause no error and take less than a second."""
-    # The second attempt is for a busy machine.
-    assert any(seconds(target, data, endpoint) < SECONDS_MAX for _ in range(2))
-
-
-def seconds(target: Target, data: bytes, endpoint: Endpoint) -> float:
-    begin = time.monotonic()
+    """Check one input, which must cause no error, no wait, and less than a second of work."""
+    begin, begin_cpu = time.monotonic(), time.process_time()
     if target.name == "endpoint":
         check_connection(endpoint, data)
     else:
         target.check(data)
-    return time.monotonic() - begin
+    assert time.process_time() - begin_cpu < SECONDS_MAX
+    assert time.monotonic() - begin < PROMPT_SECONDS_MAX
 
 
 @pytest.mark.parametrize("path", cases(), ids=lambda path: f"{path.parent.name}-{path.name}")

@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 
 from fuzz.targets.frames import frame
 from harness.servers.endpoints import RecordingReceiver, raw_connection, uvicorn_server
-from harness.waiting import until
+from harness.waiting import PROMPT_SECONDS_MAX, TIMEOUT_SECONDS, until
 from rafthttp.http.handler import Handler
 from rafthttp.http.servers.asgi_websocket import AsgiStream
 from rafthttp.http.servers.uvicorn import raft_protocol
@@ -30,7 +30,10 @@ REQUEST = (
 )
 
 
-SECONDS_MAX = 1.0
+@pytest.fixture(autouse=True)
+def _long_abort(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make a stream that waits for this limit take far longer than a busy machine does."""
+    monkeypatch.setattr("rafthttp.http.servers.asgi_websocket.ABORT_SECONDS", TIMEOUT_SECONDS)
 
 
 def hostile_frames(seed: int) -> bytes:
@@ -67,9 +70,7 @@ async def test_random_frames_deliver_bytes_in_order_or_end_the_stream(
 
     accepting = asyncio.ensure_future(accept())
     async with uvicorn_server(handler, raft_protocol(), ws=ws) as (port, _):
-
-        async def exchange(seed: int) -> bool:
-            """Whether all is over within a second."""
+        for seed in range(40):
             begin = time.monotonic()
             async with raw_connection(port) as raw:
                 raw.send(REQUEST)
@@ -78,10 +79,7 @@ async def test_random_frames_deliver_bytes_in_order_or_end_the_stream(
                 raw.writer.write_eof()
                 await raw.rest()
             await until(lambda: all(receiver.ended for receiver in receivers))
-            return time.monotonic() - begin < SECONDS_MAX
-
-        for seed in range(40):
-            assert await exchange(seed) or await exchange(seed), "busy, and slow once more"
+            assert time.monotonic() - begin < PROMPT_SECONDS_MAX, seed
         assert len(receivers) >= 40
         await handler.close()
     accepting.cancel()
@@ -121,14 +119,8 @@ _MESSAGES: st.SearchStrategy[Message] = st.one_of(
 def test_random_asgi_messages_deliver_bytes_in_order_or_end_the_stream(
     messages: list[Message],
 ) -> None:
-    """As an ASGI server may hand them over; at the end the connection is gone, within a second."""
-    try:
-        hand_over(messages)
-    except TimeoutError:  # once more, on a busy machine
-        hand_over(messages)
+    """As an ASGI server may hand them over; at the end the connection is gone, without a wait."""
 
-
-def hand_over(messages: list[Message]) -> None:
     async def main() -> None:
         left = [*messages, disconnected(1006, None)]
         sent: list[Any] = []
@@ -142,7 +134,7 @@ def hand_over(messages: list[Message]) -> None:
 
         stream = AsgiStream("peer", receive, send, ())
         receiver = RecordingReceiver(stream)
-        await asyncio.wait_for(stream.run(), SECONDS_MAX)
+        await asyncio.wait_for(stream.run(), PROMPT_SECONDS_MAX)
         assert receiver.ended
         expected = b""
         for message in messages:

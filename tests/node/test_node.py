@@ -198,20 +198,21 @@ async def test_concurrent_commands_share_a_request_and_so_do_reads() -> None:
 
 async def test_a_leader_in_go_that_accepts_no_forwards_is_a_definite_not_leader_error() -> None:
     """As a Go leader answers: 405."""
+    refused = []
     async with cluster() as nodes:
 
-        async def refuse(_: ForwardRequest) -> ForwardResponse:
+        async def refuse(request: ForwardRequest) -> ForwardResponse:
+            refused.append(request.op)
             return ForwardResponse(405, b"unknown action\n")
 
         assert nodes[0].handler is not None
         nodes[0].handler.forward = refuse
-        before = asyncio.get_running_loop().time()
         for call in (nodes[1].apply(b"\x01"), nodes[1].read_index()):
             with pytest.raises(NotLeaderError) as caught:
                 await call
             assert caught.value.outcome is Outcome.DEFINITE
             assert caught.value.leader == (nodes[0].id, nodes[0].address)
-        assert asyncio.get_running_loop().time() - before < 2, "not tried again"
+        assert refused == ["apply", "read_index"], "not tried again"
 
 
 def answer_instead(leader: Node, answer: Callable[[], ForwardResponse]) -> list[str]:

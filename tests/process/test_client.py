@@ -141,18 +141,46 @@ async def change_secret(cluster: TestCluster, log: pytest.LogCaptureFixture) -> 
     await give_members(new)
 
 
+@pytest.mark.timing
+async def test_a_new_secret_delays_no_command(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    seconds: list[float] = []
+    changed = asyncio.Event()
+
+    async def write() -> None:
+        while not changed.is_set():
+            began = time.monotonic()
+            await client.call(import_module("invoices").Invoices.next_number)
+            seconds.append(time.monotonic() - began)
+            await asyncio.sleep(0.02)  # leaves processor time for other tests
+
+    async with service(tmp_path, monkeypatch) as cluster:
+        secret = Path(cluster.members["n1"].environment["RAFTHTTP_SECRET_FILE"])
+        old = (await asyncio.to_thread(secret.read_text)).strip()
+        write_secret(Path("client.key"), role_key(old, Role.CLIENT))
+        async with (
+            AsyncClient(key_file="client.key", timeout=TIMEOUT_SECONDS) as client,
+            asyncio.TaskGroup() as group,
+        ):
+            for _ in range(3):
+                group.create_task(write())
+            await until(lambda: len(seconds) > 10)
+            usual = max(seconds)
+            await change_secret(cluster, caplog)
+            changed.set()
+    assert max(seconds) < usual + 1
+
+
 async def test_commands_and_locks_go_on_through_a_new_secret_a_pause_and_a_kill(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     numbers: list[int] = []
-    seconds: list[float] = []
     served: list[int] = []
 
     async def write() -> None:
         while len(served) < 3:
-            began = time.monotonic()
             numbers.append(await client.call(invoices.next_number))
-            seconds.append(time.monotonic() - began)
             await asyncio.sleep(0.02)  # leaves processor time for other tests
 
     async def wait_for_lock() -> None:
@@ -177,13 +205,10 @@ async def test_commands_and_locks_go_on_through_a_new_secret_a_pause_and_a_kill(
                 group.create_task(write())
                 group.create_task(wait_for_lock())
             await writes_go_on()
-            usual = max(seconds)
             await change_secret(cluster, caplog)
             async with AsyncClient(key_file="old.key", timeout=1) as former:
                 with pytest.raises(TimedOutError, match="does not accept the key"):
                     await former.call(invoices.count)
-            print(f"{len(seconds)} writes; slowest {max(seconds):.3f} s, before {usual:.3f} s")
-            assert max(seconds) < usual + 1
             async with client.lock("b") as before_faults:
                 pass
             cluster.pause("n1")

@@ -1,7 +1,7 @@
 """Leadership is transferred by command, and by a leader that stops.
 
-A transfer has half a second. On a busy machine it may take longer and fail, which does no harm, so
-the tests try several times.
+A transfer has half a second. On a busy machine it may take longer and fail, which does no harm: the
+command reports that, and the test gives the command again, as an operator would.
 """
 
 from __future__ import annotations
@@ -44,8 +44,14 @@ def test_the_command_line_transfers_leadership(cluster: ServeCluster) -> None:
     assert "the next leader must be a voter of this cluster" in refused.stderr
 
 
-def stopped_well(cluster: ServeCluster, hand_over: bool) -> bool:
-    """Whether the leader that stops steps down first, or does not; and in time."""
+@pytest.mark.timing
+@pytest.mark.parametrize("hand_over", [True, False])
+def test_a_leader_transfers_leadership_before_it_stops(
+    clusters: Callable[..., ServeCluster], hand_over: bool
+) -> None:
+    cluster = clusters(options=() if hand_over else ("--hand-over", "0"))
+    leader = cluster.start_all()
+    assert cluster.http.put(f"{leader.url}/kv/a", content=b"1").status_code == 204
     leader = cluster.wait_until_whole()
     before = len(leader.output())
     seconds = leader.terminate()
@@ -61,15 +67,5 @@ def stopped_well(cluster: ServeCluster, hand_over: bool) -> bool:
         return False
 
     wait_until(written, "the others go on")
-    cluster.start(leader)
-    return seconds < PROMPT_SECONDS_MAX and (stepped_down is not None) == hand_over
-
-
-@pytest.mark.parametrize("hand_over", [True, False])
-def test_a_leader_transfers_leadership_before_it_stops(
-    clusters: Callable[..., ServeCluster], hand_over: bool
-) -> None:
-    cluster = clusters(options=() if hand_over else ("--hand-over", "0"))
-    leader = cluster.start_all()
-    assert cluster.http.put(f"{leader.url}/kv/a", content=b"1").status_code == 204
-    assert any(stopped_well(cluster, hand_over) for _ in range(TRIES)), cluster.logs()
+    assert seconds < PROMPT_SECONDS_MAX
+    assert (stepped_down is not None) == hand_over, cluster.logs()

@@ -23,12 +23,13 @@ LONGER_SECONDS_MAX = 1.0
 
 
 class Clients:
-    """A client of each node, which writes all the time and expects every write to succeed."""
+    """A client of each node, which writes all the time."""
 
     def __init__(self, cluster: ServeCluster, token: str) -> None:
         self._cluster = cluster
         self.token = token
         self.slowest_seconds = 0.0
+        self.failures: list[str] = []
         self.stopping = threading.Event()
 
     def write(self, url: str) -> None:
@@ -37,7 +38,8 @@ class Clients:
                 begin = time.monotonic()
                 headers = {"Authorization": f"Bearer {self.token}"}
                 answer = http.put(f"{url}/kv/key", content=b"v", headers=headers)
-                assert answer.status_code == 204, answer.text
+                if answer.status_code != 204:
+                    self.failures.append(f"{answer.status_code} {answer.text}")
                 self.slowest_seconds = max(self.slowest_seconds, time.monotonic() - begin)
 
 
@@ -66,10 +68,12 @@ def replace_lines(cluster: ServeCluster, file: Path, lines: list[str]) -> None:
         wait_until(lambda n=node, c=count: n.output().count(said) > c, f"{node.id} reads it")  # type: ignore[misc]  # mypy infers no lambda with defaults
 
 
-def test_no_write_fails_while_secret_and_tokens_are_replaced(
-    clusters: ClusterFactory, tmp_path: Path
-) -> None:
-    """The new one is added last, then used first, and then the old one is removed."""
+def rotate(clusters: ClusterFactory, tmp_path: Path) -> tuple[ServeCluster, Clients, float]:
+    """Add the new ones last, then use them first, and then remove the old ones.
+
+    Returns:
+        The cluster, its clients, and how long their slowest write took before the secret changed.
+    """
     tokens = tmp_path / "tokens"
     tokens.touch(0o600)
     tokens.write_text("old-token")
@@ -84,7 +88,22 @@ def test_no_write_fails_while_secret_and_tokens_are_replaced(
         for secrets in ([old, new], [new, old], [new]):
             replace_lines(cluster, cluster.secret_file, secrets)
         replace_lines(cluster, tokens, ["new-token"])
-    assert clients.slowest_seconds < usual_seconds + LONGER_SECONDS_MAX
+    return cluster, clients, usual_seconds
+
+
+@pytest.mark.timing
+def test_no_write_is_delayed_while_secret_and_tokens_are_replaced(
+    clusters: ClusterFactory, tmp_path: Path
+) -> None:
+    _, clients, usual_seconds = rotate(clusters, tmp_path)
+    assert 0 < clients.slowest_seconds < usual_seconds + LONGER_SECONDS_MAX
+
+
+def test_no_write_fails_while_secret_and_tokens_are_replaced(
+    clusters: ClusterFactory, tmp_path: Path
+) -> None:
+    cluster, clients, _ = rotate(clusters, tmp_path)
+    assert clients.failures == []
 
     # It has to open its connections again, and only the new secret is left.
     cluster.http.headers["Authorization"] = "Bearer new-token"

@@ -70,21 +70,14 @@ def block_in_handlers(cluster: ServeServers, servers: Sequence[Server]) -> list[
         return list(pool.map(ask, servers))
 
 
+@pytest.mark.timing
+@pytest.mark.parametrize("who", ["leader", "follower", "all"])
 @pytest.mark.parametrize("what", ["state machine", "handler"])
 def test_a_short_block_of_the_event_loop_costs_no_leadership(
-    cluster: ServeServers, what: str
+    cluster: ServeServers, what: str, who: str
 ) -> None:
-    """S75: on the leader, on a follower, and on all at the same time."""
-    for who, seconds in (
-        ("leader", ALONE_SECONDS),
-        ("follower", ALONE_SECONDS),
-        ("all", EVERYWHERE_SECONDS),
-    ):
-        # This leaves a fifth of a second, which a busy machine can exceed.
-        assert any(leadership_stays(cluster, what, who, seconds) for _ in range(4)), who
-
-
-def leadership_stays(cluster: ServeServers, what: str, who: str, seconds: float) -> bool:
+    """S75. The block leaves a fifth of the timeout, which a busy machine can exceed."""
+    seconds = EVERYWHERE_SECONDS if who == "all" else ALONE_SECONDS
     leader = leader_of(cluster)
     term = term_of(cluster, leader)
     follower = next(server for server in cluster.servers if server is not leader)
@@ -98,7 +91,7 @@ def leadership_stays(cluster: ServeServers, what: str, who: str, seconds: float)
         else:
             put(cluster, leader, f"stays-{number}", BLOCKING_COMMAND)
     cluster.wait_until_whole()
-    return term_of(cluster, leader_of(cluster)) == term
+    assert term_of(cluster, leader_of(cluster)) == term
 
 
 def test_a_leader_whose_disk_hangs_steps_down(cluster: ServeServers) -> None:

@@ -8,6 +8,8 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from typing import cast
 
+import pytest
+
 from harness.memory_cluster import MemoryCluster
 from harness.waiting import until
 from rafthttp.raft.config import Config
@@ -103,6 +105,7 @@ async def test_followers_replace_a_leader_that_does_not_answer_the_probe() -> No
         assert follower.current_term == term, "the others hear the leader and refuse the pre-vote"
 
 
+@pytest.mark.timing
 async def test_a_stopped_leader_is_replaced_before_the_heartbeat_timeout() -> None:
     """Closed streams are the signal; no election timeout passes."""
     async with PatientCluster() as cluster:

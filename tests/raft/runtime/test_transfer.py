@@ -108,18 +108,29 @@ async def test_a_single_voter_refuses_a_transfer() -> None:
         await leader.apply(b"still leads")
 
 
+@pytest.mark.timing
 async def test_a_transfer_to_an_unreachable_server_fails_within_the_election_timeout() -> None:
-    """S67: definite, and commands are accepted again."""
     async with MemoryCluster() as cluster:
         leader = await cluster.leader()
         target = follower_of(cluster, leader)
         cluster.disconnect(target.id)
         await leader.apply(b"the target lacks this")
         begin = asyncio.get_running_loop().time()
-        with pytest.raises(LeadershipTransferError, match="leads on") as ended:
+        with pytest.raises(LeadershipTransferError):
             await leader.leadership_transfer_to_server(target.id, target.address)
         # The election timeout is 0.2 s, to which a busy machine adds; the transport waits for 10.
         assert asyncio.get_running_loop().time() - begin < 2.0
+
+
+async def test_a_leader_leads_on_after_a_transfer_to_an_unreachable_server() -> None:
+    """S67: definite, and commands are accepted again."""
+    async with MemoryCluster() as cluster:
+        leader = await cluster.leader()
+        target = follower_of(cluster, leader)
+        cluster.disconnect(target.id)
+        await leader.apply(b"the target lacks this")
+        with pytest.raises(LeadershipTransferError, match="leads on") as ended:
+            await leader.leadership_transfer_to_server(target.id, target.address)
         assert ended.value.outcome is Outcome.DEFINITE
         assert await leader.apply(b"accepted again") == 2
 

@@ -248,6 +248,7 @@ def _of_unknown(count: int) -> bytes:
     return b"\x01" + packed
 
 
+@pytest.mark.timing
 @pytest.mark.parametrize("make", [_of_entries, _of_one_entry, _of_unknown])
 def test_decoding_byte_by_byte_takes_linear_time(make: Callable[[int], bytes]) -> None:
     """Eight times the bytes take eight times the work, not sixty-four."""

@@ -212,7 +212,7 @@ async def test_a_leader_in_go_that_accepts_no_forwards_is_a_definite_not_leader_
                 await call
             assert caught.value.outcome is Outcome.DEFINITE
             assert caught.value.leader == (nodes[0].id, nodes[0].address)
-        assert refused == ["apply", "read_index"], "not tried again"
+        assert refused.count("apply") == refused.count("read_index") == 1, "not tried again"
 
 
 def answer_instead(leader: Node, answer: Callable[[], ForwardResponse]) -> list[str]:

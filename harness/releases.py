@@ -1,0 +1,122 @@
+"""Build earlier releases from the git history, and run programs with them or with today's code.
+
+A release is pure Python, so its files on `PYTHONPATH` are all that it needs besides the packages of
+the test environment. Every process checks which `rafthttp` it has imported before it does anything.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import tempfile
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from harness.waiting import TIMEOUT_SECONDS
+
+ROOT: Final = Path(__file__).parents[1]
+
+LAST_WITH_FORMAT_1: Final = "298b5b0299303c5b01066e11c61b884b7cc24ae1"
+"""The last release that writes the values of a `StateMachine` in format 1."""
+
+RELEASES: Final = (LAST_WITH_FORMAT_1,)
+"""The commits with which today's code must stay compatible. `tests/release` runs with each."""
+
+_FILES: Final = ("src", "docs", "examples", "README.md")
+"""The code, and what tells users which modules to import."""
+
+_LAUNCHER: Final = """
+import runpy, sys, rafthttp
+_, expected, *sys.argv = sys.argv
+if list(rafthttp.__path__) != [expected]:
+    sys.exit(f"rafthttp was imported from {rafthttp.__path__[0]}, not from {expected}")
+runpy.run_module(sys.argv[0], run_name="__main__", alter_sys=True)
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Library:
+    """One version of the package.
+
+    Attributes:
+        name: for logs and messages.
+        source: the directory that has the directory `rafthttp`.
+    """
+
+    name: str
+    source: Path
+
+    def command(self, module: str, *arguments: str | Path) -> list[str]:
+        """Return what runs `python -m module`, and fails if that imports another version."""
+        package = str(self.source / "rafthttp")
+        return [sys.executable, "-P", "-c", _LAUNCHER, package, module, *map(str, arguments)]
+
+    def environment(self, home: Path, *modules: Path) -> dict[str, str]:
+        """Return the variables of a process with this version, and without the user's settings.
+
+        Args:
+            home: where the process keeps the secret that programs of one machine share.
+            modules: further directories to import from.
+        """
+        inherited = {
+            name: value
+            for name, value in os.environ.items()
+            if not name.startswith("RAFTHTTP_") and name != "PYTHONDONTWRITEBYTECODE"
+        }
+        return inherited | {
+            "PYTHONPATH": os.pathsep.join(map(str, (self.source, *modules, ROOT))),
+            "XDG_STATE_HOME": str(home),
+            "no_proxy": "*",
+        }
+
+    def run(self, environment: dict[str, str], module: str, *arguments: str | Path) -> str:
+        """Run a module to its end, and return its output. It must succeed."""
+        done = subprocess.run(  # noqa: S603 - our own program
+            self.command(module, *arguments),
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=2 * TIMEOUT_SECONDS,
+            check=False,
+        )
+        assert done.returncode == 0, f"{module} failed with {self.name}: {done.stdout}{done.stderr}"
+        return done.stdout
+
+
+def build(commit: str, repository: Path = ROOT) -> Library:
+    """Return the release of a commit. Its files are kept in `build/releases` of the repository.
+
+    Raises:
+        RuntimeError: the repository does not have this commit.
+    """
+    target = repository / "build" / "releases" / commit
+    if not target.exists():
+        archive = _archive(commit, repository)
+        target.parent.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=target.parent) as scratch:
+            files = Path(scratch, "files")
+            files.mkdir()
+            subprocess.run(["tar", "-x"], cwd=files, input=archive, check=True)  # noqa: S607
+            try:
+                files.rename(target)  # so no other process sees half of the files
+            except OSError:
+                if not target.exists():  # otherwise another process was faster
+                    raise
+    return Library(commit[:7], target / "src")
+
+
+def _archive(commit: str, repository: Path) -> bytes:
+    command = ["git", "archive", "--format=tar", commit, *_FILES]
+    try:
+        return subprocess.run(command, cwd=repository, capture_output=True, check=True).stdout  # noqa: S603
+    except subprocess.CalledProcessError as error:
+        cause = error.stderr.decode(errors="replace").strip()
+    except OSError as error:
+        cause = str(error)
+    raise RuntimeError(
+        f"cannot build the release {commit[:7]} from the git history of {repository}: {cause}."
+        " These tests need git and a whole clone; in a shallow one, run `git fetch --unshallow`"
+    )

@@ -1,0 +1,59 @@
+"""A member of the shop, with locks and jobs."""
+
+from contextlib import AsyncExitStack
+
+from serving import describe, serve
+from shop import Note, Shop, make_order, make_parcel, make_settings
+
+from rafthttp import Config, Node, TimedOutError
+
+# Without trailing entries, a member that misses a snapshot gets it from the leader.
+node = Node(Shop, config=Config(trailing_logs=0))
+held = AsyncExitStack()
+
+
+@node.job(once=True, ttl=30)
+async def import_old_data(lock):
+    await node.call(Shop.record_import, lock.name)
+
+
+@node.job(every=1, ttl=1)
+async def tick(lock, due):
+    await node.call_once(f"tick/{due}", Shop.tick, due)
+
+
+async def write(number):
+    order, parcel, more = make_order(number), make_parcel(number), make_settings(number)
+    key = f"order/{number}"
+    receipt = await node.call_once(key, Shop.place, number, order, parcel=parcel, more=more)
+    note = await node.call(Shop.remark, number, Note(text=key))
+    kept = {"orders": order, "parcels": parcel, "settings": more}
+    return {
+        name: describe(one) for name, one in (kept | {"receipts": receipt, "notes": note}).items()
+    }
+
+
+async def jobs():
+    state = await node.read()
+    return {"imports": list(state.imports), "ticks": [due.isoformat() for due in state.ticks]}
+
+
+async def fence(name, ttl=10):
+    async with node.lock(name, ttl=ttl) as lock:
+        return lock.fence
+
+
+async def hold(name):
+    """Takes a lock, and keeps it for an hour after the end of this process."""
+    return (await held.enter_async_context(node.lock(name, ttl=3600))).fence
+
+
+async def is_free(name):
+    try:
+        async with node.lock(name, ttl=3600, timeout=0):
+            return True
+    except TimedOutError:
+        return False
+
+
+serve(node, write, jobs, fence, hold, is_free, without=("imports", "ticks"))

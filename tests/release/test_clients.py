@@ -1,0 +1,47 @@
+"""The clients and commands of a release work with today's members, and the other way round.
+
+`applications/shop_client.py` checks commands, queries, exceptions and locks.
+"""
+
+import json
+
+import pytest
+
+from harness.release_clusters import KeyValueCluster, TypedCluster
+
+pytestmark = [pytest.mark.slow, pytest.mark.process]
+
+
+def use_client(library, cluster):
+    """Repeats all earlier writes through a client, makes two more, and returns its fences."""
+    numbers = map(str, range(len(cluster.acknowledged) + 2))
+    environment = cluster.environment(library, cluster.members[0])
+    writes, fences = json.loads(library.run(environment, "shop_client", *numbers)).values()
+    assert writes[:-2] == cluster.acknowledged
+    cluster.acknowledged += writes[-2:]
+    return fences
+
+
+def test_clients_and_members_of_both_versions_work_together(release, today, tmp_path):
+    with TypedCluster(tmp_path) as cluster:
+        fences = []
+        for members in (release, today):
+            cluster.start(members)
+            cluster.write(2)
+            for client in (release, today, release):
+                fences += use_client(client, cluster)
+            cluster.check_copies()
+        assert fences == sorted(set(fences))
+
+
+def test_the_commands_of_each_version_work_with_members_of_the_other(release, today, tmp_path):
+    with KeyValueCluster(tmp_path, 1) as cluster:
+        (member,) = cluster.members
+        for server, client in ((release, today), (today, release)):
+            cluster.start(server)
+            backup = tmp_path / f"{client.name}.tar.gz"
+            cluster.command_line(client, member, "kv", "put", "writer", client.name)
+            assert cluster.command_line(client, member, "kv", "get", "writer") == client.name
+            assert "n1 is healthy" in cluster.command_line(client, member, "status")
+            cluster.command_line(client, member, "backup", backup)
+            assert "correct" in cluster.command_line(server, member, "inspect", backup)

@@ -1,0 +1,89 @@
+"""The data directories, snapshots and backups of a release open whole with today's code."""
+
+import shutil
+
+import pytest
+
+from harness.release_clusters import KeyValueCluster, TypedCluster
+from harness.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.process]
+
+KEPT_AS = ["log", "snapshot and log", "snapshot", "backup"]
+
+
+def fill(cluster, kept_as):
+    """Writes with the release, and returns the state."""
+    (member,) = cluster.members
+    cluster.write(20)  # enough objects of one class for any format to write them together
+    if kept_as == "snapshot and log":
+        cluster.snapshot(member)
+    cluster.write(5)
+    state = cluster.check_copies()
+    if kept_as == "snapshot":
+        cluster.snapshot(member)
+    return state
+
+
+def open_with(today, release, cluster, kept_as):
+    """Ends the process of the release, and starts today's code on what it has left."""
+    (member,) = cluster.members
+    backup = cluster.directory / "backup.tar.gz"
+    if kept_as == "backup":
+        cluster.command_line(release, member, "backup", backup)
+    cluster.kill(member)
+    has_snapshot = any(cluster.data_dir(member).glob("snapshots/*"))
+    assert has_snapshot == (kept_as != "log")
+    if kept_as == "backup":
+        shutil.rmtree(cluster.data_dir(member))
+        cluster.command_line(today, member, "restore", backup)
+    cluster.start(today)
+
+
+def go_on(today, cluster):
+    """Writes more, and restarts: first with the new entries in the log, then from a snapshot."""
+    (member,) = cluster.members
+    for takes_snapshot in (False, True):
+        cluster.write(5)
+        state = cluster.check_copies()
+        if takes_snapshot:
+            cluster.snapshot(member)
+        cluster.start(today)
+        assert cluster.check_copies() == state
+
+
+@pytest.mark.parametrize("kept_as", KEPT_AS)
+def test_the_keys_of_a_release_open_whole(release, today, kept_as, tmp_path):
+    with KeyValueCluster(tmp_path, 1) as cluster:
+        cluster.start(release)
+        state = fill(cluster, kept_as)
+        open_with(today, release, cluster, kept_as)
+        assert cluster.check_copies() == state
+        go_on(today, cluster)
+
+
+@pytest.mark.parametrize("kept_as", KEPT_AS)
+def test_the_values_locks_and_jobs_of_a_release_open_whole(release, today, kept_as, tmp_path):
+    with TypedCluster(tmp_path, 1) as cluster:
+        (member,) = cluster.members
+        cluster.start(release)
+        lock, *_ = wait_until(lambda: cluster.ask(member, "jobs")["imports"], "the job has run")
+        cluster.ask(member, "fence", name=lock, ttl=30)  # the job has ended when its lock is free
+        wait_until(lambda: cluster.ask(member, "jobs")["ticks"], "the scheduled job has run")
+        jobs = cluster.ask(member, "jobs")
+        fence = cluster.ask(member, "hold", name="held")
+        state = fill(cluster, kept_as)
+
+        open_with(today, release, cluster, kept_as)
+        assert cluster.check_copies() == state
+        opened = cluster.ask(member, "jobs")
+        go_on(today, cluster)
+
+        assert not cluster.ask(member, "is_free", name="held")
+        assert cluster.ask(member, "is_free", name="other")
+        assert cluster.ask(member, "fence", name="till") > fence
+        wait_until(lambda: cluster.ask(member, "jobs") != opened, "a job runs again")
+        imports, ticks = cluster.ask(member, "jobs").values()
+        assert imports == jobs["imports"]
+        assert ticks[: len(jobs["ticks"])] == jobs["ticks"]
+        assert len(ticks) == len(set(ticks))

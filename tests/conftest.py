@@ -97,7 +97,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             )
         if item.get_closest_marker("timing"):
             item.add_marker(
-                pytest.mark.flaky(reruns=_TIMING_REPEATS_MAX, only_rerun="AssertionError")
+                pytest.mark.flaky(reruns=_TIMING_REPEATS_MAX, only_rerun="^AssertionError")
             )
     if hasattr(config, "workerinput"):
         items.sort(key=lambda item: not item.nodeid.startswith((*CLUSTERS, "tests/docs/")))

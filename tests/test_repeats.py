@@ -35,7 +35,7 @@ async def test_always_late(is_first):
 @pytest.mark.timing
 def test_crashes_once(is_first):
     if is_first:
-        raise KeyError
+        raise KeyError("AssertionError in a log")
 """
 
 

@@ -189,14 +189,10 @@ def test_a_removed_node_that_campaigns_does_not_disturb_the_cluster(cluster: Ser
 # -- floods
 
 
-@pytest.mark.parametrize("opens", [5000, pytest.param(50_000, marks=pytest.mark.soak)])
-def test_thousands_of_unsigned_upgrades_do_not_depose_the_leader(
-    cluster: ServeCluster, opens: int
-) -> None:
-    leader = cluster.leader()
-    term, files = term_of(cluster, leader), descriptors(pid_of(leader))
+def send_unsigned_upgrades(node: ServeProcess, opens: int) -> set[bytes]:
+    """Return the status lines of the responses."""
     head = b"GET /raft HTTP/1.1\r\nHost: h\r\nConnection: Upgrade\r\nUpgrade: raft\r\n\r\n"
-    host, _, port = leader.address.rpartition(":")
+    host, _, port = node.address.rpartition(":")
 
     async def open_all() -> list[bytes]:
         at_most_200 = asyncio.Semaphore(200)
@@ -213,11 +209,34 @@ def test_thousands_of_unsigned_upgrades_do_not_depose_the_leader(
 
         return await asyncio.gather(*(one() for _ in range(opens)))
 
-    assert set(asyncio.run(open_all())) == {b"HTTP/1.1 403 Forbidden\r\n"}
+    return set(asyncio.run(open_all()))
+
+
+OPENS = pytest.mark.parametrize("opens", [5000, pytest.param(50_000, marks=pytest.mark.soak)])
+
+
+@OPENS
+def test_thousands_of_unsigned_upgrades_are_refused_and_leave_no_descriptors(
+    cluster: ServeCluster, opens: int
+) -> None:
+    leader = cluster.leader()
+    files = descriptors(pid_of(leader))
+    assert send_unsigned_upgrades(leader, opens) == {b"HTTP/1.1 403 Forbidden\r\n"}
     assert put(cluster, leader, "after") == 204
+    wait_until(lambda: descriptors(pid_of(leader)) <= files + 3, "descriptors are given back")
+
+
+@pytest.mark.timing
+@OPENS
+def test_thousands_of_unsigned_upgrades_do_not_depose_the_leader(
+    cluster: ServeCluster, opens: int
+) -> None:
+    """Its heartbeats stay in time."""
+    leader = cluster.leader()
+    term = term_of(cluster, leader)
+    send_unsigned_upgrades(leader, opens)
     assert cluster.leader() is leader
     assert term_of(cluster, leader) == term
-    wait_until(lambda: descriptors(pid_of(leader)) <= files + 3, "descriptors are given back")
 
 
 @pytest.mark.filterwarnings("default:THE PEAK")

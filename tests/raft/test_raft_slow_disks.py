@@ -255,15 +255,16 @@ def test_a_cluster_has_all_commands_after_a_restart_of_all_servers(tmp_path: Pat
 
 async def test_a_lagging_follower_gets_entries_from_the_leaders_disk(tmp_path: Path) -> None:
     """What the cache no longer holds comes from the store, in order with what it does."""
-    # Go's own timeouts: thirty megabytes on a busy disk may hold up a heartbeat.
     async with MemoryCluster(
-        make_store=lambda i: SqliteStore.open(tmp_path / i, i), config=Config(ServerID("any"))
+        make_store=lambda i: SqliteStore.open(tmp_path / i, i), config=PATIENT
     ) as cluster:
         leader = await cluster.leader()
         late = next(i for i in cluster.ids if i != leader.id)
         await cluster.stop(late)
         big = [b"%06d" % n + b"x" * 100_000 for n in range(300)]
-        await asyncio.gather(*(leader.apply(data) for data in big))
+        # All at once, the thirty megabytes would block the loop that the servers share.
+        for first in range(0, len(big), 10):
+            await asyncio.gather(*(leader.apply(data) for data in big[first : first + 10]))
         cluster.stores[late] = SqliteStore.open(tmp_path / late, late)
         await cluster.start(late)
         for n in range(50):

@@ -18,12 +18,18 @@ import pytest
 
 from harness.servers.ports import free_ports
 from harness.servers.web_servers import COMMANDS, without
-from harness.waiting import wait_until
+from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import form_cluster
 
 APP = "harness.servers.asgi_app:app"
 
-pytestmark = pytest.mark.slow
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.parametrize(
+        ("server", "inside"),
+        [("uvicorn", "fastapi"), ("hypercorn", "django"), ("granian", "starlette")],
+    ),
+]
 
 
 @dataclass
@@ -35,6 +41,13 @@ class Served:
     @property
     def url(self) -> str:
         return f"http://127.0.0.1:{self.port}"
+
+    def terminate(self) -> float:
+        """Send SIGTERM, and return how many seconds the process took to end."""
+        began = time.monotonic()
+        self.process.send_signal(signal.SIGTERM)
+        self.process.wait(TIMEOUT_SECONDS)
+        return time.monotonic() - began
 
 
 @contextmanager
@@ -53,14 +66,9 @@ def served(server: str, settings: dict[str, str], inside: str) -> Generator[Serv
             process.wait()
 
 
-@pytest.mark.parametrize(
-    ("server", "inside"),
-    [("uvicorn", "fastapi"), ("hypercorn", "django"), ("granian", "starlette")],
-)
-def test_a_cluster_over_websocket(
-    server: str, inside: str, tmp_path: Path, hypercorns_own: Callable[[str], set[str]]
-) -> None:
-    """Votes, an entry of 3 MB, forwards, reads; then SIGTERM with streams open on both sides."""
+@contextmanager
+def cluster(server: str, inside: str, tmp_path: Path) -> Generator[list[Served]]:
+    """Run three members. The leader is the second in the list."""
     with ExitStack() as stack, httpx.Client(timeout=10.0) as http:
         members = form_cluster(tmp_path, [f"127.0.0.1:{port}" for port in free_ports(3)])
         nodes = [stack.enter_context(served(server, member, inside)) for member in members]
@@ -78,8 +86,16 @@ def test_a_cluster_over_websocket(
 
         first = nodes[wait_until(leader, f"one leader; the logs are in {tmp_path}") - 1]
         followers = [node for node in nodes if node is not first]
+        yield [followers[0], first, followers[1]]
+
+
+def test_a_cluster_over_websocket(
+    server: str, inside: str, tmp_path: Path, hypercorns_own: Callable[[str], set[str]]
+) -> None:
+    """Votes, an entry of 3 MB, forwards, reads; then SIGTERM with streams open on both sides."""
+    with cluster(server, inside, tmp_path) as nodes, httpx.Client(timeout=10.0) as http:
         value = os.urandom(3 << 20)
-        answer = http.put(f"{followers[0].url}/value", content=value)
+        answer = http.put(f"{nodes[0].url}/value", content=value)
         assert (answer.status_code, answer.json()) == (200, len(value))
         for node in nodes:
             answer = http.get(f"{node.url}/value")
@@ -87,12 +103,20 @@ def test_a_cluster_over_websocket(
             assert answer.headers["X-Guarded"] == "yes"
         if inside == "django":
             assert http.get(f"{nodes[0].url}/hello").text == "hello /hello"
-        for node in (followers[0], first, followers[1]):
-            began = time.monotonic()
-            node.process.send_signal(signal.SIGTERM)
-            node.process.wait(5.0)
-            assert time.monotonic() - began < 5.0
+        for node in nodes:
+            node.terminate()
             log_text = node.log.read_text()
             if server == "hypercorn":
                 log_text = without(hypercorns_own(server), log_text)
             assert "Traceback" not in log_text, log_text
+
+
+@pytest.mark.timing
+def test_each_member_ends_within_five_seconds_of_a_sigterm(
+    server: str, inside: str, tmp_path: Path
+) -> None:
+    with cluster(server, inside, tmp_path) as nodes:
+        for node in nodes:  # so that the followers have streams to the leader, too
+            httpx.put(f"{node.url}/value", content=b"v", timeout=10.0).raise_for_status()
+        for node in nodes:
+            assert node.terminate() < 5.0

@@ -100,6 +100,7 @@ nav:
       - reference/metrics-and-logs.md
       - reference/servers.md
       - Session format: reference/sessions.md
+      - reference/formats.md
       - reference/glossary.md
       - reference/go-names.md
   - Explanation:

@@ -1,7 +1,7 @@
 """Commands of hostile clients, and the header `Idempotency-Key`.
 
-The targets check that every command gets a result, that no command stops a replica, and that
-replicas that apply the same log in different batches have the same results and the same state.
+The targets check that every command gets a result unless it cannot be read, and that replicas that
+apply the same log in different batches have the same results and the same state.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from fuzz.targets.snapshots import image
 from fuzz.targets.target import Target
 from harness.kv_entries import activated, delete_entry, put_entry
 from rafthttp.kv.idempotency import HEADER, IdempotencyKeyError, parse, render
+from rafthttp.raft.errors import ReplicaFailedError
 from rafthttp.raft.types import Log, LogType
 from rafthttp.state.sessions.envelope import MAGIC, SessionRequest, numbered, once, opening
 from rafthttp.state.sessions.fsm import SessionFSM
@@ -48,9 +49,22 @@ def _one_by_one(fsm: SessionFSM, logs: Sequence[Log]) -> list[Any]:
     return answers
 
 
+def _readable(logs: list[Log]) -> list[Log]:
+    """Return the entries before the first one that stops a replica, which must name its index."""
+    fsm = SessionFSM(activated())
+    for at, log in enumerate(logs):
+        try:
+            results_of(fsm, [log])
+        except ReplicaFailedError as error:
+            text = str(error)
+            assert f"at log index {log.index}" in text, "the error does not name the entry"
+            return logs[:at]
+    return logs
+
+
 def check_commands(data: bytes) -> None:
     """Apply a log as one batch, entry by entry, and with a restore in the middle."""
-    logs = list(_entries(data))
+    logs = _readable(list(_entries(data)))
     first, second, third = (SessionFSM(activated()) for _ in range(3))
     answers = list(map(_comparable, results_of(first, logs)))
     assert len(answers) == len(logs), "an entry has no result"
@@ -104,8 +118,8 @@ def _commands() -> list[bytes]:
         once("a", put, put),
         once("a", put, put),
         once("a", delete, delete),
-        once("b", None, b"none"),
-        once("b", None, b"none"),
+        once("b", None, delete),
+        once("b", None, delete),
         MAGIC,
         MAGIC + b"\1\4" + bytes(32),
         MAGIC + b"\1\0" + bytes(32) + put,

@@ -67,7 +67,7 @@ def populated() -> SessionFSM:
         numbered(SessionRequest(_SESSION, 1, 0), None, put),
         numbered(SessionRequest(_SESSION, 2, 1), None, delete),
         once("key", put, put),
-        once("other", None, b"no command"),
+        once("other", None, put_entry("", b"refused")),
     ]
     results_of(fsm, [command(at, data) for at, data in enumerate(datas, 1)])
     return fsm
@@ -102,10 +102,9 @@ def check_restore(data: bytes) -> None:
     assert image(again) == after, "writing and restoring changes the state"
     # Whatever the table of sessions contains, the next commands must get results.
     fsm.apply(command(8, ACTIVATION))
-    results = results_of(
-        fsm,
-        [command(9, opening(_SESSION)), command(10, once("key", None, b"x")), command(11, b"")],
-    )
+    put = put_entry("new", b"state")
+    logs = [command(9, opening(_SESSION)), command(10, once("key", None, put)), command(11, put)]
+    results = results_of(fsm if isinstance(fsm, SessionFSM) else SessionFSM(fsm), logs)
     assert len(results) == 3, "a command has no result"
 
 

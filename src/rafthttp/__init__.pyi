@@ -18,6 +18,7 @@ from rafthttp.raft.errors import RaftError as RaftError
 from rafthttp.raft.errors import RaftHttpError as RaftHttpError
 from rafthttp.raft.errors import ReplicaFailedError as ReplicaFailedError
 from rafthttp.raft.errors import RequestReusedError as RequestReusedError
+from rafthttp.raft.errors import ResultUnavailableError as ResultUnavailableError
 from rafthttp.raft.errors import SessionExpiredError as SessionExpiredError
 from rafthttp.raft.errors import ShutdownError as ShutdownError
 from rafthttp.raft.errors import StorageError as StorageError

@@ -146,7 +146,7 @@ async def test_a_value_over_the_limit_gets_413(services: Any, http: Any) -> None
     limit = 1900
     config = {"entry_size_bytes_max": limit}
     async with services(config=config) as (member,), http(member) as client:
-        size_max = limit - 40 - 38 - len("key")
+        size_max = limit - 40 - 40 - len("key")
         assert (await client.put("/kv/key", content=b"x" * size_max)).status_code == 204
         over = await client.put("/kv/key", content=b"y" * (size_max + 1))
         assert over.status_code == 413

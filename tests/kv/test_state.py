@@ -43,8 +43,10 @@ def written(fsm: FSM) -> bytes:
 def test_the_bytes_of_a_put_and_a_delete_are_fixed() -> None:
     """They are in logs on disk."""
     begin, end = b"\xf7RHCAL\x01\x92", b"\xa9condition\xc0"
-    assert put_entry("k", b"v") == begin + b"\xa3put\x83\xa3key\xa1k\xa5value\xc4\x01v" + end
-    assert delete_entry("k") == begin + b"\xa6delete\x82\xa3key\xa1k" + end
+    assert (
+        put_entry("k", b"v") == begin + b"\xa3put\x92\xc2\x83\xa3key\xa1k\xa5value\xc4\x01v" + end
+    )
+    assert delete_entry("k") == begin + b"\xa6delete\x92\xc2\x82\xa3key\xa1k" + end
 
 
 def test_the_log_of_another_program_is_not_taken_for_an_empty_state() -> None:
@@ -93,13 +95,13 @@ def test_later_changes_are_not_in_a_snapshot() -> None:
 
 def test_a_damaged_snapshot_is_refused_and_the_old_state_stays() -> None:
     whole, fsm = written(filled({"a": b"12345"})), filled({"old": b"state"})
-    content = b"\x81\xa1a\xc4\x0512345"
-    wrong = (b"\x81\xa1a\xd9\x05", b"\xdf\x7f\xff\xff\xff", b"\xdd\x7f\xff\xff\xff")
+    content = b"\x91\xa1a\x91\xc4\x0512345"
+    wrong = (b"\x90\x92\xa1a\xc4\x05", b"\x90\xdf\x7f\xff\xff\xff", b"\x90\xdd\x7f\xff\xff\xff")
     for damaged in (
         *(whole[:size] for size in range(len(whole))),
         *(whole.replace(content, begin + b"12345") for begin in wrong),
         whole + b"\xc0",
-        whole.replace(b"RHSTA\x01", b"RHSTA\x02"),
+        whole.replace(b"RHSTA\x02", b"RHSTA\x03"),
     ):
         with pytest.raises(ValueError, match="the snapshot"):
             fsm.restore(io.BytesIO(damaged))

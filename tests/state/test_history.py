@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from harness.typed_members import format_1_activation
 from rafthttp import Log, StateMachine, command
 from rafthttp.raft.types import LogType
 from rafthttp.state import history
@@ -20,13 +21,13 @@ class Prices(StateMachine):
 
     @command
     def reset(self, name: str) -> float:
-        self.prices[name] = 0  # a whole number, which a restart turns into 0.0
+        self.prices[name] = 0  # a whole number, which format 1 turns into 0.0
         return self.prices[name]
 
 
-def member() -> TypedFSM[Prices]:
+def member(format_number: int = 2) -> TypedFSM[Prices]:
     fsm = TypedFSM(Prices)
-    apply(fsm, 1, fsm.activation())
+    apply(fsm, 1, fsm.activation() if format_number == 2 else format_1_activation(Prices))
     return fsm
 
 
@@ -38,8 +39,9 @@ def call(fsm: TypedFSM[Prices], index: int, function: Any, *args: Any) -> None:
     apply(fsm, index, fsm.encode(function, args, {})[1])
 
 
-def test_a_difference_shows_also_where_commands_return_nothing() -> None:
-    first, second = member(), member()
+@pytest.mark.parametrize("format_number", [1, 2])
+def test_a_difference_shows_also_where_commands_return_nothing(format_number: int) -> None:
+    first, second = member(format_number), member(format_number)
     call(first, 2, Prices.set, "a", 1.5)
     call(second, 2, Prices.set, "a", 1.5)
     assert first.history.checksum_at(2) == second.history.checksum_at(2) is not None
@@ -49,8 +51,8 @@ def test_a_difference_shows_also_where_commands_return_nothing() -> None:
     assert first.history.checksum_at(3) != second.history.checksum_at(3)
 
 
-def test_a_whole_number_in_a_float_is_no_difference() -> None:
-    first, second = member(), member()
+def test_a_whole_number_in_a_float_is_no_difference_in_format_1() -> None:
+    first, second = member(1), member(1)
     call(first, 2, Prices.reset, "a")
     call(second, 2, Prices.reset, "a")
     second.application.prices["a"] = 0.0

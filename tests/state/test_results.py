@@ -15,14 +15,23 @@ def trap(*arguments: object) -> None:
     pytest.fail(f"the answer ran code, with {arguments}")
 
 
-def receive(name: str) -> None:
-    method = ClusterState._define().methods["raft.renew"]
+METHOD = ClusterState._define().methods["raft.renew"]
+FORMS = {
+    "format 1": lambda name: [1, name, ["true"], {"field": 1}],
+    "format 2": lambda name: [
+        4,
+        {"": ".exception", "c": name, "v": ["true"], "k": ["field"], "i": [1]},
+    ],
+}
+
+
+def receive(form: str, name: str) -> None:
     module = ModuleType("traps")
     methods = {"__new__": trap, "__init__": trap, "field": property(trap, trap)}
     vars(module).update(__getattr__=trap, trap=trap, Error=type("Error", (KeyError,), methods))
     with pytest.MonkeyPatch.context() as patch:
         patch.setitem(sys.modules, "traps", module)
-        decode_result(method, msgspec.msgpack.encode([1, name, ["true"], {"field": 1}]))
+        decode_result(METHOD, METHOD.table, msgspec.msgpack.encode(FORMS[form](name)))
 
 
 @pytest.mark.parametrize(
@@ -38,15 +47,19 @@ def receive(name: str) -> None:
         "rafthttp.raft.errors:NotLeaderError",
     ],
 )
-def test_any_other_name_than_a_loaded_exception_becomes_a_command_error(name: str) -> None:
+@pytest.mark.parametrize("form", FORMS)
+def test_any_other_name_than_a_loaded_exception_becomes_a_command_error(
+    form: str, name: str
+) -> None:
     with pytest.raises(CommandError):
-        receive(name)
+        receive(form, name)
     assert "this" not in sys.modules
 
 
-def test_an_exception_is_rebuilt_without_the_code_of_its_class() -> None:
+@pytest.mark.parametrize("form", FORMS)
+def test_an_exception_is_rebuilt_without_the_code_of_its_class(form: str) -> None:
     with pytest.raises(KeyError) as raised:
-        receive("traps:Error")
+        receive(form, "traps:Error")
     assert vars(raised.value) == {"field": 1}
 
 
@@ -57,6 +70,6 @@ class Text(str):
 @pytest.mark.parametrize(
     "error", [KeyError(1 << 64), KeyError("\ud800"), KeyError(Text("a")), CommandError("\ud800")]
 )
-def test_an_exception_that_cannot_be_encoded_arrives_as_text(error: Exception) -> None:
+def test_an_exception_that_format_1_cannot_encode_arrives_as_text(error: Exception) -> None:
     with pytest.raises(CommandError):
-        decode_result(ClusterState._define().methods["raft.renew"], encode_error(error))
+        decode_result(METHOD, METHOD.table, encode_error(None, error))

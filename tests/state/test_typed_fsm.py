@@ -10,11 +10,11 @@ import pytest
 from fastapi import HTTPException
 from pydantic import BaseModel
 
-from rafthttp import CommandError, Log, RaftError
+from harness.typed_members import Members
+from rafthttp import CommandError, Log, RaftError, ReplicaFailedError
 from rafthttp.raft.types import LogType
 from rafthttp.state.machine import StateMachine, command, query
 from rafthttp.state.methods import MAGIC
-from rafthttp.state.results import decode_result
 from rafthttp.state.typed_fsm import TypedFSM
 
 
@@ -91,7 +91,7 @@ class Replica:
 
     def call(self, function: Any, *args: Any, **kwargs: Any) -> Any:
         method, entry = self.fsm.encode(function, args, kwargs)
-        return decode_result(method, self.apply(entry))
+        return self.fsm.result(method, self.apply(entry))
 
 
 def _snapshot(fsm: TypedFSM[Any]) -> bytes:
@@ -158,7 +158,7 @@ def test_a_large_field_is_written_in_pieces_and_keeps_its_order() -> None:
     first, second = Replica(), Replica()
     first.state.taken = {str(number): Booking("ann") for number in range(25_001, 0, -1)}
     encoded = _snapshot(first.fsm)
-    assert encoded.count(b"taken") == 1 + 3, "the schema has the name, too"
+    assert encoded.count(b"taken") == 1 + 1 + 3, "the schema, the empty dictionary, its items"
     second.fsm.restore(io.BytesIO(encoded))
     assert list(second.state.taken) == list(first.state.taken)
     with pytest.raises(ValueError, match="incomplete"):
@@ -177,14 +177,30 @@ def test_a_large_field_is_written_in_pieces_and_keeps_its_order() -> None:
         MAGIC + b"\x92\xa4free\x81\xa5seats\x90",
         MAGIC + b"\x92\xa4book\x81\xa4seat\x01",
         MAGIC + b"\x92\xa4book\x83\xa4seat\xa1A\xa4user\xa1u\xa5extra\x01",
+        MAGIC[:-1] + b"\x02\x92\xa4draw\x92\xc2\x80",
+        MAGIC + b"\x92\xa4book\x92\xc2\x81\xa4seat\xa1A",
+        MAGIC + b"\x92\xa4draw\x92\xc2\x81\xa5extra\x01",
+        MAGIC + b"\x92\xa5greet\x92\xc3\x81\xa8customer\x81\xa0\xa4Nope",
+        MAGIC + b"\x92\xa5greet\x92\xc3\x81\xa8customer\x81\xa0\x07",
     ],
 )
-def test_an_entry_that_cannot_be_read_is_answered_with_an_error(entry: bytes) -> None:
+def test_an_entry_that_cannot_be_read_stops_the_replica_with_its_index(entry: bytes) -> None:
     replica = Replica()
-    with pytest.raises(Exception) as caught:  # noqa: PT011 - of several types
-        decode_result(replica.fsm.method(Seats.book)[1], replica.apply(entry))
-    assert not isinstance(caught.value, RaftError)
+    with pytest.raises(ReplicaFailedError, match=r"the entry at log index 2 cannot be read: \w"):
+        replica.apply(entry)
     assert vars(replica.state) == vars(Seats())
+    with pytest.raises(TypeError, match="these bytes are no command of Seats"):
+        replica.fsm.check_readable(entry)
+
+
+def test_bytes_that_an_earlier_release_has_refused_are_refused_again() -> None:
+    members = Members(Seats, format_number=1)
+    method = members.first.fsm.method(Seats.book)
+    for entry in (b"5", MAGIC + b"\x92\xa4nope\x80"):
+        with pytest.raises(CommandError, match="no command"):
+            members.first.fsm.result(method, members.apply(entry))
+    with pytest.raises(ReplicaFailedError, match="log index 4 cannot be read"):
+        members.apply(MAGIC + b"\x92\xa4book\x81\xa4seat\x01")
 
 
 def test_a_direct_call_on_the_state_of_a_node_says_what_to_write() -> None:

@@ -7,35 +7,26 @@ of the application, and renews its locks while the application's code blocks.
 from __future__ import annotations
 
 import asyncio
-import inspect
 import os
 import weakref
 from collections.abc import AsyncGenerator, Callable, Generator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import asynccontextmanager, contextmanager, suppress
-from functools import lru_cache
 from pathlib import Path
-from typing import Any, Concatenate, Final, ParamSpec, Self, TypeVar
-
-import msgspec
+from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
 from rafthttp.client.background import Background
 from rafthttp.client.claim import Claim
+from rafthttp.client.invocation import Invocation
 from rafthttp.client.settings import Settings
 from rafthttp.http.access import HeadersFactory
 from rafthttp.http.tls_files import TLSFiles
 from rafthttp.http.validation import parse_path
-from rafthttp.node.client_messages import Call
 from rafthttp.raft.errors import ConfigError, ShutdownError
-from rafthttp.state.definition import KIND, QUERY
 from rafthttp.state.lock_keeper import Lock
-from rafthttp.state.methods import Method
-from rafthttp.state.results import decode_result
 
 P = ParamSpec("P")
 R = TypeVar("R")
-
-_decode_given: Final = msgspec.msgpack.Decoder(tuple[str, list[tuple[str, msgspec.Raw]]]).decode
 
 
 class _BaseClient:
@@ -62,15 +53,10 @@ class _BaseClient:
         found = self._backgrounds.get(pid)
         return found or self._backgrounds.setdefault(pid, Background(self._settings))
 
-    def _send(
-        self, method: Method, args: Sequence[Any], kwargs: Mapping[str, Any], key: str | None
-    ) -> Future[bytes]:
-        if key == "":
+    def _send(self, call: Invocation) -> Future[bytes]:
+        if call.request_id == "":
             raise ConfigError("the key of call_once is empty")
-        method.encode(args, kwargs)  # checks the arguments
-        name, given = _decode_given(method.encode_given(args, kwargs))
-        call = Call(name, dict(given), None if method.is_query else key)
-        if method.is_query or key is not None:
+        if call.is_query or call.request_id is not None:
             return self._background().submit(lambda sender: sender.send(call, sender.timeout))
         return self._background().submit(lambda sender: sender.send_in_session(call))
 
@@ -119,8 +105,8 @@ class Client(_BaseClient):
             RaftError: its `outcome` says whether the command may still be applied.
             TypeError: the arguments do not fit, and nothing was sent.
         """
-        method = _method(function)
-        result: R = decode_result(method, _result(self._send(method, args, kwargs, None)))
+        call = Invocation(function, args, kwargs, None)
+        result: R = call.result(_result(self._send(call)))
         return result
 
     def call_once(
@@ -132,8 +118,8 @@ class Client(_BaseClient):
         **kwargs: P.kwargs,
     ) -> R:
         """Call a command once for a key, such as the id of a task; see `Node.call_once`."""
-        method = _method(function)
-        result: R = decode_result(method, _result(self._send(method, args, kwargs, key)))
+        call = Invocation(function, args, kwargs, key)
+        result: R = call.result(_result(self._send(call)))
         return result
 
     @contextmanager
@@ -181,9 +167,8 @@ class AsyncClient(_BaseClient):
         self, function: Callable[Concatenate[Any, P], R], /, *args: P.args, **kwargs: P.kwargs
     ) -> R:
         """Call a command or a query; see `Client.call`."""
-        method = _method(function)
-        answer = await asyncio.wrap_future(self._send(method, args, kwargs, None))
-        result: R = decode_result(method, answer)
+        call = Invocation(function, args, kwargs, None)
+        result: R = call.result(await asyncio.wrap_future(self._send(call)))
         return result
 
     async def call_once(
@@ -195,9 +180,8 @@ class AsyncClient(_BaseClient):
         **kwargs: P.kwargs,
     ) -> R:
         """Call a command once for a key; see `Node.call_once`."""
-        method = _method(function)
-        answer = await asyncio.wrap_future(self._send(method, args, kwargs, key))
-        result: R = decode_result(method, answer)
+        call = Invocation(function, args, kwargs, key)
+        result: R = call.result(await asyncio.wrap_future(self._send(call)))
         return result
 
     @asynccontextmanager
@@ -243,20 +227,6 @@ class AsyncClient(_BaseClient):
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
-
-
-@lru_cache(maxsize=1024)  # more methods than an application has
-def _method(function: Callable[..., Any]) -> Method:
-    """Return the command or query that a function stands for.
-
-    Raises:
-        TypeError: it is neither.
-    """
-    name: str = getattr(function, "__qualname__", repr(function))
-    kind = getattr(function, KIND, None)
-    if kind is None or inspect.ismethod(function):
-        raise TypeError(f"{name} must have @command or @query, and be taken from its class")
-    return Method(name.rpartition(".")[0], "", inspect.unwrap(function), is_query=kind == QUERY)
 
 
 def _result(future: Future[R]) -> R:

@@ -14,6 +14,7 @@ from typing import Any, Final, NoReturn
 
 import msgspec
 
+from rafthttp.client.invocation import Invocation
 from rafthttp.client.settings import Settings
 from rafthttp.http.client import MemberClient
 from rafthttp.http.dial import dial_tcp, dial_tls
@@ -21,7 +22,7 @@ from rafthttp.http.handshake import printable
 from rafthttp.http.identity import Identity
 from rafthttp.http.messages import OUTCOME_HEADER
 from rafthttp.http.secret_files import follow, read_lines
-from rafthttp.node.client_messages import CALL, SECONDS_MAX, Acquire, Call, ClientRequest, Open
+from rafthttp.node.client_messages import CALL, SECONDS_MAX, Acquire, ClientRequest, Open
 from rafthttp.node.forward_messages import ANSWER_SIZE_BYTES_MAX, ForwardFormatError, decode_answers
 from rafthttp.raft.errors import (
     EntryTooLargeError,
@@ -53,6 +54,10 @@ _PAUSE_SECONDS: Final = 0.1
 
 _FINAL: Final = (EntryTooLargeError, OverloadedError, RequestReusedError, SessionExpiredError)
 """Errors that another member would report, too."""
+
+
+class _UnknownRequestError(ForwardError):
+    """A member cannot read a request, perhaps because it runs an earlier release."""
 
 
 class Sender:
@@ -95,7 +100,7 @@ class Sender:
         finally:
             await self._http.close()
 
-    async def send_in_session(self, call: Call) -> Any:
+    async def send_in_session(self, call: Invocation) -> Any:
         """Send a command under the next number of the session; otherwise the same as `send`."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + self.timeout
@@ -106,8 +111,8 @@ class Sender:
                 session = self._session
             number = session.begin()
             try:
-                numbered = Call(call.name, call.arguments, number)
-                return await self.send(numbered, deadline - loop.time())
+                call.request_id = number
+                return await self.send(call, deadline - loop.time())
             except SessionExpiredError as error:
                 if self._session is session:
                     self._session = None
@@ -117,7 +122,10 @@ class Sender:
                 session.end(number)
 
     async def send(
-        self, request: ClientRequest, seconds: float, attempt_seconds_max: float = _ATTEMPT_SECONDS
+        self,
+        request: ClientRequest | Invocation,
+        seconds: float,
+        attempt_seconds_max: float = _ATTEMPT_SECONDS,
     ) -> Any:
         """Return the first answer of a member.
 
@@ -133,7 +141,7 @@ class Sender:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + seconds
         limit = min(_ATTEMPT_SECONDS, attempt_seconds_max, self.timeout / 2)
-        is_command = isinstance(request, Call) and request.request_id is not None
+        is_command = isinstance(request, Invocation) and not request.is_query
         outcome = Outcome.DEFINITE
         reasons: dict[ServerAddress, str] = {}
         refusal: VersionError | None = None
@@ -167,7 +175,26 @@ class Sender:
         text = f"no member carried the request out in time, and {effect}"
         raise TimedOutError("; ".join([text, *reasons.values()]), outcome=outcome)
 
-    async def _attempt(self, address: ServerAddress, request: ClientRequest, seconds: float) -> Any:
+    async def _attempt(
+        self, address: ServerAddress, request: ClientRequest | Invocation, seconds: float
+    ) -> Any:
+        if not isinstance(request, Invocation):
+            return await self._request(address, request, seconds)
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + seconds
+
+        def left() -> float:
+            return max(deadline - loop.time(), _ATTEMPT_SECONDS_MIN)
+
+        try:
+            answer = await self._request(address, request.request(is_described=False), seconds)
+        except _UnknownRequestError:
+            return await self._request(address, request.old_request(), left())
+        if answer is None:
+            answer = await self._request(address, request.request(is_described=True), left())
+        return answer
+
+    async def _request(self, address: ServerAddress, request: ClientRequest, seconds: float) -> Any:
         try:
             response = await self._http.call(
                 address,
@@ -190,7 +217,9 @@ class Sender:
             text = f"{address} answered {response.status}: {printable(response.body)}"
             if response.status == 413:
                 raise EntryTooLargeError(text)
-            is_refused = response.status in (400, 401, 403) or OUTCOME_HEADER in response.headers
+            if response.status == 400:
+                raise _UnknownRequestError(text, outcome=Outcome.DEFINITE)
+            is_refused = response.status in (401, 403) or OUTCOME_HEADER in response.headers
             raise ForwardError(text, outcome=Outcome.DEFINITE if is_refused else Outcome.UNKNOWN)
         try:
             (answer,) = decode_answers(response.body, 1)

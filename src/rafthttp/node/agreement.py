@@ -1,16 +1,18 @@
 """`Agreement`: the leader compares what members know of the state, and whether their copies agree.
 
-It asks each member what its program knows (`TypedFSM.program`). When all know the same, and it is
+It asks each member what its program knows (`TypedFSM.digest`). When all know the same, and it is
 not what is active, it writes an entry from which on all members use it.
 
 It also compares the checksums of the same log entry (`History`). The checksums of two members are
-equal up to one entry, and differ from there on, so a binary search finds it.
+equal up to one entry, and differ from there on, so a binary search finds it. After a member
+has taken a snapshot, it lets the checksums cover the whole state (`state.comparison`).
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
@@ -19,9 +21,12 @@ import msgspec
 
 from rafthttp.http.handler import ForwardRequest, ForwardResponse
 from rafthttp.http.layer import Layer
-from rafthttp.raft.errors import ForwardError, RaftError
+from rafthttp.node.format_change import UNFIT, FormatChange
+from rafthttp.raft.errors import EntryTooLargeError, ForwardError, RaftError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.types import Index, Leader, Server, ServerAddress, ServerID, State
+from rafthttp.state.cluster import ClusterState
+from rafthttp.state.comparison import Sweep
 from rafthttp.state.sessions.envelope import plain
 from rafthttp.state.typed_fsm import TypedFSM
 from rafthttp.state.whole_state import WholeState
@@ -41,7 +46,15 @@ _PAUSE_SECONDS: Final = 1.0
 _FIRST_PAUSE_SECONDS: Final = 0.02
 """The same in a new cluster, whose first calls wait for the first round."""
 
+_FORMAT_1_PAUSE_SECONDS: Final = 0.2
+"""The same while format 1 is active, because some calls wait for format 2."""
+
 _ANSWER_SECONDS: Final = 1.0
+_REMINDER_SECONDS: Final = 60.0
+
+_SWEEP_SECONDS: Final = 10.0
+_SWEEP_PAUSE_FACTOR: Final = 4
+"""After each part of the state, the comparison pauses so many times as long as it took."""
 
 
 class Report(NamedTuple):
@@ -50,10 +63,13 @@ class Report(NamedTuple):
     Attributes:
         digest: of what its program knows; b"" without a `StateMachine`.
         checksum: at the index that the leader asked for, or None if it does not know it.
+        snapshot_index: of its last snapshot. It is left out until format 2 is active, as earlier
+            releases cannot read it.
     """
 
     digest: bytes
     checksum: int | None
+    snapshot_index: int = 0
 
 
 _DECODER: Final = msgspec.msgpack.Decoder(Report)
@@ -84,6 +100,10 @@ class Agreement:
         self._layer = layer
         self._address_of = address_of
         self._fsm = fsm
+        self._format = FormatChange(raft, fsm)
+        self._swept: Index = 0
+        """The last command before the last comparison of the whole state began."""
+        self._is_sweep_due = asyncio.Event()
         self._index: Index = 0
         """Members are asked for the checksum that was the last one in the round before."""
         self._agreed: dict[ServerID, Index] = {}
@@ -92,27 +112,84 @@ class Agreement:
 
     async def run(self) -> None:
         """Ask again and again, until this is cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._format.run())
+            tasks.create_task(self._sweep_when_due())
+            await self._ask_again_and_again()
+
+    def report(self, index: Index) -> bytes:
+        """Return this member's `Report`, encoded."""
+        fsm = self._fsm
+        report = Report(self._format.digest, fsm.history.checksum_at(index), fsm.snapshot_index)
+        return msgspec.msgpack.encode(report if fsm.rules.is_format_2 else report[:2])
+
+    async def _ask_again_and_again(self) -> None:
         while True:
             if self._raft.state is State.LEADER:
                 try:
                     await self._ask_all()
+                except EntryTooLargeError as error:
+                    _log.warning(
+                        "%s: this release cannot take effect, because the entry that describes it"
+                        " is too large (%s). Raise entry_size_bytes_max",
+                        self._raft.id,
+                        error,
+                    )
+                    await asyncio.sleep(_REMINDER_SECONDS)
                 except RaftError as error:  # another member leads, or will soon
                     _log.debug("%s: could not activate this release: %s", self._raft.id, error)
             elif self.differing or self._agreed:
                 self.differing, self._agreed = {}, {}
-            is_new = not self._fsm.cluster.schemas
-            await asyncio.sleep(_FIRST_PAUSE_SECONDS if is_new else _PAUSE_SECONDS)
+            rules = self._fsm.rules
+            pause = _FORMAT_1_PAUSE_SECONDS if rules.is_format_1 else _PAUSE_SECONDS
+            await asyncio.sleep(pause if rules.active else _FIRST_PAUSE_SECONDS)
 
     async def _ask_all(self) -> None:
         raft, fsm, index = self._raft, self._fsm, self._index
         members = [one for one in raft.get_configuration().configuration if one.id != raft.id]
         reports = await asyncio.gather(*(self._ask(member, index) for member in members))
-        is_new = not fsm.cluster.schemas
-        if fsm.rules.differ and all(
-            is_new if report is None else report.digest == fsm.digest for report in reports
-        ):
-            await raft.apply(plain(fsm.activation()), timeout=_ANSWER_SECONDS)
+        activation = self._activation(reports)
+        if activation is not None:
+            await raft.apply(plain(activation), timeout=_ANSWER_SECONDS)
         await self._compare(index, members, reports)
+        self._index = fsm.history.index
+        snapshot_index = max([fsm.snapshot_index, *(one.snapshot_index for one in reports if one)])
+        if fsm.rules.is_format_2 and min(snapshot_index, fsm.changed_index) > self._swept:
+            self._is_sweep_due.set()
+
+    def _activation(self, reports: Sequence[Report | None]) -> bytes | None:
+        """Return the entry that makes this program active, if all members run it."""
+        rules, digest = self._fsm.rules, self._fsm.digest
+        if not rules.differ or rules.refusal is not None or (rules.active and None in reports):
+            return None
+        digests = {self._format.digest, *(one.digest for one in reports if one is not None)}
+        if digests == {digest}:
+            return rules.activation()
+        return rules.old_activation() if digests <= {digest, digest + UNFIT} else None
+
+    async def _sweep_when_due(self) -> None:
+        while True:
+            await self._is_sweep_due.wait()
+            swept, self._swept = self._swept, self._fsm.history.index
+            self._is_sweep_due.clear()
+            try:
+                await self._sweep()
+            except RaftError as error:  # the next leader begins again
+                self._swept = swept
+                _log.debug("%s: could not compare the whole state: %s", self._raft.id, error)
+
+    async def _sweep(self) -> None:
+        """Let all copies add their whole state to their checksums."""
+        fsm, sweep = self._fsm, Sweep(self._fsm.rules)
+        while fsm.rules.is_format_2:
+            began = time.perf_counter()
+            parts = sweep.next_parts(fsm.rules)
+            if not parts:
+                break
+            pause = _SWEEP_PAUSE_FACTOR * 2 * (time.perf_counter() - began)  # it is read twice
+            _, entry = fsm.encode(ClusterState.compare, (parts,), {})
+            await self._raft.apply(plain(entry), timeout=_SWEEP_SECONDS)
+            await asyncio.sleep(pause)
         self._index = fsm.history.index
 
     async def _ask(self, member: Server, index: Index) -> Report | None:
@@ -182,8 +259,9 @@ class Agreement:
         _log.error(
             "%s: the state of %s differs from that of the other members since log index %d. A"
             " command did not do the same on all members: it must not use clocks, random numbers,"
-            " files or the order of a set. Correct it. Then stop %s, delete its data directory, and"
-            " start it again: it gets the state of the others",
+            " files or the order of a set. Or a query has changed the state, or a snapshot of an"
+            " earlier release of raft-http has. Correct the cause. Then stop %s, delete its data"
+            " directory, and start it again: it gets the state of the others",
             self._raft.id,
             server_id,
             agreed + 1,
@@ -193,6 +271,7 @@ class Agreement:
 
 async def answer_state_request(
     fsm: TypedFSM[Any],
+    agreement: Callable[[], Agreement | None],
     answer: Callable[[ForwardRequest], Awaitable[ForwardResponse]],
     request: ForwardRequest,
 ) -> ForwardResponse:
@@ -201,6 +280,7 @@ async def answer_state_request(
         return await answer(request)
     if request.body == WHOLE:
         return ForwardResponse(200, msgspec.msgpack.encode(WholeState.of(fsm)))
-    index = int(request.body) if request.body.isdigit() else 0
-    report = Report(fsm.digest, fsm.history.checksum_at(index))
-    return ForwardResponse(200, msgspec.msgpack.encode(report))
+    running = agreement()
+    if running is None:
+        return ForwardResponse(503, b"the node is starting or stopping")
+    return ForwardResponse(200, running.report(int(request.body) if request.body.isdigit() else 0))

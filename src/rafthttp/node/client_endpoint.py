@@ -11,22 +11,26 @@ from contextlib import suppress
 from typing import Any, Final, Protocol
 
 import msgspec
-from msgspec.structs import asdict
 
 from rafthttp.http.handler import ForwardHandler, ForwardRequest, ForwardResponse
 from rafthttp.node import client_messages as messages
 from rafthttp.node.forward_messages import encode_answers
-from rafthttp.raft.errors import CommandError, ConfigError, RaftError, VersionError
+from rafthttp.raft.errors import CommandError, ConfigError, RaftError, VersionError, describe_error
+from rafthttp.state.callers import Caller, answer_in_format_1, caller_id
 from rafthttp.state.calls import Calls
 from rafthttp.state.cluster import ClusterState
 from rafthttp.state.cluster_client import ClusterClient
+from rafthttp.state.methods import Method
 from rafthttp.state.sessions.client import ClientSession
-from rafthttp.state.sessions.envelope import SessionRequest
+from rafthttp.state.sessions.envelope import Hashed, Payload
 from rafthttp.state.typed_fsm import TypedFSM
 
 _WAITING_MAX: Final = 512
 """With more requests than this, no further one waits for a lock: renewals must find room. It is
 half of what a `Handler` accepts from clients."""
+
+_CALLERS_MAX: Final = 256
+"""Descriptions of clients' classes that a member keeps. A client sends its own again if needed."""
 
 
 class CalledNode(Protocol):
@@ -38,17 +42,6 @@ class CalledNode(Protocol):
 
     async def read_index(self, *, timeout: float) -> int:
         """Wait until local reads are linearizable."""
-        ...
-
-    async def apply(
-        self,
-        data: bytes,
-        *,
-        timeout: float,
-        request_id: str | SessionRequest,
-        request_payload: bytes | None,
-    ) -> Any:
-        """Replicate one command."""
         ...
 
 
@@ -64,6 +57,7 @@ class ClientEndpoint:
         self._cluster = ClusterClient(fsm, calls)
         self._answer_other = answer_other
         self._requests = 0
+        self._callers: dict[bytes, Caller] = {}
 
     async def __call__(self, request: ForwardRequest) -> ForwardResponse:
         """Answer one request."""
@@ -88,6 +82,8 @@ class ClientEndpoint:
         match asked:
             case messages.Open():
                 return (await self._node.open_session(timeout=seconds)).key
+            case messages.Invoke():
+                return await self._invoke(asked, seconds)
             case messages.Call():
                 return await self._call(asked, seconds)
             case messages.Acquire():
@@ -100,29 +96,74 @@ class ClientEndpoint:
                     return await call(seconds, ClusterState.withdraw, name, request)
                 return await call(seconds, ClusterState.release, name, request)
 
-    async def _call(self, call: messages.Call, seconds: float) -> object:
-        fsm, request_id = self._fsm, call.request_id
-        machine = fsm.application
-        method = machine._definition.methods.get(machine._prefix + call.name)
-        if method is None or method.is_query is not (request_id is None):
-            kind = "query" if request_id is None else "command"
+    def _method(self, call: messages.Call | messages.Invoke) -> Method:
+        machine = self._fsm.application
+        method: Method | None = machine._definition.methods.get(machine._prefix + call.name)
+        if method is None or method.is_query is not (call.request_id is None):
+            kind = "query" if call.request_id is None else "command"
             raise _other_release(f"{machine._definition.name} has no {kind} {call.name[:100]!r}")
-        if not fsm.cluster.schemas:
-            await self._calls.wait_active(seconds)
+        return method
+
+    async def _invoke(self, call: messages.Invoke, seconds: float) -> bytes | None:
         try:
-            # Encoded anew: a decoder skips unknown fields, which another release may read, and
-            # adds missing ones, whose defaults may differ from member to member.
-            checked = method.decode(method.encode((), call.arguments)[len(method.head) :])
-            _, entry = fsm.encode(getattr(machine.__class__, call.name), (), asdict(checked))
+            caller = self._caller(call)
+        except Exception as error:  # noqa: BLE001 - whatever a damaged description causes
+            raise _other_release(f"its class cannot be read: {describe_error(error)}") from None
+        if caller is None:
+            return None
+        refusal = caller.refusal or caller.why_hidden(call.base, call.name)
+        if refusal is not None:
+            raise VersionError(refusal)
+        method = self._method(call)
+        try:
+            values = caller.arguments(call.arguments)
+        except Exception as error:  # noqa: BLE001 - whatever damaged arguments cause
+            raise _other_release(f"{method.label}: {error}") from None
+        payload = Hashed(call.fingerprint) if call.fingerprint else None
+        answer = await self._run(call, values, payload, seconds)
+        return caller.answer(method, self._fsm.table_of(method), answer)
+
+    def _caller(self, call: messages.Invoke) -> Caller | None:
+        if not call.description:
+            return self._callers.get(call.caller)
+        if len(self._callers) >= _CALLERS_MAX:
+            del self._callers[next(iter(self._callers))]
+        caller = Caller(self._fsm.application._definition, call.description)
+        self._callers[caller_id(call.description)] = caller
+        return caller
+
+    async def _call(self, call: messages.Call, seconds: float) -> bytes:
+        method = self._method(call)
+        old = method.old()
+        if old is None:
+            raise VersionError(f"{method.label} has types that need a later release of the client")
+        try:
+            values = old.decode(msgspec.msgpack.encode(call.arguments))
+        except Exception as error:  # noqa: BLE001 - also of the application's validators
+            raise _other_release(f"{method.label}: {error}") from None
+        payload = method.encode_given(call.arguments) if isinstance(call.request_id, str) else None
+        given = {name: values[name] for name in call.arguments}
+        answer = await self._run(call, given, payload, seconds)
+        return answer_in_format_1(method, self._fsm.table_of(method), answer)
+
+    async def _run(
+        self,
+        call: messages.Call | messages.Invoke,
+        given: dict[str, Any],
+        payload: Payload,
+        seconds: float,
+    ) -> bytes:
+        """Check the arguments again, add the defaults, and write the entry anew."""
+        function = getattr(type(self._fsm.application), call.name)
+        try:
+            method, entry = await self._calls.encode(function, (), given, seconds)
         except TypeError as error:
             raise _other_release(str(error)) from None
-        if request_id is None:
+        if call.request_id is None:
             await self._node.read_index(timeout=seconds)
-            return fsm.answer_query(entry)
-        payload = method.encode_given((), call.arguments) if isinstance(request_id, str) else None
-        return await self._node.apply(
-            entry, timeout=seconds, request_id=request_id, request_payload=payload
-        )
+            return self._fsm.answer_query(method, entry)
+        answer: bytes = await self._calls.replicate(entry, seconds, call.request_id, payload)
+        return answer
 
     async def _acquire(
         self, asked: messages.Acquire, seconds: float, client: str

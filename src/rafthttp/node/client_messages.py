@@ -32,7 +32,7 @@ class Open(_Request, frozen=True):
 
 
 class Call(_Request, frozen=True):
-    """Call a command or a query of the application. The answer is encoded (`state.results`).
+    """Call a command or a query of the application in format 1, as earlier releases do.
 
     Attributes:
         name: of the method.
@@ -44,6 +44,31 @@ class Call(_Request, frozen=True):
     name: str
     arguments: dict[str, Raw]
     request_id: str | SessionRequest | None
+
+
+class Invoke(_Request, frozen=True):
+    """Call a command or a query of the application. The answer is encoded (`state.results`).
+
+    The answer is nil if the member needs the `description`; nothing was done then. A member of an
+    earlier release answers 400, and gets a `Call`.
+
+    Attributes:
+        name: of the method.
+        arguments: those that the caller gave, as in the log. The member adds its own defaults.
+        request_id: as for `Call`.
+        fingerprint: the SHA-256 of `Method.encode_given`, if the request id is a key.
+        base: the name of the class from which the caller took the method.
+        caller: the id of the description.
+        description: of the client's class (`state.callers`), or empty.
+    """
+
+    name: str
+    arguments: bytes
+    request_id: str | SessionRequest | None
+    fingerprint: bytes
+    base: str
+    caller: bytes
+    description: bytes
 
 
 class Acquire(_Request, frozen=True):
@@ -71,7 +96,7 @@ class Release(_Request, frozen=True):
     request: Annotated[str, Meta(max_length=64)]  # the state keeps it
 
 
-ClientRequest: TypeAlias = Open | Call | Acquire | Renew | Release
+ClientRequest: TypeAlias = Open | Call | Invoke | Acquire | Renew | Release
 
 decode_request: Final = msgpack.Decoder(
     tuple[Annotated[float, Meta(gt=0, le=SECONDS_MAX)], ClientRequest]

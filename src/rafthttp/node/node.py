@@ -46,7 +46,7 @@ from rafthttp.state.jobs import Jobs
 from rafthttp.state.lock_keeper import Lock, LockBlock
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.sessions.client import ClientSession
-from rafthttp.state.sessions.envelope import SessionRequest
+from rafthttp.state.sessions.envelope import Payload, SessionRequest
 
 if TYPE_CHECKING:
     from prometheus_client.registry import Collector
@@ -197,6 +197,7 @@ class Node(Generic[M]):
             StorageError: the data directory cannot be used.
             ConfigError: a setting is missing or malformed; or this is not the first start, and the
                 state machine cannot be restored.
+            ReplicaFailedError: the `StateMachine` has other types than the log on the disk.
             RuntimeError: the node is running.
         """
         await self._runner.lifetime.start()
@@ -285,15 +286,16 @@ class Node(Generic[M]):
 
         Args:
             key: identifies the request, such as an `Idempotency-Key` with the name of the user. A
-                repetition gets the first answer, for at least 10 minutes and usually for 24 hours.
-                A large answer (over 64 bytes) may be forgotten earlier; a CommandError then says
-                that the command was applied. Or a numbered request of `open_session`.
+                key is remembered for at least 10 minutes, and usually for 24 hours. A repetition
+                gets the first result or exception. Or a numbered request of `open_session`.
             function: as for `call`.
             args: as for `call`.
             kwargs: as for `call`.
 
         Raises:
             RequestReusedError: definite; the key came with another command or other arguments.
+            ResultUnavailableError: the first call succeeded, and its result was not kept: it has
+                more than 16 KiB, or more than 60 bytes while the keys fill their 64 MiB.
             Exception: as `call`.
         """
         result: R = await self._typed_calls().call(function, args, kwargs, key=key)
@@ -377,12 +379,14 @@ class Node(Generic[M]):
             SessionExpiredError: the cluster has forgotten the session of a `SessionRequest`.
             CommandError: the leader's state machine raised. On the leader itself, its own
                 exception is raised.
+            TypeError: the node has a `StateMachine`, and the bytes are no call of it.
         """
         try:
             requests = self._runner.check_running().requests
-            if self._typed is not None and not self._typed.fsm.rules.active:
-                # Other bytes at the start of the log would mark it as that of another program.
-                await self._typed_calls().wait_active(timeout or self._call_timeout)
+            if self._typed is not None:
+                if not self._typed.fsm.rules.active:
+                    await self._typed_calls().wait_active(timeout or self._call_timeout)
+                self._typed.fsm.check_readable(data)
             return await requests.apply(data, timeout, request_id, request_payload)
         except RaftError:
             await asyncio.sleep(0)  # as `refusable`, which would cost every command a coroutine
@@ -589,7 +593,7 @@ class Node(Generic[M]):
     # -- inside
 
     def _replicate(
-        self, entry: bytes, timeout: float, key: str | SessionRequest | None, payload: bytes | None
+        self, entry: bytes, timeout: float, key: str | SessionRequest | None, payload: Payload
     ) -> Awaitable[Any]:
         return self._runner.check_running().requests.apply(entry, timeout, key, payload)
 

@@ -18,7 +18,7 @@ from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime.proposals import check_command
 from rafthttp.raft.types import Index, State
 from rafthttp.state.sessions.client import ClientSession, OnceClient
-from rafthttp.state.sessions.envelope import SessionRequest, plain
+from rafthttp.state.sessions.envelope import Payload, SessionRequest, plain
 
 _ATTEMPT_SECONDS_MIN: Final = 1.0
 """An attempt that may be repeated gets half of the time that is left, but at least this much."""
@@ -59,7 +59,9 @@ class Requests:
         self._command_size_bytes_max = command_size_bytes_max
         self._timeout = timeout
         self._leader_changed = asyncio.Event()
-        retries = Retries(lambda: raft.state is State.SHUTDOWN, self._wait_leader_changed)
+        retries = Retries(
+            lambda: raft.state is State.SHUTDOWN, self._wait_leader_changed, lambda: raft.failure
+        )
         self._retry = retries.run
         self._session_client = OnceClient(self._attempt, retries, timeout) if sessions else None
 
@@ -68,7 +70,7 @@ class Requests:
         command: bytes,
         timeout: float | None,
         request_id: str | bytes | SessionRequest | None,
-        request_payload: bytes | None,
+        request_payload: Payload,
     ) -> Any:
         """Replicate a command and return the state machine's answer; see `Node.apply`."""
         check_command(command)

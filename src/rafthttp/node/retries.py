@@ -16,6 +16,7 @@ from rafthttp.raft.errors import (
     RaftError,
     RequestReusedError,
     SessionExpiredError,
+    ShutdownError,
     TimedOutError,
 )
 
@@ -45,11 +46,16 @@ class Retries:
     Args:
         has_ended: returns whether the server has stopped, so that waiting is useless.
         wait_changed: returns once the leader has changed.
+        failure: returns the error that has stopped the server, if there is one.
     """
 
     def __init__(
-        self, has_ended: Callable[[], bool], wait_changed: Callable[[], Awaitable[Any]]
+        self,
+        has_ended: Callable[[], bool],
+        wait_changed: Callable[[], Awaitable[Any]],
+        failure: Callable[[], Exception | None] = lambda: None,
     ) -> None:
+        self._failure = failure
         self._loop = asyncio.get_running_loop()
         self._has_ended = has_ended
         self._wait_changed = wait_changed
@@ -108,6 +114,13 @@ class Retries:
                         raise error
                     is_unknown = is_unknown or applies_once
                 if isinstance(error, _FINAL) or self._has_ended():
+                    failure = self._failure()
+                    if (
+                        isinstance(error, ShutdownError)
+                        and failure
+                        and str(failure) not in str(error)
+                    ):
+                        error = ShutdownError(f"{error}: {failure}", outcome=error.outcome)
                     if is_unknown and error.outcome is Outcome.DEFINITE:
                         # Only the last attempt had no effect for sure.
                         raise type(error)(

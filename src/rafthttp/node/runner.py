@@ -43,13 +43,14 @@ from rafthttp.node.settings import NO_ADDRESS, Settings
 from rafthttp.node.stores import Stores, open_stores
 from rafthttp.node.web_server_stop import settle_and_hand_over
 from rafthttp.raft.config import Config
-from rafthttp.raft.errors import ShutdownError
+from rafthttp.raft.errors import ReplicaFailedError, ShutdownError, StorageError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import ServerID
 from rafthttp.state.jobs import Jobs
 from rafthttp.state.lock_keeper import LockKeeper
 from rafthttp.state.sessions.fsm import SessionFSM
+from rafthttp.state.stored_log import Mark, check_marks, find_marks
 
 _FORWARD_EXTRA_BYTES: Final = 2 * BATCH_SIZE_BYTES_MAX
 """A forwarded request may have envelopes and many small commands beside its largest command."""
@@ -189,6 +190,7 @@ class Runner:
                 pending_bytes_max=config.pending_bytes_max,
                 applies_once=self._state.applies_once,
             )
+            marks = [] if self._typed is None else await asyncio.to_thread(_find_marks, stores)
             raft = await Raft.start(
                 config,
                 await self._prepared_fsm(stores),
@@ -199,6 +201,12 @@ class Runner:
                 serving=membership.has_state and not membership.is_restoring,
             )
             on_failure.pop_all()  # from now on the server closes its stores and its transport
+        if self._typed is not None:
+            try:
+                check_marks(self._typed.fsm, marks, raft.commit_index)
+            except ReplicaFailedError:
+                await raft.shutdown()
+                raise
         handler.call_streams.send_receipt = partial(leader_client.send_receipt, raft)
         self.running = self._parts(raft, handler, layer, transport, leader_client, membership)
         self._was_started = True
@@ -224,8 +232,11 @@ class Runner:
         answer: ForwardHandler = backups.answer
         if typed is not None:
             clients = ClientEndpoint(node, typed.fsm, typed.calls, answer)
-            answer = partial(answer_state_request, typed.fsm, clients)
+            answer = partial(answer_state_request, typed.fsm, self._agreement, clients)
         return partial(self._answer_member, answer)
+
+    def _agreement(self) -> Agreement | None:
+        return None if self.running is None else self.running.agreement
 
     async def _answer_member(
         self,
@@ -310,3 +321,12 @@ class Runner:
             await running.locks.close(seconds)
         if seconds > 0 and running is not None:
             await settle_and_hand_over(running.raft, running.handler.call_streams, seconds)
+
+
+def _find_marks(stores: Stores) -> list[Mark]:
+    """Read the log behind the newest snapshot."""
+    try:
+        snapshots = () if stores.snapshots is None else stores.snapshots.list()
+        return find_marks(stores.log, snapshots[0].index if snapshots else 0)
+    except StorageError:  # the server reports it, or does not need these entries
+        return []

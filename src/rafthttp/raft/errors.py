@@ -28,6 +28,7 @@ RaftHttpError
 │   ├── VersionError                 definite: not all members know the command yet
 │   └── ForwardError                 the command could not be forwarded to the leader
 ├── CommandError                     the command was applied, and the state machine raised
+│   └── ResultUnavailableError       the command succeeded, but its result is not available
 ├── ReplicaFailedError               raised by a state machine that must stop its server
 ├── SessionFormatError               stored session data cannot be read
 ├── StorageError                     the local disk or its content
@@ -235,6 +236,13 @@ class CommandError(RaftHttpError):
     The original exception cannot be raised here: it was raised in another process, or it is of a
     type that must not reach a client (see `FSM.apply`). The text has its type and message. Nothing
     is unknown: every replica has applied the entry.
+    """
+
+
+class ResultUnavailableError(CommandError):
+    """The command was applied and raised no exception, but its result is not available.
+
+    Either the result cannot be sent, or the call is a repetition and the result was not kept.
     """
 
 

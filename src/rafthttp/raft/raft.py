@@ -12,7 +12,7 @@ import random
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass, replace
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, TypeVar
 
 from rafthttp.raft import status
 from rafthttp.raft.calls import Calls
@@ -50,6 +50,8 @@ from rafthttp.raft.types import (
 )
 
 _log = logging.getLogger("rafthttp.raft")
+
+_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -686,6 +688,15 @@ class Raft:
             self._calls.begin(timeout),
             self._driver.config.election_timeout,
         )
+
+    async def _read_state(self, function: Callable[[], _T]) -> _T:
+        """Call a function on a thread. No entry is applied meanwhile, but heartbeats go on."""
+        applier = self._driver.applier
+        await applier.hold()
+        try:
+            return await asyncio.to_thread(function)
+        finally:
+            applier.release()
 
     def _begin_shutdown(self, failure: Exception | None = None) -> asyncio.Task[None]:
         self._calls.close(failure)

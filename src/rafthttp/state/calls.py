@@ -7,17 +7,22 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Any, Protocol, TypeAlias
+from contextlib import suppress
+from typing import Any, Final, Protocol, TypeAlias
 
 from rafthttp.raft.errors import RaftError, VersionError
-from rafthttp.state.results import decode_result
-from rafthttp.state.sessions.envelope import SessionRequest
+from rafthttp.state.methods import Method
+from rafthttp.state.sessions.envelope import Payload, SessionRequest
 from rafthttp.state.typed_fsm import TypedFSM
 
 Replicate: TypeAlias = Callable[
-    [bytes, float, str | SessionRequest | None, bytes | None], Awaitable[Any]
+    [bytes, float, str | SessionRequest | None, Payload], Awaitable[Any]
 ]
 """Applies a log entry on every copy, once. It has the arguments and the result of `Node.apply`."""
+
+_FORMAT_2_SECONDS: Final = 3.0
+"""How long the first calls that need format 2 wait for it. It becomes active about a second after
+the last member has started with this release."""
 
 
 class ReadIndex(Protocol):
@@ -46,9 +51,10 @@ class Calls:
         timeout: float,
     ) -> None:
         self._fsm = fsm
-        self._replicate = replicate
+        self.replicate = replicate
         self._read_index = read_index
         self._timeout = timeout
+        self._may_wait = True
 
     async def call(
         self,
@@ -76,19 +82,49 @@ class Calls:
             Exception: whatever the method raised.
         """
         seconds = self._timeout if timeout is None else timeout
-        if not self._fsm.cluster.schemas:
+        fsm = self._fsm
+        if not fsm.cluster.schemas:
             await self.wait_active(seconds)
-        method, entry = self._fsm.encode(function, args, kwargs)
+        try:  # as `encode`, which would cost every command a coroutine
+            method, entry = fsm.encode(function, args, kwargs, self._may_wait)
+        except VersionError:
+            method, entry = await self.encode(function, args, kwargs, seconds)
         if method.is_query:
             await self._read_index(timeout=seconds)
-            return decode_result(method, self._fsm.answer_query(entry))
-        payload = None if key is None else method.encode_given(args, kwargs)
+            return fsm.result(method, fsm.answer_query(method, entry))
+        payload = None if key is None else method.encode_given(method.given(args, kwargs))
         try:
-            answer = await self._replicate(entry, seconds, key, payload)
+            answer = await self.replicate(entry, seconds, key, payload)
         except RaftError:
             await asyncio.sleep(0)  # as `refusable`, which would cost every command a coroutine
             raise
-        return decode_result(method, answer)
+        return fsm.result(method, answer)
+
+    async def encode(
+        self,
+        function: Callable[..., Any],
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        seconds: float,
+    ) -> tuple[Method, bytes]:
+        """Do the same as `TypedFSM.encode`, by the rules that are active once this copy is current.
+
+        Raises:
+            RaftError: definite.
+            TypeError: as `call`.
+        """
+        fsm = self._fsm
+        if not fsm.cluster.schemas:
+            await self.wait_active(seconds)
+        with suppress(VersionError):
+            return fsm.encode(function, args, kwargs, self._may_wait)
+        await self._read_index(timeout=seconds)
+        if self._may_wait and fsm.rules.is_format_1 and fsm.rules.refusal is None:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(min(_FORMAT_2_SECONDS, seconds / 2)):
+                    await fsm.cluster_waiters.until(lambda: fsm.rules.is_format_2)
+            self._may_wait = fsm.rules.is_format_2
+        return fsm.encode(function, args, kwargs)
 
     async def wait_active(self, seconds: float) -> None:
         """Wait until the leader of a new cluster has written which commands its members know.

@@ -9,9 +9,12 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from rafthttp.raft.errors import ConfigError
-from rafthttp.state.methods import MAGIC, decode_call
-from rafthttp.state.shapes import decode_plain
+from rafthttp.state.format1.shapes import decode_plain
+from rafthttp.state.methods import MAGIC, PLAIN, WALKED, decode_call
 from rafthttp.state.typed_fsm import TypedFSM
+from rafthttp.state.values.packing import unpack
+from rafthttp.state.values.plain import as_plain
+from rafthttp.state.values.reader import Reader
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +51,18 @@ class Changes:
         self._ends += 1
         self._fsm.waiters.wake()
 
+    def _change(self, index: int, entry: bytes) -> Change:
+        name, raw = decode_call(memoryview(entry)[len(MAGIC) :])
+        data = memoryview(raw)
+        if (form := bytes(data[: len(PLAIN)])) not in (PLAIN, WALKED):
+            return Change(index, name, decode_plain(data))
+        values = unpack(data[len(PLAIN) :])
+        if form == WALKED:
+            table = self._fsm.rules.of[self._fsm.application._prefix].table
+            Reader(table).values(values)
+            values = {key: as_plain(table, value) for key, value in values.items()}
+        return Change(index, name, values)
+
     async def after(
         self, index: int | None, progress: float | None = None
     ) -> AsyncGenerator[Change]:
@@ -68,8 +83,7 @@ class Changes:
             for applied in history.after(index):
                 index = applied.log_index
                 if applied.data:
-                    name, arguments = decode_call(memoryview(applied.data)[len(MAGIC) :])
-                    yield Change(index, name, decode_plain(arguments))
+                    yield self._change(index, applied.data)
                 if self._ends != ends:
                     return
             if progress is not None and due is not None and now() >= due:

@@ -25,3 +25,6 @@ from rafthttp.state.versions import Versions
 
 class ClusterState(Locks, Versions, prefix="raft."):
     """State of the library, beside the application's."""
+
+    version = 2
+    """Format 2. A release that only has format 1 stops when this version becomes active."""

@@ -13,6 +13,8 @@ _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 class Entry:
     """The log entry of the command that runs now. It is the same on every copy of the state.
 
+    A query has one, too, with the index of the last command and the present time.
+
     Args:
         index: position in the log. It is higher for each later command.
         time_ns: time at which the leader appended the entry, in nanoseconds since 1970.

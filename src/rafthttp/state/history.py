@@ -2,7 +2,8 @@
 
 Members compare the checksums of the same log entry: they differ if the copies of the state do. A
 checksum covers all answers so far, and about once in a second of the log's time also the newest
-items of each field, as many commands return nothing.
+items of each field, as many commands return nothing. After a snapshot, the leader lets them cover
+the whole state (`comparison`).
 """
 
 from __future__ import annotations
@@ -115,6 +116,10 @@ class History:
         pause_ns = max(_SAMPLE_INTERVAL_NS, _SAMPLE_INTERVAL_NS * len(sample) // _SAMPLE_BYTES)
         self.next_sample_ns = time_ns + pause_ns
 
+    def cover(self, checksum: bytes) -> None:
+        """Let the checksum of the next command cover that of a part of the state."""
+        self.checksum = crc32(checksum, self.checksum)
+
     def continues_from(self, index: int) -> bool:
         """Return whether the state once ended with this command, and all later ones are kept.
 
@@ -131,6 +136,8 @@ class History:
 
     def checksum_at(self, index: int) -> int | None:
         """Return the checksum of a command, or None if it is not known."""
+        if index == self.index:  # also directly after a restore
+            return self.checksum
         found = bisect_left(self._indexes, index)
         if found == len(self._indexes) or self._indexes[found] != index:
             return None

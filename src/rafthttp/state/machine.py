@@ -5,18 +5,25 @@ from __future__ import annotations
 import functools
 import inspect
 import itertools
+import sys
 import time
-from collections.abc import Callable
+import warnings
+from collections.abc import Callable, MutableMapping, MutableSequence, MutableSet
+from contextlib import AbstractContextManager, nullcontext
+from contextvars import ContextVar
 from typing import Any, ClassVar, TypeVar
 
 from rafthttp.raft.types import Log, LogType
-from rafthttp.state.definition import COMMAND, KIND, QUERY, Definition
+from rafthttp.state.definition import COMMAND, KIND, OWNER, QUERY, Definition
 from rafthttp.state.entry import Entry
 
 _F = TypeVar("_F", bound=Callable[..., Any])
 
 _indexes = itertools.count(1)
 """Log indexes for commands that are called without a log, as in a unit test."""
+
+_query_entry: ContextVar[Entry | None] = ContextVar("query_entry", default=None)
+"""Of the query that runs now. The state does not hold it: a query may be called on a thread."""
 
 
 def command(function: _F) -> _F:
@@ -49,12 +56,21 @@ def command(function: _F) -> _F:
 def query(function: _F) -> _F:
     """Declare a method that only reads, so that `node.call` and clients can ask for its result.
 
+    In a query, `self.entry.time` is the present time, and never before that of the last command.
+
     Raises:
         TypeError: the method is async.
     """
     _check_plain(function, "query")
-    vars(function)[KIND] = QUERY
-    return function
+
+    @functools.wraps(function)
+    def call(self: StateMachine, *args: Any, **kwargs: Any) -> Any:
+        if self._log is not None or _query_entry.get() is not None:  # a command or query calls it
+            return function(self, *args, **kwargs)
+        return self._ask(function.__name__, functools.partial(function, self, *args, **kwargs))
+
+    vars(call)[KIND] = QUERY
+    return call  # type: ignore[return-value]  # it has the signature of `function`
 
 
 def _check_plain(function: Callable[..., Any], kind: str) -> None:
@@ -94,7 +110,15 @@ class StateMachine:
         oldest: the lowest version whose rules the class still knows.
     """
 
-    __slots__ = ("_active_version", "_definition", "_entry", "_is_copy", "_log")
+    __slots__ = (
+        "_active_version",
+        "_around_query",
+        "_definition",
+        "_entry",
+        "_is_copy",
+        "_last_command",
+        "_log",
+    )
 
     version: ClassVar[int] = 1
     oldest: ClassVar[int] = 1
@@ -113,6 +137,9 @@ class StateMachine:
                 f"{cls.__name__} has an __init__: give its fields defaults in the class instead"
             )
         cls._prefix = prefix or cls._prefix
+        for base in cls.__mro__:
+            if base is cls or not issubclass(base, StateMachine):
+                _adopt(cls, base)
 
     @classmethod
     def _define(cls) -> Definition:
@@ -132,22 +159,37 @@ class StateMachine:
         """The entry of the command that runs now."""
         self._entry: Entry | None = None
         self._active_version = self.version
+        self._last_command: Callable[[], tuple[int, int]] = lambda: (0, 0)
+        """Returns the index and the time of the last entry that this copy has applied."""
+        self._around_query: Callable[[str], AbstractContextManager[object]] = nullcontext
         self._definition = self._define()
         vars(self).update(self._definition.initial_values())
 
     @property
     def entry(self) -> Entry:
-        """The log entry of the command that runs now.
+        """The log entry of the command that runs now. In a query, it has the present time.
 
         Raises:
-            RuntimeError: no command runs.
+            RuntimeError: no command or query runs.
         """
-        if self._entry is None:
-            log = self._log
-            if log is None:
-                raise RuntimeError("self.entry exists only while a command runs")
-            self._entry = Entry(log.index, log.appended_at_ns or 0, self._active_version)
-        return self._entry
+        log, entry = self._log, self._entry
+        if log is None:
+            entry = _query_entry.get()
+            if entry is None:
+                raise RuntimeError("self.entry exists only while a command runs, or a query")
+        elif entry is None or entry.index != log.index:
+            self._entry = entry = Entry(log.index, log.appended_at_ns or 0, self._active_version)
+        return entry
+
+    def _ask(self, name: str, function: Callable[[], Any]) -> Any:
+        """Run a query, with everything that it may use."""
+        index, time_ns = self._last_command()
+        token = _query_entry.set(Entry(index, max(time_ns, time.time_ns()), self._active_version))
+        try:
+            with self._around_query(name):
+                return function()
+        finally:
+            _query_entry.reset(token)
 
     def _run(self, log: Log, function: Callable[..., Any], args: tuple[Any, ...]) -> Any:
         """Run a command as the entry `log`, with everything that it may use."""
@@ -168,3 +210,31 @@ class StateMachine:
             f"{', '.join(unknown)} is no field of {type(self).__name__}, and was removed: annotate"
             " it in the class, so that all copies keep it"
         )
+
+
+def _adopt(machine: type[StateMachine], base: type) -> None:
+    """Let the methods of a class name their state machine, and warn of data that is no field."""
+    for name, value in vars(base).items():
+        if inspect.isfunction(value) and KIND in vars(value):
+            vars(value).setdefault(OWNER, machine)
+        elif (
+            isinstance(value, MutableSequence | MutableMapping | MutableSet)
+            and not name.startswith("__")
+            and not any(name in _annotated_names(one) for one in machine.__mro__)
+        ):
+            kind = type(value).__name__
+            warnings.warn(
+                f"{machine.__name__}.{name} has no annotation, so it is no field: what commands put"
+                f" into it is lost at a restart. Write `{name}: {kind}[...]` to keep it, or"
+                f" `{name}: ClassVar[{kind}[...]]` if it is a constant",
+                stacklevel=3,
+            )
+
+
+def _annotated_names(kind: type) -> Any:
+    """Return the names that a class annotates. The annotations may name what does not exist yet."""
+    if sys.version_info >= (3, 14):
+        import annotationlib
+
+        return annotationlib.get_annotations(kind, format=annotationlib.Format.FORWARDREF)
+    return vars(kind).get("__annotations__", ())

@@ -1,93 +1,217 @@
 """What a command returned or raised, as bytes, and back in the process that asked.
 
-A result is msgpack `[0, result]`. An exception is `[1, "module:Class", [argument, ...], {attribute:
-value}]`, and `[1, "", [text], {}]` if it cannot be sent as itself.
+An answer is a msgpack array whose first element says what it is. It has the format of its call.
+
+    [0, result], [1, ...]      a result and an exception in format 1; `[0, nil]` is in both formats
+    [2, result]                a plain result
+    [3, tree, [warning, ...]]  any other result
+    [4, tree]                  an exception
+    [5, text]                  a result that cannot be sent
+
+Empty bytes stand for a result that the table of sessions has dropped.
 """
 
 from __future__ import annotations
 
-import sys
-from collections.abc import Iterable
-from types import GetSetDescriptorType, ModuleType
-from typing import Any, Final, cast
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any, Final
 
-import msgspec
-
-from rafthttp.raft.errors import CommandError, RaftError, describe_error
+from rafthttp.raft.errors import CommandError, ResultUnavailableError, describe_error
+from rafthttp.state.format1 import methods as format1
+from rafthttp.state.format1.unusual_values import UNFIT
 from rafthttp.state.methods import Method
-from rafthttp.state.unusual_values import UNFIT
-from rafthttp.state.values import ENCODER
+from rafthttp.state.sessions import answers
+from rafthttp.state.values import exceptions
+from rafthttp.state.values.kinds import Check
+from rafthttp.state.values.packing import SCALARS, RefusedError, UnreadableError, pack, unpack
+from rafthttp.state.values.reader import Reader
+from rafthttp.state.values.table import Table
+from rafthttp.state.values.writer import Writer
 
-RESULT: Final = b"\x92\x00"
-"""Begins an answer that is no exception."""
-
-NONE: Final = RESULT + b"\xc0"
+NONE: Final = format1.RESULT + b"\xc0"
 """The answer of a command that returns nothing."""
 
-_RAISED: Final = msgspec.msgpack.Decoder(tuple[int, str, tuple[Any, ...], dict[str, Any]])
+_OLD_RESULT: Final = 0
+_OLD_ERROR: Final = 1
+_PLAIN: Final = 2
+_WALKED: Final = 3
+_ERROR: Final = 4
+_UNSENDABLE: Final = 5
+_PLAIN_HEAD: Final = b"\x92\x02"
 
-_NEVER_RAISED: Final = (RaftError, StopIteration, StopAsyncIteration)
-"""A `RaftError` would say whether the command was applied; coroutines cannot raise the others."""
-
-_HEAP_TYPE: Final = 1 << 9
-"""CPython's flag of classes that were not compiled into the interpreter (`Py_TPFLAGS_HEAPTYPE`)."""
-
-# These read `__dict__` itself: an attribute of this name may be code of the class or module.
-_MODULE_DICT: Final[GetSetDescriptorType] = vars(ModuleType)["__dict__"]
-_CLASS_DICT: Final[GetSetDescriptorType] = vars(type)["__dict__"]
-_ERROR_DICT: Final[GetSetDescriptorType] = vars(BaseException)["__dict__"]
+_DROPPED: Final = (
+    "the command has succeeded once, and was not applied again. Its result is no longer known: it"
+    " was too large to keep, or there were too many"
+)
+_TEXT_MAX: Final = 1000
+"""Characters that are kept of an exception that is too large to keep."""
 
 
-def encode_result(method: Method, result: object) -> bytes:
-    """Encode what a command returned. If that cannot be sent, the caller gets a `CommandError`."""
+def encode_result(method: Method, table: Table, result: Any, losses: Sequence[str] = ()) -> bytes:
+    """Encode what a method returned. If that cannot be sent, the caller gets an error."""
     if result is None:
         return NONE
+    if type(result) in SCALARS and not losses:
+        return _PLAIN_HEAD + pack(result)
     try:
-        encoded = ENCODER.encode(result)
-        if method.returns_float:  # 5 and 5.0 are the same to type checkers, but not as bytes
-            encoded = ENCODER.encode(method.result.decode(encoded))
-        return RESULT + encoded
-    except Exception as error:  # noqa: BLE001 - the application's, too: models have methods
-        return encode_text(
-            f"the command was applied, but its result of type {type(result).__name__} cannot be"
-            f" sent: {describe_error(error)}"
-        )
-
-
-def encode_error(error: Exception) -> bytes:
-    """Encode what a command raised, with the line that raised it as a note."""
-    kind = type(error)
-    attributes = dict(vars(error))
-    attributes["__notes__"] = [*attributes.get("__notes__", ()), _place(error)]
-    if _is_plain(error.args) and _is_plain(attributes):
         try:
-            name = f"{kind.__module__}:{kind.__qualname__}"
-            return ENCODER.encode((1, name, error.args, attributes))
-        except UNFIT:
-            pass  # a number of more than 64 bits, a surrogate, or a subclass of a plain type
-    return encode_text(describe_error(error))
+            return _result(table, result, losses)
+        except RefusedError:
+            check = Check(table, is_argument=False, is_deep=True)
+            conformed = method.result.conform(result, check)
+            return _result(table, conformed, [*losses, *check.losses])
+    except (TypeError, ValueError, RecursionError) as error:
+        return encode_unavailable(format1.unsendable(result, error))
 
 
-def encode_text(text: str) -> bytes:
-    """Encode a `CommandError`."""
-    return ENCODER.encode((1, "", (text.encode("utf-8", "backslashreplace").decode(),), {}))
+def encode_unavailable(text: str) -> bytes:
+    """Encode a `ResultUnavailableError`."""
+    return pack([_UNSENDABLE, text])
 
 
-def decode_result(method: Method, encoded: bytes) -> Any:
-    """Return what the method returned.
+def _result(table: Table, result: Any, losses: Sequence[str]) -> bytes:
+    writer = Writer(table)
+    tree = writer.tree(result)
+    if writer.is_plain and not losses:
+        return _PLAIN_HEAD + pack(tree)
+    return pack([_WALKED, tree, list(dict.fromkeys(losses))])
+
+
+def comparable(result: Any, answer: bytes) -> bytes:
+    """Return what of an answer is the same on all copies whose states are equal.
+
+    The bytes of a nested value also depend on which of its objects are shared.
+    """
+    kind = type(result)
+    if kind in SCALARS:
+        return answer
+    if kind is list or kind is tuple or kind is dict:
+        keys_are_plain = SCALARS.issuperset(map(type, result))
+        if keys_are_plain and (kind is not dict or SCALARS.issuperset(map(type, result.values()))):
+            return answer
+    return b""
+
+
+def encode_error(table: Table | None, error: Exception) -> bytes:
+    """Encode what a method raised, with the line that raised it as a note.
+
+    Args:
+        table: the classes that the exception may hold; None for format 1.
+        error: the exception. It stays as it is.
+    """
+    attributes = vars(error)
+    notes = attributes.get("__notes__")
+    attributes["__notes__"] = [*(notes or ()), _place(error)]
+    try:
+        return encode_noted_error(table, error)
+    finally:
+        if notes is None:
+            del attributes["__notes__"]
+        else:
+            attributes["__notes__"] = notes
+
+
+def encode_noted_error(table: Table | None, error: Exception) -> bytes:
+    """Do the same as `encode_error` for an exception that has its note."""
+    if table is not None:
+        writer = Writer(table)
+        writer.takes_exceptions = True
+        with suppress(TypeError, ValueError, RecursionError):
+            return pack([_ERROR, writer.tree(error)])
+    return format1.encode_error(error)
+
+
+def is_error(answer: bytes) -> bool:
+    """Return whether an answer is an exception."""
+    return len(answer) > 1 and answer[1] in (_OLD_ERROR, _ERROR)
+
+
+def is_portable(answer: bytes) -> bool:
+    """Return whether an answer names no class of a table."""
+    return len(answer) < 2 or answer[1] not in (_WALKED, _ERROR)
+
+
+def is_old(answer: bytes) -> bool:
+    """Return whether an answer is in format 1."""
+    return len(answer) > 1 and answer[1] in (_OLD_RESULT, _OLD_ERROR)
+
+
+def to_remember(answer: bytes) -> bytes:
+    """Return what the table of sessions keeps of an answer, so that a refusal stays one."""
+    is_refusal = is_error(answer)
+    if is_refusal and len(answer) > answers.ANSWER_SIZE_BYTES_MAX - 8:
+        parts = unpack(answer)
+        name, text = (parts[1]["c"], parts[1]["v"]) if parts[0] == _ERROR else parts[1:3]
+        answer = format1.encode_text(
+            f"{name.rpartition(':')[2]}: {str(text)[:_TEXT_MAX]} (the command has raised this, and"
+            " it was too large to keep whole)"
+        )
+    return answers.encode_outcome(answer, is_refusal=is_refusal)
+
+
+def decode_result(method: Method, table: Table, answer: bytes) -> Any:
+    """Return what the method returned. If that has not its annotated type, it is converted.
 
     Raises:
         Exception: what the method raised, or a `CommandError` in its place.
     """
-    if encoded.startswith(RESULT):
-        try:
-            return method.result.decode(encoded[len(RESULT) :])
-        except UNFIT as error:
-            raise CommandError(
-                f"{method.name}() was applied, but did not return what its annotation says: {error}"
-            ) from None
-    _, name, args, attributes = _RAISED.decode(encoded)
-    raise _rebuilt(name, args, attributes)
+    if answer == NONE:
+        return None
+    if is_error(answer):
+        raise decode_error(table, answer)
+    result, losses = read_result(method, table, answer)
+    if type(result) not in method.result.free:
+        with suppress(TypeError, RecursionError):  # a plain call would return it, too
+            result = method.result.conform(result, Check(table, is_argument=False))
+    if losses:
+        method.warn(losses)
+    return result
+
+
+def read_result(method: Method, table: Table, answer: bytes) -> tuple[Any, list[str]]:
+    """Return the result in an answer that is no exception, and the warnings that go with it.
+
+    Raises:
+        ResultUnavailableError: it has none, or this program cannot read it.
+    """
+    if not answer:
+        raise ResultUnavailableError(_DROPPED)
+    kind = answer[1]
+    try:
+        if kind == _PLAIN:
+            return unpack(answer[len(_PLAIN_HEAD) :]), []
+        if kind == _WALKED:
+            _, tree, losses = unpack(answer)
+            return Reader(table).value(tree), losses
+        if kind == _UNSENDABLE:
+            raise ResultUnavailableError(unpack(answer)[1])
+        old = method.old()
+        if kind != _OLD_RESULT or old is None:
+            raise UnreadableError("it is of another release")
+        return old.decode_result(answer), []
+    except UNFIT as error:
+        raise ResultUnavailableError(
+            f"{method.name}() was applied, but did not return what its annotation says: {error}"
+        ) from None
+
+
+def decode_error(table: Table, answer: bytes) -> Exception:
+    """Return the exception in an answer, or a `CommandError` in its place."""
+    if answer[1] == _OLD_ERROR:
+        _, name, arguments, attributes = format1.decode_error(answer)
+        error = exceptions.blank(name, arguments)
+        exceptions.fill(error, attributes)
+        return error
+    reader = Reader(table)
+    reader.takes_exceptions = True
+    tree = unpack(answer)[1]
+    name = str(tree.get("c")).rpartition(":")[2]
+    try:
+        found = reader.value(tree)
+    except UnreadableError as unreadable:
+        return CommandError(f"{name}, which this program cannot read: {describe_error(unreadable)}")
+    return found if isinstance(found, Exception) else CommandError(name)
 
 
 def _place(error: Exception) -> str:
@@ -100,53 +224,3 @@ def _place(error: Exception) -> str:
     code = trace.tb_frame.f_code
     file = code.co_filename.replace("\\", "/").rpartition("/")[2]
     return f"raised on the copies of the state, in {code.co_name} ({file}, line {trace.tb_lineno})"
-
-
-def _is_plain(value: object, depth: int = 8) -> bool:
-    """Return whether a value is the same after it was encoded and decoded without its type."""
-    if value is None or isinstance(value, bool | int | float | str | bytes):
-        return True
-    if not depth or not isinstance(value, dict | list | tuple):
-        return False
-    items: Iterable[Any] = cast("Iterable[Any]", value)
-    if isinstance(value, dict):
-        if not all(isinstance(key, str) for key in items):
-            return False
-        items = cast("dict[str, Any]", value).values()
-    return all(_is_plain(item, depth - 1) for item in items)
-
-
-def _rebuilt(name: str, args: tuple[Any, ...], attributes: dict[str, Any]) -> Exception:
-    """Return an exception of a class that is loaded already.
-
-    The bytes may come from a process that was taken over. So nothing is imported, and no code of
-    the module or the class runs: no `__getattr__`, no `__init__`, no property.
-    """
-    found = _loaded_class(name)
-    if found is None:
-        text = " ".join(str(arg) for arg in args)
-        return CommandError(f"{name.rpartition(':')[2]}: {text}" if name else text)
-    native = next(base for base in found.__mro__ if not base.__flags__ & _HEAP_TYPE)
-    try:
-        error: Exception = native.__new__(found, *args)
-        native.__init__(error, *args)  # type: ignore[misc]  # `error` is an instance of `native`
-    except TypeError:  # its arguments are not those of the class, as for a UnicodeDecodeError
-        return CommandError(f"{name.rpartition(':')[2]}: {args}")
-    _ERROR_DICT.__get__(error).update(attributes)
-    return error
-
-
-def _loaded_class(name: str) -> type[Exception] | None:
-    module_name, _, path = name.partition(":")
-    found: Any = sys.modules.get(module_name)
-    if not issubclass(type(found), ModuleType):
-        return None
-    namespace = _MODULE_DICT.__get__(found)
-    for part in path.split("."):
-        found = namespace.get(part)
-        if not issubclass(type(found), type):
-            return None
-        namespace = _CLASS_DICT.__get__(found)
-    if not issubclass(found, Exception) or issubclass(found, _NEVER_RAISED):
-        return None
-    return found  # type: ignore[no-any-return]  # checked above

@@ -1,22 +1,30 @@
-"""`Schema`: what the program of one member knows of a state machine.
+"""What the program of one member knows of its state machines, as it stands in the log.
 
 A change of commands or rules takes effect when every member runs a program that knows it. Then the
-schema of these programs is written to the log, and is the active one from there on.
+schemas of these programs are written to the log, and are the active ones from there on. That entry,
+the activation, is always in format 1, so that every release can tell whether it may go on.
 """
 
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, TypeAlias
+from typing import Final, TypeAlias
 
-from rafthttp.state.shapes import Shape, first_difference, is_dict, is_list
-from rafthttp.state.values import ENCODER
+import msgspec
+
+from rafthttp.state.format1.shapes import Shape, aligned, decode_plain, first_difference
+from rafthttp.state.values.descriptions import Classes, Fields
+
+FORMAT_2: Final = "format 2"
+"""The key of the `Schema` that holds the descriptions of format 2. Its `version` counts their
+activations, and its `fields` have each `Description` under the prefix of its state machine."""
 
 
 @dataclass
 class Schema:
-    """The rules, fields and commands of a state machine in one program.
+    """The rules, fields and commands of a state machine in one program, in format 1.
 
     Attributes:
         version: Of the rules (`StateMachine.version`).
@@ -47,22 +55,72 @@ class Schema:
                 found = found or f"{name}.{command}() is missing"
         return found
 
+    def aligned(self, active: Schema) -> Schema:
+        """Return this schema with the active one's descriptions wherever these are not stable."""
+        commands = {
+            name: aligned(shape, active.commands.get(name, shape))
+            for name, shape in self.commands.items()
+        }
+        return Schema(self.version, aligned(self.fields, active.fields), commands)
+
 
 Schemas: TypeAlias = dict[str, Schema]
-"""The schemas of all state machines of a program, by the prefix of their commands."""
+"""The schemas of a program's state machines by the prefix of their commands, and `FORMAT_2`."""
 
 
-def digest(schemas: Schemas) -> bytes:
-    """Return 16 bytes that are equal if the schemas are."""
-    ordered = {
-        prefix: Schema(one.version, _sorted(one.fields), _sorted(one.commands))
-        for prefix, one in sorted(schemas.items())
+class Description(msgspec.Struct):
+    """The rules, fields, commands and classes of a state machine in one program, in format 2.
+
+    Attributes:
+        version: Of the rules (`StateMachine.version`).
+        fields: By name.
+        commands: By the name in the log: the arguments, and the result under the name `return`.
+        classes: By their stored names.
+    """
+
+    version: int
+    fields: Fields
+    commands: dict[str, Fields]
+    classes: Classes
+
+
+def descriptions_in(schemas: Schemas) -> dict[str, Description]:
+    """Return the descriptions of format 2, or raise `msgspec.ValidationError`."""
+    return msgspec.convert(schemas[FORMAT_2].fields, dict[str, Description])
+
+
+def with_descriptions(active: Schemas, descriptions: Mapping[str, Description]) -> Schemas:
+    """Return the schemas that make descriptions of format 2 active.
+
+    A release that only has format 1 must accept the first of them, and then find that it cannot go
+    on. So they have its shapes unchanged, and higher versions. With other shapes it would ignore
+    the activation, and skip all later commands.
+    """
+    is_switch = bool(active) and FORMAT_2 not in active
+    schemas = {
+        prefix: Schema(one.version, active[prefix].fields, active[prefix].commands)
+        if is_switch
+        else Schema(one.version, {"object": {}}, {})
+        for prefix, one in descriptions.items()
     }
-    return hashlib.sha256(ENCODER.encode(ordered)).digest()[:16]
+    plain = decode_plain(msgspec.msgpack.encode(descriptions))
+    return {**schemas, FORMAT_2: Schema(_count(active) + 1, plain, {})}
 
 
-def _sorted(value: object) -> Any:
-    """Sort all dictionaries. msgspec only sorts text keys, and a default may have others."""
-    if is_dict(value):
-        return {key: _sorted(value[key]) for key in sorted(value, key=str)}
-    return [_sorted(item) for item in value] if is_list(value) else value
+def may_follow(schemas: Schemas, active: Schemas) -> bool:
+    """Return whether an activation takes effect: it does not if another one has overtaken it."""
+    if FORMAT_2 in active:
+        return _count(schemas) == _count(active) + 1
+    return _count(schemas) <= 1 and all(
+        prefix in schemas and not schemas[prefix].why_unfit(one, "")
+        for prefix, one in active.items()
+    )
+
+
+def _count(schemas: Schemas) -> int:
+    return schemas[FORMAT_2].version if FORMAT_2 in schemas else 0
+
+
+def digest(descriptions: Mapping[str, Description]) -> bytes:
+    """Return 16 bytes that are equal if the descriptions are."""
+    return hashlib.sha256(msgspec.msgpack.encode(descriptions, order="deterministic")).digest()[:16]

@@ -2,38 +2,36 @@
 
 from __future__ import annotations
 
-import itertools
-import struct
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from operator import itemgetter
-from types import MethodType
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any, BinaryIO, Final, Generic, TypeVar
 
 import msgspec
 from msgspec.structs import astuple
 
-from rafthttp.raft.errors import ReplicaFailedError
+from rafthttp.raft.errors import ReplicaFailedError, VersionError, describe_error
 from rafthttp.raft.fsm import FSM, FSMSnapshot
 from rafthttp.raft.runtime.fsm_calls import answer_of
-from rafthttp.raft.types import Log
-from rafthttp.state import results
-from rafthttp.state.active_rules import ACTIVATE, ActiveRules
+from rafthttp.raft.types import Log, LogType
+from rafthttp.state import inspection, results
+from rafthttp.state.active_rules import ACTIVATE, ActiveRules, schemas_in
 from rafthttp.state.cluster import ClusterState
-from rafthttp.state.definition import Definition
+from rafthttp.state.comparison import COMPARE, checksum_of
+from rafthttp.state.format1.methods import encode_text
 from rafthttp.state.history import History
+from rafthttp.state.inspection import Inspector
 from rafthttp.state.machine import StateMachine
-from rafthttp.state.methods import HEAD_SIZES, MAGIC, NAME_AT, Method, decode_call
-from rafthttp.state.schema import Schemas, digest
-from rafthttp.state.sessions.snapshot import read_up_to
-from rafthttp.state.unusual_values import encode_piece
+from rafthttp.state.methods import HEAD_SIZES, MAGIC, NAME_AT, PLAIN, WALKED, Method, decode_call
+from rafthttp.state.rules import OldRules, Rules
+from rafthttp.state.schema import digest
+from rafthttp.state.sessions import answers
+from rafthttp.state.sessions.table import SMALL_SIZE_BYTES_MAX
+from rafthttp.state.snapshots import Snapshot, read_snapshot
+from rafthttp.state.values.table import Table
 from rafthttp.state.waiters import Waiters
 
 _S = TypeVar("_S", bound=StateMachine)
-
-_SNAPSHOT_MAGIC: Final = b"\xf7RHSTA\x01"
-_PIECE: Final = struct.Struct(">BHQ")
-"""Number of the state machine, and the sizes of a field's name and of its content."""
-_END: Final = _PIECE.pack(0xFF, 0, 0)
 
 
 class TypedFSM(FSM, Generic[_S]):
@@ -50,10 +48,13 @@ class TypedFSM(FSM, Generic[_S]):
         cluster: this process's copy of the library's state.
         waiters: tasks that wait for a change of either.
         cluster_waiters: tasks that wait for a change of `cluster`.
-        program: what this program knows of both state machines.
-        digest: of `program`, to compare it with that of other members.
+        digest: of what this program knows, to compare it with that of other members.
         rules: by which entries are applied now.
         history: the last commands.
+        changed_index: the last log index at which the application's state may have changed.
+        snapshot_index: the last command in the last snapshot that was taken or restored.
+        needs_format_1: whether a restart would read a snapshot or commands in format 1.
+        inspector: checks each command and query, in tests.
 
     Raises:
         TypeError: the class cannot be used; the text says why, and what to write.
@@ -65,95 +66,241 @@ class TypedFSM(FSM, Generic[_S]):
         self.waiters = Waiters()
         self.cluster_waiters = Waiters()
         self._has_cluster_changed = False
-        self._machines: tuple[StateMachine, StateMachine] = (self.application, self.cluster)
-        self._functions: dict[Callable[..., Any], tuple[StateMachine, Method]] = {}
+        self.machines: tuple[StateMachine, StateMachine] = (self.application, self.cluster)
+        self._functions: dict[Callable[..., Any], Method] = {}
         """By the functions that callers pass."""
-        self.program: Final[Schemas] = {}
-        for machine in self._machines:
+        for machine in self.machines:
             machine._is_copy = True
-            self.program[machine._prefix] = machine._definition.schema(machine.version)
-        self.digest = digest(self.program)
-        self.rules = ActiveRules(self._machines, self.program, {})
+            machine._last_command = self._last_command
+        self.rules = ActiveRules(self.machines, {})
+        self.digest: Final = digest(
+            {name: one.description() for name, one in self.rules.of.items()}
+        )
         self.history = History()
+        self.changed_index = 0
+        self.snapshot_index = 0
+        self.needs_format_1 = False
+        self._time_ns = 0
+        self._encoder = answers.Encoder()
+        self.inspector: Inspector | None = None
+        if inspection.reporter is not None:
+            self.inspect(inspection.reporter, is_paced=True)
+
+    def inspect(self, report: Callable[[str], None], *, is_paced: bool) -> None:
+        """Check each command and query from now on. The arguments are those of `Inspector`."""
+        self.inspector = Inspector(lambda: self.rules, report, is_paced=is_paced)
+        self.application._around_query = self.inspector.around_query
+
+    def _last_command(self) -> tuple[int, int]:
+        return self.history.index, self._time_ns
+
+    # -- for callers
 
     def encode(
-        self, function: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]
+        self,
+        function: Callable[..., Any],
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        is_exact: bool = False,
     ) -> tuple[Method, bytes]:
-        """Return what `function` stands for, and the log entry that calls it.
+        """Return what `function` stands for, and the log entry that calls it (`Rules.encode`).
 
         Raises:
             TypeError: it is no command of these state machines, or its arguments do not fit.
             VersionError: not all members know the command or an argument yet.
         """
-        machine, method = self.method(function)
-        entry = method.encode(args, kwargs)
-        if self.rules.differ and not method.is_query:
-            entry = self.rules.reduce_call(machine, method, entry)
-        return method, entry
+        method = self._functions.get(function) or self.method(function)
+        if method.is_query:
+            return method, method.encode(args, kwargs, method.table)
+        active = self.rules
+        rules = active.of[method.prefix]
+        if active.refusal is not None:
+            raise VersionError(f"{active.refusal}. Nothing was done")
+        if rules.differ:
+            return method, rules.encode(method, args, kwargs, is_exact)
+        return method, method.encode(args, kwargs, rules.table)
+
+    def check_readable(self, data: bytes) -> None:
+        """Raise `TypeError` for bytes that would stop every replica if they were committed."""
+        try:
+            self._read_entry(Log(0, 0, LogType.COMMAND, data))
+        except ReplicaFailedError as error:
+            name = self.application._definition.name
+            raise TypeError(f"these bytes are no command of {name}: use node.call") from error
+
+    def table_of(self, method: Method) -> Table:
+        """Return the table with which the calls and answers of a method are written."""
+        return method.table if method.is_query else self.rules.of[method.prefix].table
+
+    def result(self, method: Method, answer: bytes) -> Any:
+        """Return the result in an answer, or raise its exception."""
+        if answer == results.NONE:
+            return None
+        return results.decode_result(method, self.table_of(method), answer)
 
     def activation(self) -> bytes:
         """Return the log entry after which all members use what this program knows."""
-        return self.cluster._definition.methods[ACTIVATE].encode((self.program,), {})
+        return self.rules.activation()
 
-    def method(self, function: Callable[..., Any]) -> tuple[StateMachine, Method]:
-        """Return the command or query that `function` stands for, and its state machine.
+    def method(self, function: Callable[..., Any]) -> Method:
+        """Return the command or query that `function` stands for.
 
         It may also be the function of a base class, which the state machine overrides.
 
         Raises:
             TypeError: it is neither a command nor a query of these state machines.
         """
-        found = self._functions.get(function)
-        if found is not None:
-            return found
         name: str = getattr(function, "__name__", "")
-        for machine in self._machines:
-            if any(vars(base).get(name) is function for base in type(machine).__mro__):
-                method = machine._definition.methods.get(machine._prefix + name)
-                if method is not None:
-                    self._functions[function] = found = (machine, method)
-                    return found
+        for machine in self.machines:
+            definition = machine._definition
+            bases = [base for base in type(machine).__mro__ if vars(base).get(name) is function]
+            if not bases:
+                continue
+            method = definition.methods.get(machine._prefix + name)
+            if method is None:
                 raise TypeError(f"{function.__qualname__} needs @command or @query")
+            hidden = definition.why_hidden(bases[0], name)
+            if hidden is not None:
+                raise TypeError(hidden)
+            self._functions[function] = method
+            return method
         raise TypeError(
             f"{getattr(function, '__qualname__', function)} is no method of"
             f" {type(self.application).__name__}, which this node runs"
         )
 
+    def answer_query(self, method: Method, data: bytes) -> bytes:
+        """Run a query on this process's copy. It is encoded as a command, and so is its answer."""
+        machine = self.rules.of[method.prefix].machine
+        values = astuple(method.read(method.table, data[len(method.head) :]))
+        try:
+            result = machine._ask(
+                method.function.__name__, partial(method.with_values, machine, *values)
+            )
+        except Exception as error:  # noqa: BLE001 - the caller's
+            return results.encode_error(method.table, error)
+        return results.encode_result(method, method.table, result)
+
+    # -- for the consensus server
+
     def apply(self, log: Log) -> bytes:
-        """Run one command (`FSM.apply`). One that cannot be read is answered with an error."""
+        """Run one command (`FSM.apply`).
+
+        Raises:
+            ReplicaFailedError: the entry cannot be read. It is never skipped.
+        """
         data = log.data
         size = HEAD_SIZES[data[NAME_AT]] if len(data) > NAME_AT else 0
-        arguments: bytes | msgspec.Raw = data[size:]
         found = self.rules.by_head.get(data[:size])
-        if found is not None:
-            machine, method, function = found
-        else:  # a long name, or no active command
-            called = self._called(data, is_query=False)
-            if isinstance(called, bytes):
-                return called
-            machine, method, arguments = called
-            function = MethodType(method.with_values, machine)
+        if found is None:  # a long name, format 1, or no active command
+            return self._apply_other(log)
+        rules, method, function, read = found
         try:
-            result = machine._run(log, function, astuple(method.decode(arguments)))
-            answer = seen = (
-                results.NONE if result is None else results.encode_result(method, result)
-            )
+            values = astuple(read(data[size:]))
+        except Exception as error:
+            raise _unreadable(log, describe_error(error)) from error
+        return self._run(log, rules, method, function, values, False)
+
+    def _apply_other(self, log: Log) -> bytes:
+        read = self._read_entry(log)
+        if isinstance(read, str):
+            return encode_text(read)
+        rules, method, values, is_old = read
+        function = partial(method.with_values, rules.machine)
+        return self._run(log, rules, method, function, values, is_old)
+
+    def _read_entry(self, log: Log) -> tuple[Rules, Method, tuple[Any, ...], bool] | str:
+        """Return an entry's rules, its command, its arguments, and whether it has format 1.
+
+        Returns:
+            Or why every copy refuses the entry, which its caller is told.
+
+        Raises:
+            ReplicaFailedError: this program cannot read the entry, or must not apply it.
+        """
+        active, data = self.rules, log.data
+        if not data.startswith(MAGIC):
+            if not active.active:
+                raise ReplicaFailedError(
+                    "the log begins with a command of another program, which is no StateMachine."
+                    " Check the data directory and the members"
+                )
+            if active.is_format_2 or data.startswith(MAGIC[:-1]):
+                raise _unreadable(log, "it is no command of a StateMachine of this release")
+            return "the entry is no command of a StateMachine"
+        try:
+            name, raw = decode_call(memoryview(data)[len(MAGIC) :])
+        except (msgspec.MsgspecError, ValueError, RecursionError) as damaged:
+            raise _unreadable(log, describe_error(damaged)) from damaged
+        arguments = bytes(raw)
+        is_old = not arguments.startswith((PLAIN, WALKED))
+        found = active.find(name)
+        if name != ACTIVATE:
+            if active.refusal is not None:
+                raise ReplicaFailedError(f"{active.refusal} (at log index {log.index})")
+            if (found is None or found[1].is_query) and (
+                active.is_format_2 or active.is_active(name)
+            ):
+                raise _unreadable(log, f"the log has the command {name}, which this program lacks")
+            # A call can be under way while an older backup is restored.
+            if not active.is_active(name) or not (is_old or active.is_format_2):
+                return f"there is no command {name}, and nothing was done"
+        assert found is not None, "the program has every active command"
+        rules, method = found
+        try:
+            return rules, method, _arguments(rules, method, arguments, is_old), is_old
+        except Exception as error:
+            raise _unreadable(log, describe_error(error)) from error
+
+    def _run(
+        self,
+        log: Log,
+        rules: Rules,
+        method: Method,
+        function: Callable[..., Any],
+        values: tuple[Any, ...],
+        is_old: bool,
+    ) -> bytes:
+        machine, data = rules.machine, log.data
+        try:
+            result = machine._run(log, function, values)
         except BaseException as error:  # noqa: BLE001 - a result, or raised again
             raised = answer_of(error)
-            answer, seen = results.encode_error(raised), type(raised).__name__.encode()
-            data = b""
-        if machine is self.cluster:
+            answer = results.encode_error(None if is_old else rules.table, raised)
+            seen, data = type(raised).__name__.encode(), b""
+        else:
+            if result is None:
+                answer = seen = results.NONE
+            elif is_old:
+                answer = _old_answer(rules, method, result)
+                seen = b"" if self.rules.is_format_2 else answer
+            else:
+                answer = results.encode_result(method, rules.table, result)
+                seen = results.comparable(result, answer)
+        history = self.history
+        if machine is self.application:
+            self.changed_index = log.index
+            if self.inspector is not None:
+                self.inspector.after_command(method.label, log.index)
+        else:
             self._has_cluster_changed = True
             data = b""
-            if self.cluster.schemas is not self.rules.active:
-                self._adopt_rules()
-        elif self.rules.differ and answer is seen:
-            answer = seen = self.rules.reduce_answer(machine, method, answer)
-        history, time_ns = self.history, log.appended_at_ns or 0
+            if method.name == COMPARE:
+                history.cover(checksum_of(self.rules, values[0]))
+            elif self.cluster.schemas is not self.rules.active:
+                self.changed_index = log.index
+                self._adopt_rules(was_format_1=self.rules.is_format_1)
+        self._time_ns = time_ns = log.appended_at_ns or 0
         if time_ns >= history.next_sample_ns:
-            history.add_sample(self.rules.newest_items(self.application), time_ns)
+            history.add_sample(self.rules.of[self.application._prefix].newest_items(), time_ns)
         history.add(log.index, data, seen)
         return answer
+
+    def to_remember(self, answer: Any) -> bytes:
+        """Return what the table of sessions keeps of an answer (`Remembering`)."""
+        if len(answer) > SMALL_SIZE_BYTES_MAX - 2 and self.rules.is_format_2:
+            return results.to_remember(answer)
+        return self._encoder.encode(answer)
 
     def end_batch(self) -> None:
         """Wake up those who wait for what was applied (`FSM.end_batch`)."""
@@ -162,57 +309,10 @@ class TypedFSM(FSM, Generic[_S]):
             self._has_cluster_changed = False
             self.cluster_waiters.wake()
 
-    def answer_query(self, data: bytes) -> bytes:
-        """Run a query on this process's copy. It is encoded as a command, and so is its answer."""
-        called = self._called(data, is_query=True)
-        if isinstance(called, bytes):
-            return called
-        machine, method, arguments = called
-        try:
-            result = method.with_values(machine, *astuple(method.decode(arguments)))
-        except Exception as error:  # noqa: BLE001 - the caller's
-            return results.encode_error(error)
-        return results.encode_result(method, result)
-
-    def _called(
-        self, data: bytes, *, is_query: bool
-    ) -> tuple[StateMachine, Method, msgspec.Raw] | bytes:
-        """Return the method and the arguments of an encoded call, or an answer with its error."""
-        if not data.startswith(MAGIC):
-            if not is_query and not self.rules.active:
-                raise ReplicaFailedError(
-                    "the log begins with a command of another program, which is no StateMachine."
-                    " Check the data directory and the members"
-                )
-            return results.encode_text("the entry is no command of a StateMachine")
-        try:
-            name, arguments = decode_call(memoryview(data)[len(MAGIC) :])
-        except msgspec.MsgspecError as error:
-            return results.encode_text(f"the entry cannot be read: {error}")
-        rules = self.rules
-        found = rules.methods.get(name)
-        if not is_query and name != ACTIVATE:
-            if rules.refusal is not None:
-                raise ReplicaFailedError(rules.refusal)
-            if found is None and rules.is_active(name):
-                raise ReplicaFailedError(
-                    f"the log has the command {name}, which this program lacks"
-                )
-        if found is None or found[1].is_query is not is_query:
-            return results.encode_text(f"there is no {'query' if is_query else 'command'} {name}")
-        return *found, arguments
-
     def snapshot(self) -> FSMSnapshot:
         """Capture both states (`FSM.snapshot`)."""
-        return _Snapshot(
-            self.history.head(),
-            [machine._definition for machine in self._machines],
-            [
-                (number, name.encode(), piece)
-                for number, machine in reversed(list(enumerate(self._machines)))
-                for name, piece in machine._definition.capture_fields(vars(machine))
-            ],
-        )
+        self.snapshot_index = self.history.index
+        return Snapshot(self.rules, self.history, is_format_2=self.rules.is_format_2)
 
     def restore(self, source: BinaryIO) -> None:
         """Replace both states (`FSM.restore`).
@@ -221,82 +321,47 @@ class TypedFSM(FSM, Generic[_S]):
             ReplicaFailedError: the snapshot has a state that this program does not know.
             ValueError: the snapshot is incomplete or damaged. The states are unchanged.
         """
-        if read_up_to(source, len(_SNAPSHOT_MAGIC)) != _SNAPSHOT_MAGIC:
-            raise ValueError("the snapshot is not of a StateMachine, or of a newer release")
-        history = History.read(source)
-        try:
-            restored = self._read_fields(source)
-        except (
-            ArithmeticError,
-            AttributeError,
-            LookupError,
-            TypeError,
-            msgspec.MsgspecError,
-        ) as error:
-            raise ValueError(f"the snapshot cannot be read: {error}") from error
-        if source.read(1):
-            raise ValueError("the snapshot has data behind its end")
-        for machine, values in zip(self._machines, restored, strict=True):
+        restored = read_snapshot(source, self.machines)
+        for machine, values in zip(self.machines, restored.values, strict=True):
             vars(machine).update(values)
-        self.history = history
-        self._adopt_rules()
+        self.history = restored.history
+        self.changed_index = self.snapshot_index = self.history.index
+        self.needs_format_1 = False
+        self._adopt_rules(was_format_1=False)
         self.waiters.wake()
         self.cluster_waiters.wake()
 
-    def _read_fields(self, source: BinaryIO) -> list[dict[str, Any]]:
-        restored = [machine._definition.initial_values() for machine in self._machines]
-        for number, pieces in itertools.groupby(_read_pieces(source), lambda piece: piece[0]):
-            machine = self._machines[number]
-            # Not a generator expression: compiled, it would read all pieces into a list.
-            fields = map(itemgetter(1, 2), pieces)
-            restored[number] = machine._definition.decode_fields(fields)
-            if machine is self.cluster:  # it comes first, and says what follows
-                rules = ActiveRules(self._machines, self.program, restored[number]["schemas"])
-                if rules.refusal is not None:
-                    raise ReplicaFailedError(rules.refusal)
-        return restored
-
-    def _adopt_rules(self) -> None:
+    def _adopt_rules(self, *, was_format_1: bool) -> None:
         """Apply later entries by the schemas that are active now."""
-        self.rules = ActiveRules(self._machines, self.program, self.cluster.schemas)
-        for machine in self._machines:
-            schema = self.cluster.schemas.get(machine._prefix)
-            machine._active_version = machine.version if schema is None else schema.version
+        self.rules = ActiveRules(self.machines, self.cluster.schemas)
+        for rules in self.rules.of.values():
+            rules.machine._active_version = rules.version
+        is_format_1 = self.rules.is_format_1
+        self.needs_format_1 = self.needs_format_1 or is_format_1
+        if is_format_1 != was_format_1:  # in format 1, these fields have no factory
+            for name, factory in self.application._definition.factories.items():
+                field = getattr(self.application, name)
+                if type(field) is defaultdict and (is_format_1 or field.default_factory is None):
+                    field.default_factory = None if is_format_1 else factory
 
 
-class _Snapshot:
-    """An `FSMSnapshot` of fields in pieces."""
-
-    def __init__(
-        self, history: bytes, definitions: list[Definition], pieces: list[tuple[int, bytes, Any]]
-    ) -> None:
-        self._history = history
-        self._definitions = definitions
-        self._pieces = pieces
-
-    def persist(self, sink: BinaryIO) -> None:
-        """Write the pieces (`FSMSnapshot`)."""
-        sink.write(_SNAPSHOT_MAGIC + self._history)
-        for number, name, piece in self._pieces:
-            data = encode_piece(piece)
-            # The snapshot replaces the log, so fail now if no process could start from it.
-            self._definitions[number].decode_piece(name.decode(), data)
-            sink.write(_PIECE.pack(number, len(name), len(data)) + name)
-            sink.write(data)
-        sink.write(_END)
-
-    def release(self) -> None:
-        """Free the pieces (`FSMSnapshot`)."""
-        self._pieces = []
+def _arguments(rules: Rules, method: Method, data: bytes, is_old: bool) -> tuple[Any, ...]:
+    if not is_old:
+        return astuple(method.read(rules.table, data))
+    if method.name == ACTIVATE:
+        return (schemas_in(data),)
+    old = method.old()
+    if old is None:
+        raise TypeError(f"{method.label} has a type that format 1 does not know")
+    return astuple(method.bind(**old.decode_committed(data)))
 
 
-def _read_pieces(source: BinaryIO) -> Iterator[tuple[int, str, bytes]]:
-    while (head := read_up_to(source, _PIECE.size)) != _END:
-        if len(head) < _PIECE.size:
-            raise ValueError("the snapshot is incomplete")
-        number, name_size, data_size = _PIECE.unpack(head)
-        name = read_up_to(source, name_size)
-        data = read_up_to(source, data_size)
-        if len(name) < name_size or len(data) < data_size:
-            raise ValueError("the snapshot is incomplete")
-        yield number, name.decode(), data
+def _old_answer(rules: Rules, method: Method, result: Any) -> bytes:
+    old = method.old()
+    assert old is not None, "it has read the arguments"
+    answer = old.encode_result(result)
+    return rules.reduce_answer(method, answer) if isinstance(rules, OldRules) else answer
+
+
+def _unreadable(log: Log, cause: str) -> ReplicaFailedError:
+    return ReplicaFailedError(f"the entry at log index {log.index} cannot be read: {cause}")

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from rafthttp.state.machine import StateMachine, command
-from rafthttp.state.schema import Schema
+from rafthttp.state.schema import Schema, may_follow
 
 
 class Versions(StateMachine):
     """The schemas that all members know. Their rules apply to each later entry.
 
     Attributes:
-        schemas: by the prefix of the state machine's commands; empty before the first activation.
+        schemas: see `Schemas`; empty before the first activation.
     """
 
     schemas: dict[str, Schema]
@@ -18,7 +18,9 @@ class Versions(StateMachine):
     @command
     def activate(self, schemas: dict[str, Schema]) -> None:
         """Let new schemas apply from here on, if they include what is active now."""
-        for prefix, active in self.schemas.items():
-            if prefix not in schemas or schemas[prefix].why_unfit(active, ""):
-                return
-        self.schemas = schemas
+        if may_follow(schemas, self.schemas):
+            self.schemas = schemas
+
+    @command
+    def compare(self, parts: list[list[int]]) -> None:
+        """Let each copy add these parts of its state to its checksum (`comparison`)."""

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import io
-import zlib
 from dataclasses import dataclass
 
+from rafthttp.state.comparison import whole_checksum
 from rafthttp.state.machine import StateMachine
+from rafthttp.state.snapshots import Snapshot
 from rafthttp.state.typed_fsm import TypedFSM
 
 
@@ -17,22 +18,30 @@ class WholeState:
     Attributes:
         index: of the last command that it has.
         checksum: of the state as it is.
-        restored_checksum: of the state after a restart from a snapshot. It differs if a field holds
-            what its annotation does not say, such as `5` in a float.
+        restored_checksum: of the state after a restart from a snapshot.
+        failure: why no snapshot can keep the state, or None.
     """
 
     index: int
     checksum: int
     restored_checksum: int
+    failure: str | None = None
 
     @classmethod
     def of(cls, fsm: TypedFSM[StateMachine]) -> WholeState:
         """Take the checksums. It takes as long as a snapshot and a restart, so only tests ask."""
-        written, written_again = io.BytesIO(), io.BytesIO()
-        fsm.snapshot().persist(written)
+        if fsm.inspector is not None:
+            fsm.inspector.check_commands()
+        written, restored = io.BytesIO(), TypedFSM(type(fsm.application))
+        try:
+            Snapshot(fsm.rules, fsm.history, is_format_2=fsm.rules.is_format_2).persist(written)
+        except TypeError as error:
+            return cls(fsm.history.index, 0, 0, str(error))
         written.seek(0)
-        restored = TypedFSM(type(fsm.application))
         restored.restore(written)
-        restored.snapshot().persist(written_again)
-        checksum = zlib.crc32(written.getbuffer())
-        return cls(fsm.history.index, checksum, zlib.crc32(written_again.getbuffer()))
+        return cls(fsm.history.index, _checksum(fsm), _checksum(restored))
+
+
+def _checksum(fsm: TypedFSM[StateMachine]) -> int:
+    application, cluster = map(whole_checksum, fsm.rules.of.values())
+    return application ^ cluster

@@ -18,10 +18,15 @@ ANSWER_SIZE_BYTES_MAX: Final = 16 << 10
 VALUE: Final = 0
 RAISED: Final = 1
 NOT_KEPT: Final = 2
+REFUSAL: Final = 3
+"""A value that stands for an exception of a `StateMachine`. It is kept as long as its request."""
+SUCCESS: Final = 4
+"""A value that stands for a result of a `StateMachine`. If it is dropped, empty bytes are left."""
 
 _NONE: Final = b"\x00\xc0"
 _SIZED: Final = (bytes, str)
 FORGOTTEN: Final = b"\x02"
+_DROPPED: Final = b"\x04\xc4\x00"
 _NOT_KEPT_TEXT: Final = (
     "the command was applied once, but its answer is no longer known: it was too large to keep,"
     " or msgpack cannot encode it, or this server has restarted since"
@@ -54,6 +59,21 @@ class Encoder:
         return b"\x00" + packed if len(packed) <= ANSWER_SIZE_BYTES_MAX else FORGOTTEN
 
 
+def encode_outcome(answer: bytes, *, is_refusal: bool) -> bytes:
+    """Return the bytes to remember of an answer of a `StateMachine`. A refusal must fit."""
+    packed: bytes = msgpack.packb(answer)
+    if is_refusal:
+        return b"\x03" + packed
+    return b"\x04" + packed if len(packed) <= ANSWER_SIZE_BYTES_MAX else _DROPPED
+
+
+def without_content(remembered: bytes) -> bytes:
+    """Return what is left of an answer when space is short."""
+    if remembered[0] == REFUSAL:
+        return remembered
+    return _DROPPED if remembered[0] == SUCCESS else FORGOTTEN
+
+
 def encode_raised(error: Exception) -> bytes:
     """Return the bytes to remember of an exception that `apply` raised."""
     return b"\x01" + describe_error(error).encode()[:ANSWER_SIZE_BYTES_MAX]
@@ -65,7 +85,7 @@ def decode(remembered: bytes) -> Any:
     if remembered[0] == RAISED:
         # The limit of the size may have cut a character in two.
         return CommandError(content.decode("utf-8", "replace"))
-    if remembered[0] == VALUE:
+    if remembered[0] != NOT_KEPT:
         try:
             return msgpack.unpackb(content, strict_map_key=False)
         except (ValueError, TypeError, msgpack.UnpackException):

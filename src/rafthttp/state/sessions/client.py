@@ -14,6 +14,7 @@ from typing import Any, Final, Protocol, TypeAlias, TypeVar
 from rafthttp.raft.errors import Outcome, RaftError, SessionExpiredError, TimedOutError
 from rafthttp.state.sessions.envelope import (
     ID_SIZE_BYTES,
+    Payload,
     SessionRequest,
     numbered,
     once,
@@ -123,7 +124,7 @@ class OnceClient:
         command: bytes,
         timeout: float,
         request_id: str | bytes | SessionRequest | None,
-        payload: bytes | None,
+        payload: Payload,
     ) -> Awaitable[Any]:
         """Send a command until it is answered, and return the state machine's answer.
 
@@ -202,9 +203,11 @@ class OnceClient:
                 self._opening = asyncio.create_task(self._open_for_all())
                 # Marks its error as seen, in case no call is waiting.
                 self._opening.add_done_callback(lambda task: task.cancelled() or task.exception())
+            opening = self._opening
             try:
                 async with asyncio.timeout_at(deadline):
-                    return await asyncio.shield(self._opening)
+                    await asyncio.wait({opening})  # `shield` would log a later error (Python 3.14)
+                return opening.result()
             except TimedOutError:
                 if asyncio.get_running_loop().time() >= deadline:
                     raise

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import struct
 from enum import IntEnum
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 from rafthttp.raft.errors import ConfigError
 
@@ -48,6 +48,15 @@ class SessionRequest(NamedTuple):
     lowest: int
 
 
+class Hashed(NamedTuple):
+    """Stands for a payload that a `Client` has not sent, with its SHA-256."""
+
+    digest: bytes
+
+
+Payload: TypeAlias = bytes | Hashed | None
+
+
 def plain(command: bytes) -> bytes:
     """Encode a command that is applied each time it is sent.
 
@@ -63,7 +72,7 @@ def opening(session: bytes) -> bytes:
     return HEAD.pack(MAGIC, VERSION, Kind.OPEN, session, 0, 0)
 
 
-def numbered(request: SessionRequest, payload: bytes | None, command: bytes) -> bytes:
+def numbered(request: SessionRequest, payload: Payload, command: bytes) -> bytes:
     """Encode a request of a session. A repetition with another `payload` is refused.
 
     Raises:
@@ -83,7 +92,7 @@ def numbered(request: SessionRequest, payload: bytes | None, command: bytes) -> 
     return HEAD.pack(MAGIC, VERSION, REQUEST, session, sequence, b) + command
 
 
-def once(key: str | bytes, payload: bytes | None, command: bytes) -> bytes:
+def once(key: str | bytes, payload: Payload, command: bytes) -> bytes:
     """Encode a request under a key that its client chose. Another `payload` is refused later.
 
     Raises:
@@ -96,7 +105,8 @@ def once(key: str | bytes, payload: bytes | None, command: bytes) -> bytes:
     return HEAD.pack(MAGIC, VERSION, Kind.ONCE, digest, 0, _fingerprint(payload, 8)) + command
 
 
-def _fingerprint(payload: bytes | None, size_bytes: int) -> int:
+def _fingerprint(payload: Payload, size_bytes: int) -> int:
     if payload is None:
         return 0
-    return int.from_bytes(hashlib.sha256(payload).digest()[:size_bytes], "big")
+    digest = payload.digest if isinstance(payload, Hashed) else hashlib.sha256(payload).digest()
+    return int.from_bytes(digest[:size_bytes], "big")

@@ -5,7 +5,7 @@ All replicas must use it, or none (docs/reference/sessions.md). bench/sessions.p
 
 from __future__ import annotations
 
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, Protocol, runtime_checkable
 
 from msgspec.structs import replace
 
@@ -17,6 +17,15 @@ from rafthttp.state.sessions import answers
 from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES, MAGIC
 from rafthttp.state.sessions.snapshot import TableSnapshot, split
 from rafthttp.state.sessions.table import NOWHERE, Place, SessionTable
+
+
+@runtime_checkable
+class Remembering(Protocol):
+    """A state machine that knows which of its answers are refusals."""
+
+    def to_remember(self, answer: Any) -> bytes:
+        """Return the bytes to remember of an answer (`answers`)."""
+        ...
 
 
 class SessionFSM(FSM):
@@ -34,7 +43,9 @@ class SessionFSM(FSM):
         self._inner = inner
         self._configurations = inner if isinstance(inner, ConfigurationStore) else None
         self._table = SessionTable()
-        self._encoder = answers.Encoder()
+        self._encode = (
+            inner.to_remember if isinstance(inner, Remembering) else answers.Encoder().encode
+        )
 
     @property
     def inner(self) -> FSM:
@@ -120,7 +131,5 @@ class SessionFSM(FSM):
             raise raised from error
         if place is not NOWHERE:
             is_known = answer is not None or log.index > self._replayed_to
-            self._table.remember(
-                place, self._encoder.encode(answer) if is_known else answers.FORGOTTEN
-            )
+            self._table.remember(place, self._encode(answer) if is_known else answers.FORGOTTEN)
         return answer

@@ -13,7 +13,7 @@ from typing import Any, BinaryIO, Final
 
 from rafthttp.raft.errors import SessionFormatError
 from rafthttp.raft.fsm import FSMSnapshot
-from rafthttp.state.sessions.answers import ANSWER_SIZE_BYTES_MAX, NOT_KEPT
+from rafthttp.state.sessions.answers import ANSWER_SIZE_BYTES_MAX, SUCCESS
 from rafthttp.state.sessions.envelope import MAGIC, VERSION
 from rafthttp.state.sessions.table import Key, Session, SessionTable
 
@@ -148,7 +148,7 @@ class _Reader:
 
     def answer(self) -> bytes:
         kind, size = _ANSWER.unpack(self._take(_ANSWER.size))
-        if kind > NOT_KEPT or size > ANSWER_SIZE_BYTES_MAX:
+        if kind > SUCCESS or size > ANSWER_SIZE_BYTES_MAX:
             raise SessionFormatError(
                 "the table of sessions is damaged: an answer has an impossible kind or size"
             )

@@ -15,7 +15,7 @@ from rafthttp.raft.errors import (
     SessionExpiredError,
     SessionFormatError,
 )
-from rafthttp.state.sessions.answers import FORGOTTEN
+from rafthttp.state.sessions.answers import REFUSAL, without_content
 from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES, HEAD, REQUEST, VERSION, Kind
 
 _SECOND: Final = 1_000_000_000
@@ -118,7 +118,7 @@ class SessionTable:
         self.sessions: OrderedDict[bytes, Session] = OrderedDict()
         self.keys: OrderedDict[bytes, Key] = OrderedDict()
         self._large: OrderedDict[bytes, None] = OrderedDict()
-        """Keys whose answer is not small, the oldest first."""
+        """Keys whose answer may be dropped, the oldest first."""
         self._sessions_size = 0
         self._keys_size = 0
         self._newest: Session | None = None
@@ -169,7 +169,8 @@ class SessionTable:
                 session.size + size > SESSION_ANSWERS_SIZE_BYTES_MAX
                 and len(answer) > 1 + SMALL_SIZE_BYTES_MAX
             ):
-                answer, size = FORGOTTEN, ANSWER_COST_BYTES
+                answer = without_content(answer)
+                size = ANSWER_COST_BYTES + len(answer) - 1
             session.answers[place.sequence] = answer
             if place.fingerprint:
                 session.fingerprints[place.sequence] = place.fingerprint
@@ -192,7 +193,7 @@ class SessionTable:
     def add_key(self, key: bytes, entry: Key) -> None:
         """Add a key, which is newer than all others."""
         self.keys[key] = entry
-        if len(entry.answer) > 1 + SMALL_SIZE_BYTES_MAX:
+        if len(entry.answer) > 1 + SMALL_SIZE_BYTES_MAX and entry.answer[0] != REFUSAL:
             self._large[key] = None
         self._keys_size += entry.size
         self._due_ns = min(self._due_ns, entry.at_ns + KEY_TTL_NS)
@@ -238,7 +239,9 @@ class SessionTable:
         """Drop the oldest answer that is not small. Its key stays, and marks it as applied."""
         key, _ = self._large.popitem(last=False)
         known = self.keys[key]
-        self.keys[key] = forgotten = Key(known.at_ns, known.fingerprint, FORGOTTEN)
+        self.keys[key] = forgotten = Key(
+            known.at_ns, known.fingerprint, without_content(known.answer)
+        )
         self._keys_size += forgotten.size - known.size
 
     def _use(self, key: bytes, session: Session) -> None:

@@ -20,8 +20,10 @@ import msgspec
 from msgspec import inspect
 from msgspec.msgpack import Ext
 
-from rafthttp.state.shapes import decode_plain, is_dict, is_list
-from rafthttp.state.values import ENCODER, decode_model, encode_model, is_model
+from rafthttp.state.format1.shapes import decode_plain, is_dict, is_list
+from rafthttp.state.format1.values import ENCODER, decode_model, encode_model
+from rafthttp.state.values.limits import type_of_rule
+from rafthttp.state.values.records import is_model
 
 _EXTENDED: Final = b"\xc1"
 """Begins a piece with surrogates or the extension types below. No msgpack begins with this byte."""
@@ -94,6 +96,8 @@ def _typed(value: Any, kind: Any) -> Any:
     """Convert the parts of a value that fit their types; keep None and numbers that do not."""
     with suppress(Exception):  # a validator of the application may raise anything
         return msgspec.convert(value, kind, builtin_types=(bytes,), dec_hook=decode_model)
+    if (plain := type_of_rule(kind)) is not None:  # such as a `FutureDatetime` that has passed
+        return _model_field(value, plain)
     if kind is msgspec.Raw:
         return msgspec.Raw(ENCODER.encode(value))
     if is_model(kind) and kind.__pydantic_root_model__:
@@ -114,6 +118,8 @@ def _typed_parts(value: Any, kind: Any) -> Any:
                 if part is not NoneType:
                     return _typed(value, part)
     elif type(value) not in (dict, _Key, list, tuple):
+        if getattr(kind, "__module__", "").startswith("pydantic"):  # a URL, or a secret
+            return sys.modules["pydantic"].TypeAdapter(kind).validate_python(value)
         # Text may stand for a date, an enum or bytes, so it is kept only where it fits.
         if value is None or isinstance(value, int | float):
             return value

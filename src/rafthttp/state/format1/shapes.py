@@ -18,7 +18,8 @@ from typing import Any, Final, TypeAlias, TypeGuard
 import msgspec
 import msgspec.inspect as kinds
 
-from rafthttp.state.values import ENCODER, is_model
+from rafthttp.state.format1.values import ENCODER
+from rafthttp.state.values.records import is_model
 
 Shape: TypeAlias = dict[str, Any]
 
@@ -34,6 +35,10 @@ class UnknownPartError(ValueError):
     """A value has a part that not all members know yet. The text names the part."""
 
 
+class _Made(list[Any]):
+    """A field whose default a class makes, which may be another one in each process."""
+
+
 def describe(kind: Any) -> Shape:
     """Return the shape of a type."""
     return _describe(msgspec.inspect.type_info(kind), ())
@@ -42,6 +47,31 @@ def describe(kind: Any) -> Shape:
 def describe_object(fields: Iterable[tuple[str, Any, Any]]) -> Shape:
     """Return the shape of an object. Fields have a name, a type and a default (`NO_DEFAULT`)."""
     return {"object": {name: _field(describe(kind), default) for name, kind, default in fields}}
+
+
+def aligned(shape: Shape, active: Shape) -> Shape:
+    """Return a shape of this program that agrees with the active one wherever that is not stable.
+
+    A type that is described as text depends on its spelling and on the version of Python.
+    """
+    if "class" in shape or "class" in active:
+        return active
+    found = dict(shape)
+    for kind in shape.keys() & active.keys():
+        own, known = shape[kind], active[kind]
+        if kind == "object":
+            found[kind] = {
+                name: _aligned_field(field, known[name]) if name in known else field
+                for name, field in own.items()
+            }
+        elif kind in _CONTAINERS and len(own) == len(known):
+            found[kind] = [aligned(*pair) for pair in zip(own, known, strict=True)]
+    return found
+
+
+def _aligned_field(own: list[Any], active: list[Any]) -> list[Any]:
+    default = active[1:] if isinstance(own, _Made) and active[1:] else own[1:]
+    return [aligned(own[0], active[0]), *default]
 
 
 def first_difference(shape: Shape, active: Shape, where: str) -> str | None:
@@ -185,6 +215,7 @@ def _describe_class(info: Any, cls: Any, inside: tuple[type, ...]) -> Shape:
                     NO_DEFAULT
                     if field.is_required()
                     else _default(field.default, field.default_factory),
+                    field.default_factory,
                 )
                 for name, field in cls.model_fields.items()
             }
@@ -195,6 +226,7 @@ def _describe_class(info: Any, cls: Any, inside: tuple[type, ...]) -> Shape:
         field.encode_name: _field(
             _describe(field.type, inside),
             NO_DEFAULT if field.required else _default(field.default, field.default_factory),
+            field.default_factory,
         )
         for field in info.fields
     }
@@ -218,5 +250,6 @@ def _default(value: Any, factory: object) -> Any:
     return None if factory is not None and factory is not NO_DEFAULT else value
 
 
-def _field(shape: Shape, default: Any) -> list[Any]:
-    return [shape] if default is NO_DEFAULT else [shape, decode_plain(ENCODER.encode(default))]
+def _field(shape: Shape, default: Any, factory: object = None) -> list[Any]:
+    field = [shape] if default is NO_DEFAULT else [shape, decode_plain(ENCODER.encode(default))]
+    return _Made(field) if isinstance(typing.get_origin(factory) or factory, type) else field

@@ -1,6 +1,5 @@
 """A field that is large enough for several pieces comes back from a snapshot, whatever its type."""
 
-import io
 from collections import OrderedDict
 from typing import Annotated, Any, Generic, TypedDict, TypeVar
 
@@ -8,8 +7,8 @@ import msgspec
 import pytest
 from sortedcontainers import SortedDict
 
+from harness.typed_members import Members
 from rafthttp import StateMachine
-from rafthttp.state.typed_fsm import TypedFSM
 
 A = TypeVar("A")
 B = TypeVar("B")
@@ -51,10 +50,9 @@ def test_a_field_is_split_only_if_its_parts_can_be_read(
 ) -> None:
     body = {"__annotations__": {"content": kind}, "content": default}
     machine: Any = type("Machine", (StateMachine,), body)
-    first, second, sink = TypedFSM[Any](machine), TypedFSM[Any](machine), io.BytesIO()
-    first.application.content = value
-    first.snapshot().persist(sink)
-    second.restore(io.BytesIO(sink.getvalue()))
-    assert second.application.content == value
-    assert list(second.application.content) == list(value)
-    assert sink.getvalue().count(b"content") == pieces
+    first = Members(machine, format_number=1).first
+    first.state.content = value
+    second = first.restarted()
+    assert second.state.content == value
+    assert list(second.state.content) == list(value)
+    assert first.snapshot().getvalue().count(b"content") == 1 + pieces, "the schema has the name"

@@ -11,10 +11,10 @@ import msgspec
 import pytest
 from pydantic import BaseModel, Field, RootModel
 
+from harness.typed_members import Members
 from rafthttp import StateMachine
-from rafthttp.state.typed_fsm import TypedFSM
-from rafthttp.state.unusual_values import decode_unusual
-from rafthttp.state.values import ENCODER
+from rafthttp.state.format1.unusual_values import decode_unusual
+from rafthttp.state.format1.values import ENCODER
 
 HUGE = 1 << 64
 Count = Annotated[int, msgspec.Meta(ge=0)]
@@ -84,11 +84,9 @@ def item(**changes: object) -> Item:
 def restored(kind: Any, value: object) -> object:
     body = {"__annotations__": {"content": kind | None}, "content": None}
     machine: Any = type("Machine", (StateMachine,), body)
-    first, second, sink = TypedFSM[Any](machine), TypedFSM[Any](machine), io.BytesIO()
-    first.application.content = value
-    first.snapshot().persist(sink)
-    second.restore(io.BytesIO(sink.getvalue()))
-    return second.application.content
+    first = Members(machine, format_number=1).first
+    first.state.content = value
+    return first.restarted().state.content
 
 
 @pytest.mark.parametrize(
@@ -127,7 +125,7 @@ def test_a_snapshot_that_could_not_be_restored_is_not_completed() -> None:
     class Machine(StateMachine):
         days: list[date]
 
-    fsm = TypedFSM[Any](Machine)
+    fsm = Members(Machine, format_number=1).first.fsm
     fsm.application.days.append("soon")
     with pytest.raises(TypeError, match="the field days of Machine"):
         fsm.snapshot().persist(io.BytesIO())

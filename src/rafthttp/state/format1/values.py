@@ -6,7 +6,6 @@ dataclasses, typed dictionaries and named tuples; and models of pydantic.
 
 from __future__ import annotations
 
-import sys
 import typing
 from collections.abc import Iterable, Iterator
 from typing import Any, Final, cast
@@ -14,16 +13,12 @@ from typing import Any, Final, cast
 import msgspec
 import msgspec.inspect
 
+from rafthttp.state.values.records import is_model
+
 _ALLOWED: Final = (
     "use str, bytes, int, float, bool, None, list, dict, tuple, dates, enums, dataclasses or"
     " models of pydantic"
 )
-
-
-def is_model(kind: Any) -> bool:
-    """Return whether `kind` is a model class of pydantic, which is not imported for that."""
-    pydantic = sys.modules.get("pydantic")
-    return isinstance(kind, type) and pydantic is not None and issubclass(kind, pydantic.BaseModel)
 
 
 def encode_model(value: Any) -> object:

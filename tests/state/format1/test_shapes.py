@@ -11,14 +11,14 @@ import msgspec
 import pytest
 from pydantic import BaseModel, Field
 
-from rafthttp.state.shapes import (
+from rafthttp.state.format1.shapes import (
     UnknownPartError,
     decode_plain,
     describe,
     first_difference,
     reduced,
 )
-from rafthttp.state.values import ENCODER, make_decoder
+from rafthttp.state.format1.values import ENCODER, make_decoder
 
 
 class Row(Enum):

@@ -1,0 +1,100 @@
+"""Copies of a `StateMachine` that apply one log, without a cluster around them."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Callable
+from typing import Any
+
+from rafthttp import Log, StateMachine
+from rafthttp.raft.types import LogType
+from rafthttp.state.active_rules import ACTIVATION_HEAD
+from rafthttp.state.comparison import COMPARE
+from rafthttp.state.format1.values import ENCODER
+from rafthttp.state.typed_fsm import TypedFSM
+
+_EPOCH_NS = 1_700_000_000_000_000_000
+
+
+def format_1_activation(machine: type[StateMachine]) -> bytes:
+    """Return the first entry of a cluster as a release writes it that only has format 1."""
+    fsm = TypedFSM(machine)
+    cluster = fsm.cluster._definition.old_schema(1)
+    del cluster.commands[COMPARE]
+    schemas = {"": fsm.application._definition.old_schema(machine.version), "raft.": cluster}
+    return ACTIVATION_HEAD + ENCODER.encode({"schemas": schemas})
+
+
+class Member:
+    """One copy."""
+
+    def __init__(self, machine: type[StateMachine]) -> None:
+        self.fsm: TypedFSM[Any] = TypedFSM(machine)
+        self.state = self.fsm.application
+
+    def snapshot(self) -> io.BytesIO:
+        """Return a snapshot, ready to be read."""
+        file = io.BytesIO()
+        self.fsm.snapshot().persist(file)
+        file.seek(0)
+        return file
+
+    def restarted(self, machine: type[StateMachine] | None = None) -> Member:
+        """Return a copy that was restored from a snapshot of this one, perhaps by another class."""
+        other = Member(machine or type(self.state))
+        other.fsm.restore(self.snapshot())
+        return other
+
+
+class Members:
+    """Copies that apply the same log. The program of the first one is active.
+
+    Args:
+        machines: the class of each copy.
+        format_number: in which the cluster begins.
+
+    Attributes:
+        members: the copies that get further entries.
+        first: the copy through which `call` goes.
+        log: all entries.
+    """
+
+    def __init__(self, *machines: type[StateMachine], format_number: int = 2) -> None:
+        self.log: list[Log] = []
+        self.members = [Member(machine) for machine in machines]
+        first = self.members[0].fsm
+        self.apply(first.activation() if format_number == 2 else format_1_activation(machines[0]))
+
+    @property
+    def first(self) -> Member:
+        """The first copy."""
+        return self.members[0]
+
+    def apply(self, entry: bytes) -> bytes:
+        """Apply an entry on all copies, and return their answer."""
+        index = len(self.log) + 1
+        log = Log(index, 1, LogType.COMMAND, entry, appended_at_ns=_EPOCH_NS + index * 10**9)
+        self.log.append(log)
+        answers = {member.fsm.apply(log) for member in self.members}
+        assert len(answers) == 1, f"the members gave different answers: {answers}"
+        return answers.pop()
+
+    def call(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+        """Call a command or a query through the first copy."""
+        return self.call_on(self.first, function, *args, **kwargs)
+
+    def call_on(
+        self, caller: Member, function: Callable[..., Any], /, *args: Any, **kwargs: Any
+    ) -> Any:
+        """Call a command or a query through a copy."""
+        fsm = caller.fsm
+        method, entry = fsm.encode(function, args, kwargs)
+        answer = fsm.answer_query(method, entry) if method.is_query else self.apply(entry)
+        return fsm.result(method, answer)
+
+    def replayed(self, machine: type[StateMachine] | None = None) -> Member:
+        """Return a new copy that has applied the whole log, perhaps with another class."""
+        member = Member(machine or type(self.first.state))
+        for log in self.log:
+            member.fsm.apply(log)
+        return member

@@ -1,0 +1,119 @@
+"""`Invocation`: one call of a client, in the forms that members of each release understand."""
+
+from __future__ import annotations
+
+import hashlib
+import inspect
+from collections.abc import Callable, Mapping, Sequence
+from functools import lru_cache
+from typing import Any, NamedTuple
+
+import msgspec
+
+from rafthttp.node.client_messages import Call, Invoke
+from rafthttp.raft.errors import VersionError, describe_error
+from rafthttp.state import results
+from rafthttp.state.callers import caller_id, describe_caller
+from rafthttp.state.definition import KIND, OWNER, Definition
+from rafthttp.state.format1.values import ENCODER
+from rafthttp.state.machine import StateMachine
+from rafthttp.state.methods import PLAIN, Method
+from rafthttp.state.sessions.envelope import SessionRequest
+from rafthttp.state.values.packing import unpack
+from rafthttp.state.values.reader import Reader
+from rafthttp.state.values.table import Table
+
+
+class _Class(NamedTuple):
+    """The class of a state machine, as a client has it."""
+
+    definition: Definition
+    description: bytes
+    id: bytes
+
+
+class Invocation:
+    """A call whose arguments were checked and copied.
+
+    Attributes:
+        is_query: whether it only reads.
+        request_id: lets a command be applied once; None for a query.
+
+    Raises:
+        TypeError: the function is no command or query, or the arguments do not fit.
+    """
+
+    def __init__(
+        self,
+        function: Callable[..., Any],
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        key: str | None,
+    ) -> None:
+        self._class, self._method, self._base = _find(function)
+        method = self._method
+        self._table: Table = self._class.definition.whole_table
+        self.is_query = method.is_query
+        self.request_id: str | SessionRequest | None = None if method.is_query else key
+        method.bound(args, kwargs)
+        given = method.given(args, kwargs)
+        self._arguments = method.write(dict(given), self._table)
+        self._fingerprint = b""
+        if self.request_id is not None:
+            self._fingerprint = hashlib.sha256(method.encode_given(given)).digest()
+
+    def request(self, *, is_described: bool) -> Invoke:
+        """Return the request, with or without the description of the class."""
+        return Invoke(
+            self._method.function.__name__,
+            self._arguments,
+            self.request_id,
+            self._fingerprint,
+            self._base,
+            self._class.id,
+            self._class.description if is_described else b"",
+        )
+
+    def old_request(self) -> Call:
+        """Return the request for a member that only has format 1, or raise `VersionError`."""
+        values = unpack(self._arguments[len(PLAIN) :])
+        Reader(self._table).values(values)
+        try:
+            encoded = {name: msgspec.Raw(ENCODER.encode(one)) for name, one in values.items()}
+        except Exception as error:
+            raise VersionError(
+                f"{self._method.label} has an argument that the member's earlier release of"
+                f" raft-http cannot store ({describe_error(error)}). Upgrade the members first"
+            ) from error
+        return Call(self._method.function.__name__, encoded, self.request_id)
+
+    def result(self, answer: bytes) -> Any:
+        """Return the result in an answer, or raise its exception."""
+        return results.decode_result(self._method, self._table, answer)
+
+
+@lru_cache(maxsize=1024)  # more methods than an application has
+def _find(function: Callable[..., Any]) -> tuple[_Class, Method, str]:
+    """Return the class and the method that a function stands for, and the class that defines it."""
+    label: str = getattr(function, "__qualname__", repr(function))
+    if getattr(function, KIND, None) is None or inspect.ismethod(function):
+        raise TypeError(f"{label} must have @command or @query, and be taken from its class")
+    base = label.rpartition(".")[0].rpartition(".")[2]
+    owner: Any = getattr(function, OWNER, None)
+    try:
+        known = None if owner is None else _described(owner)
+    except (TypeError, NameError):  # only the members need the rest of the class
+        known = None
+    if known is None:
+        alone: Any = type(base or "Client", (StateMachine,), {function.__name__: function})
+        known = _described(alone, owner)
+    plain = inspect.unwrap(function)
+    method = next(one for one in known.definition.methods.values() if one.function is plain)
+    return known, method, base
+
+
+@lru_cache(maxsize=1024)
+def _described(machine: type[StateMachine], named_as: type | None = None) -> _Class:
+    definition = machine._define()
+    description = describe_caller(definition, named_as or machine)
+    return _Class(definition, description, caller_id(description))

@@ -1,0 +1,83 @@
+"""Find out at a start whether this program can apply the log that is on its disk.
+
+The log is applied while the node already serves. Without this check, a release with other types
+would start, and stop a moment later.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from rafthttp.raft.errors import ReplicaFailedError
+from rafthttp.raft.storage.protocols import LogStore
+from rafthttp.raft.types import Index, LogType
+from rafthttp.raft.wire.entries import decode_log
+from rafthttp.state.active_rules import ACTIVATION_HEAD, ActiveRules, schemas_in
+from rafthttp.state.methods import MAGIC
+from rafthttp.state.schema import Schemas, may_follow
+from rafthttp.state.typed_fsm import TypedFSM
+
+_READ_BYTES: Final = 4 << 20
+
+
+class Mark(NamedTuple):
+    """An activation with its schemas; or, without schemas, the last command before the next one."""
+
+    log_index: Index
+    schemas: Schemas | None
+
+
+def find_marks(store: LogStore, after: Index) -> list[Mark]:
+    """Read the log behind an index. Call it on a thread, before the server uses the store."""
+    marks: list[Mark] = []
+    index, last = max(store.first_index(), after + 1), store.last_index()
+    command = 0
+    while index <= last:
+        for record in store.get_records(index, last, _READ_BYTES):
+            if ACTIVATION_HEAD in record and (schemas := _schemas(record)) is not None:
+                marks += [Mark(command, None), Mark(index, schemas)]
+                command = 0
+            elif MAGIC in record:
+                command = index
+            index += 1
+    return [*marks, Mark(command, None)]
+
+
+def _schemas(record: bytes) -> Schemas | None:
+    log = decode_log(record)
+    if log.type is not LogType.COMMAND or not log.data.startswith(ACTIVATION_HEAD):
+        return None
+    try:
+        return schemas_in(log.data[len(ACTIVATION_HEAD) :])
+    except msgspec.MsgspecError:  # it stops the replica when it is applied
+        return None
+
+
+def check_marks(fsm: TypedFSM[Any], marks: Sequence[Mark], commit_index: Index) -> None:
+    """Raise `ReplicaFailedError` if the state machine would stop in the log.
+
+    Args:
+        fsm: it has the state of the newest snapshot.
+        marks: of the log.
+        commit_index: as far as it is known. An activation behind it counts if a command follows.
+    """
+    rules = fsm.rules
+    for log_index, schemas in marks:
+        if log_index <= fsm.history.index:
+            continue
+        if schemas is None:
+            if rules.refusal is not None:
+                raise ReplicaFailedError(_refusal(rules))
+        elif may_follow(schemas, rules.active):
+            if log_index > commit_index and log_index == max(one.log_index for one in marks):
+                break
+            rules = ActiveRules(fsm.machines, schemas)
+    if rules.refusal is not None:
+        raise ReplicaFailedError(_refusal(rules))
+
+
+def _refusal(rules: ActiveRules) -> str:
+    return f"{rules.refusal}. Start a release that has it as before; the data are unchanged"

@@ -1,0 +1,121 @@
+"""Find the fields that a class declares, whichever library made the class."""
+
+from __future__ import annotations
+
+import dataclasses
+import sys
+from collections import Counter, OrderedDict, deque
+from contextlib import suppress
+from enum import Enum
+from typing import Any, Final, Literal, NamedTuple, TypeAlias, get_origin, get_type_hints
+
+import msgspec
+
+from rafthttp.state.values.records import has_only_attributes, is_model
+
+NO_DEFAULT: Final[Any] = msgspec.NODEFAULT
+
+Form: TypeAlias = Literal["object", "tuple", "dict", "enum", "scalar"]
+"""What the objects of a class are in the data. A class may change its library, but not its form."""
+
+_EMPTY: Final = (list, dict, tuple, str, bytes, int, float, bool, OrderedDict, Counter, deque)
+"""The only default factories that are ever called. Any other counts as no default."""
+_NO_DEFAULTS: Final = ("_MISSING_TYPE", "PydanticUndefinedType", "_Nothing")
+"""The classes of what dataclasses, pydantic and attrs have in place of a default."""
+
+
+class Declared(NamedTuple):
+    """One field of a class.
+
+    Attributes:
+        annotation: its type.
+        default: what an object gets that is older than the field, or `NO_DEFAULT`.
+    """
+
+    annotation: Any
+    default: Any = NO_DEFAULT
+
+
+def form_of(kind: Any) -> Form | None:
+    """Return the form of a class that has declared fields or values, or None for any other."""
+    if issubclass(kind, Enum):
+        return "enum"
+    if issubclass(kind, tuple) and hasattr(kind, "_fields"):
+        return "tuple"
+    if issubclass(kind, dict) and hasattr(kind, "__required_keys__"):
+        return "dict"
+    if issubclass(kind, msgspec.Struct):
+        return "object"
+    has_fields = (
+        is_model(kind) or dataclasses.is_dataclass(kind) or hasattr(kind, "__attrs_attrs__")
+    )
+    return "object" if has_fields and has_only_attributes(kind) else None
+
+
+def is_validated(kind: Any) -> bool:
+    """Return whether pydantic has validated the objects of a class when they were made."""
+    return is_model(kind) or hasattr(kind, "__pydantic_fields__")
+
+
+def fields_of(kind: Any) -> dict[str, Declared]:
+    """Return the fields of a class, in their order.
+
+    Raises:
+        NameError: an annotation names something that does not exist.
+    """
+    if is_model(kind):
+        return _model_fields(kind)
+    hints = get_type_hints(kind, include_extras=True)
+    rows: list[tuple[str, Any, Any]]
+    if dataclasses.is_dataclass(kind):
+        given = getattr(kind, "__pydantic_fields__", {})
+        fields = [(one.name, given.get(one.name, one)) for one in dataclasses.fields(kind)]
+        rows = [(name, one.default, one.default_factory) for name, one in fields]
+    elif hasattr(kind, "__attrs_attrs__"):
+        factory = sys.modules["attr"].Factory
+        hints = {one.name: one.type for one in kind.__attrs_attrs__ if one.type} | hints
+        rows = [
+            (one.name, NO_DEFAULT, one.default.factory)
+            if isinstance(one.default, factory)
+            else (one.name, one.default, None)
+            for one in kind.__attrs_attrs__
+        ]
+    elif issubclass(kind, msgspec.Struct):
+        rows = [
+            (one.name, one.default, one.default_factory) for one in msgspec.structs.fields(kind)
+        ]
+    elif issubclass(kind, tuple):
+        named: Any = kind
+        defaults = named._field_defaults
+        rows = [(name, defaults.get(name, NO_DEFAULT), None) for name in named._fields]
+    else:
+        rows = [(name, NO_DEFAULT, None) for name in hints]
+    return {
+        name: Declared(hints.get(name, Any), _default(default, factory))
+        for name, default, factory in rows
+    }
+
+
+def _model_fields(kind: Any) -> dict[str, Declared]:
+    if not kind.__pydantic_complete__:  # it was defined before a class that it names
+        kind.model_rebuild(raise_errors=False)
+    fields = {
+        name: Declared(one.annotation, _default(one.default, one.default_factory))
+        for name, one in kind.model_fields.items()
+    }
+    hints: dict[str, Any] = {}
+    if kind.__private_attributes__:
+        with suppress(NameError):  # pydantic never looks at these annotations
+            hints = get_type_hints(kind, include_extras=True)
+    for name, one in kind.__private_attributes__.items():
+        fields[name] = Declared(hints.get(name, Any), _default(one.default, one.default_factory))
+    return fields
+
+
+def _default(default: Any, factory: Any) -> Any:
+    factory = get_origin(factory) or factory
+    if any(factory is one for one in _EMPTY):
+        return factory()
+    if callable(factory) or type(default).__name__ in _NO_DEFAULTS:
+        return NO_DEFAULT
+    return default

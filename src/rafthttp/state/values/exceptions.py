@@ -1,0 +1,112 @@
+"""Take an exception apart, and make it again in the process that asked.
+
+The parts may come from a process that was taken over. So nothing is imported, and no code of the
+module or the class runs: no `__getattr__`, no `__init__`, no property.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from types import GetSetDescriptorType, MemberDescriptorType, ModuleType
+from typing import Any, Final
+
+from rafthttp.raft.errors import CommandError, RaftError
+from rafthttp.state.values.records import HEAP_TYPE
+
+_NEVER_RAISED: Final = (RaftError, StopIteration, StopAsyncIteration)
+"""A `RaftError` would say whether the command was applied; coroutines cannot raise the others."""
+
+# These read `__dict__` itself: an attribute of this name may be code of the class or module.
+_MODULE_DICT: Final[GetSetDescriptorType] = vars(ModuleType)["__dict__"]
+_CLASS_DICT: Final[GetSetDescriptorType] = vars(type)["__dict__"]
+_ERROR_DICT: Final[GetSetDescriptorType] = vars(BaseException)["__dict__"]
+
+_VALIDATION_ERROR: Final = "pydantic_core._pydantic_core:ValidationError"
+"""It is written in Rust, and has neither arguments nor attributes."""
+
+
+def take_apart(error: Exception) -> tuple[str, Sequence[Any], dict[str, Any]]:
+    """Return `module:Class`, the arguments and the attributes of an exception."""
+    kind = type(error)
+    name = f"{kind.__module__}:{kind.__qualname__}"
+    attributes = dict(_ERROR_DICT.__get__(error))
+    if name == _VALIDATION_ERROR:
+        return name, _validation_parts(error), attributes
+    for key, slot in _slots(kind).items():
+        with suppress(AttributeError):
+            if (value := slot.__get__(error)) is not None or not issubclass(kind, OSError):
+                attributes[key] = value
+    return name, error.args, attributes
+
+
+def blank(name: str, arguments: Sequence[Any]) -> Exception:
+    """Return an exception without attributes, or a `CommandError` if its class is not loaded."""
+    found = _loaded_class(name)
+    if found is None:
+        text = " ".join(str(one) for one in arguments)
+        return CommandError(f"{name.rpartition(':')[2]}: {text}" if name else text)
+    native = next(base for base in found.__mro__ if not base.__flags__ & HEAP_TYPE)
+    try:
+        if name == _VALIDATION_ERROR:
+            return _validation_error(found, *arguments)
+        error: Exception = native.__new__(found, *arguments)
+        native.__init__(error, *arguments)  # type: ignore[misc]  # it is an instance of `native`
+    except (TypeError, ValueError):  # its arguments are not those of the class
+        return CommandError(f"{name.rpartition(':')[2]}: {tuple(arguments)}")
+    return error
+
+
+def fill(error: Exception, attributes: dict[str, Any]) -> None:
+    """Give an exception from `blank` its attributes."""
+    slots = _slots(type(error))
+    for key, value in attributes.items():
+        if key in slots:
+            slots[key].__set__(error, value)
+        else:
+            _ERROR_DICT.__get__(error)[key] = value
+
+
+def _slots(kind: type) -> dict[str, Any]:
+    return {
+        key: slot
+        for base in kind.__mro__
+        for key, slot in _CLASS_DICT.__get__(base).items()
+        if type(slot) is MemberDescriptorType
+        and (
+            "__slots__" in _CLASS_DICT.__get__(base)
+            or (base is OSError and key.startswith("filename"))
+        )
+    }
+
+
+def _loaded_class(name: str) -> type[Exception] | None:
+    module_name, _, path = name.partition(":")
+    found: Any = sys.modules.get(module_name)
+    if not issubclass(type(found), ModuleType):
+        return None
+    namespace = _MODULE_DICT.__get__(found)
+    for part in path.split("."):
+        found = namespace.get(part)
+        if not issubclass(type(found), type):
+            return None
+        namespace = _CLASS_DICT.__get__(found)
+    if not issubclass(found, Exception) or issubclass(found, _NEVER_RAISED):
+        return None
+    return found  # type: ignore[no-any-return]  # checked above
+
+
+def _validation_parts(error: Any) -> Sequence[Any]:
+    return (error.title, error.errors(include_url=False))
+
+
+def _validation_error(kind: Any, title: str, lines: list[dict[str, Any]]) -> Exception:
+    custom = sys.modules["pydantic_core"].PydanticCustomError
+    for line in lines:
+        try:
+            kind.from_exception_data(title, [line])
+        except (KeyError, TypeError):  # the application has made this type of error itself
+            line["type"] = custom(line["type"], line["msg"], line.get("ctx"))
+    error: Exception = kind.from_exception_data(title, lines)
+    return error

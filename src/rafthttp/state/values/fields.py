@@ -1,0 +1,143 @@
+"""Write the fields of one state machine in pieces, and read them again.
+
+A piece is `[number of the next object, form, ...]`. All pieces share one numbering of objects.
+Commands go on while a snapshot is written, so a piece has copies of all that they could change.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterator
+from itertools import islice
+from operator import length_hint
+from typing import Any, Final
+
+from rafthttp.state.values import library
+from rafthttp.state.values.columns import ColumnReader, ColumnWriter
+from rafthttp.state.values.library import Box, keys_and_items
+from rafthttp.state.values.packing import DEPTH_MAX, SCALARS, RefusedError, unpack
+from rafthttp.state.values.table import Table
+
+_WHOLE: Final = 0
+"""The form of a piece with the tree of a whole value."""
+_EMPTY: Final = 1
+"""The form of a piece that begins a container, with its stored name and its settings."""
+_INITIAL: Final = 2
+"""The form of a piece that begins with the emptied initial value, whose class cannot be stored."""
+_ITEMS: Final = 3
+"""The form of a piece with further keys (or nil) and items of a container."""
+
+_ITEMS_MAX: Final = 10_000
+"""Items of a container that are encoded at a time. msgspec holds Python's global lock for so long
+(about a millisecond), and no heartbeat is sent meanwhile."""
+_LENGTH_MAX: Final = 1 << 20
+"""Total length of the text and bytes in a piece of several items, for the same reason."""
+
+
+class FieldWriter:
+    """Captures the fields of one state machine.
+
+    Attributes:
+        referred: the numbers of the objects that stand in several places.
+    """
+
+    def __init__(self, table: Table) -> None:
+        self._writer = ColumnWriter(table)
+        self.referred = self._writer.referred
+
+    def capture(self, value: Any, initial: Any) -> Iterator[list[Any]]:
+        """Yield the pieces of a field for `pack`, or raise `RefusedError`."""
+        writer, first = self._writer, self._writer.count
+        box = library.row_of(type(value))
+        if id(value) in writer.numbers:
+            box = None
+        elif type(value) is type(initial) and all(map(self._is_filled_again, (value, initial))):
+            writer.number(value)
+            yield [first, _INITIAL]
+            yield from self._items(*keys_and_items(value), _ITEMS_MAX)
+            return
+        if not isinstance(box, Box):
+            yield [first, _WHOLE, writer.tree(value)]
+            return
+        writer.number(value)
+        yield [first, _EMPTY, box.name, writer.settings(value, box)]
+        yield from self._items(*keys_and_items(value), _ITEMS_MAX)
+
+    def _is_filled_again(self, value: Any) -> bool:
+        """Return whether a value is a dictionary that only the program itself can make."""
+        if not isinstance(value, dict):
+            return False
+        box = library.row_of(type(value))
+        if not isinstance(box, Box):
+            return True
+        try:
+            self._writer.settings(value, box)
+        except RefusedError:  # its factory, or the function by which it sorts
+            return type(value) is defaultdict or hasattr(value, "key")
+        return False
+
+    def _items(
+        self, keys: Collection[Any] | None, items: Collection[Any], count_max: int
+    ) -> Iterator[list[Any]]:
+        writer = self._writer
+        all_keys, all_items = None if keys is None else iter(keys), iter(items)
+        for _ in range(0, len(items), count_max):
+            some_keys = None if all_keys is None else list(islice(all_keys, count_max))
+            some = list(islice(all_items, count_max))
+            are_scalars = len(some) > 1 and SCALARS.issuperset(map(type, some))
+            if are_scalars and (excess := sum(map(length_hint, some)) // _LENGTH_MAX):
+                yield from self._items(some_keys, some, max(len(some) // (excess + 1), 1))
+                continue
+            first = writer.count
+            trees = None if some_keys is None else writer.many(some_keys, DEPTH_MAX - 1)
+            yield [first, _ITEMS, trees, writer.many(some, DEPTH_MAX - 1)]
+
+
+class FieldReader:
+    """Reads the pieces of one `FieldWriter`, in their order. Whole fields may be left out.
+
+    Args:
+        table: has the stored names.
+        referred: if given, the pieces are only checked, and only these objects are kept.
+    """
+
+    def __init__(self, table: Table, referred: Collection[int] | None = None) -> None:
+        self._reader = ColumnReader(table)
+        self._referred = referred
+        self._field: Any = None
+
+    def read(self, data: bytes, initial: Callable[[], Any]) -> Any:
+        """Read the next piece, and return its field. A damaged piece may raise any exception.
+
+        Args:
+            data: the piece.
+            initial: makes the initial value of its field.
+        """
+        reader = self._reader
+        first, form, *parts = unpack(data)
+        reader.objects += [None] * (first - len(reader.objects))
+        if form == _WHOLE:
+            self._field = reader.build(parts[0])
+        elif form == _ITEMS:
+            reader.extend(self._field, *parts)
+        else:
+            if form == _INITIAL:
+                self._field = initial()
+                self._field.clear()
+            else:
+                box = reader.table.row_named(parts[0])
+                assert isinstance(box, Box), "only a container is written in pieces"
+                self._field = reader.empty(box, parts[1])
+            reader.objects.append(self._field)
+        reader.finish()
+        if self._referred is not None:
+            self._forget(first, is_part=form == _ITEMS)
+        return self._field
+
+    def _forget(self, first: int, *, is_part: bool) -> None:
+        objects, referred = self._reader.objects, self._referred or ()
+        objects[first:] = [
+            one if number in referred else None for number, one in enumerate(objects[first:], first)
+        ]
+        if is_part:
+            self._field.clear()

@@ -1,0 +1,294 @@
+"""Annotations as objects that describe a type (`Kind.shape`) and check a value (`Kind.conform`).
+
+A value of its annotated type is never changed. Of any other value, the parts that do not fit are
+converted as format 1 converted them, once, at the caller: programs may rely on that.
+
+A shape is the sorted list of the alternatives of a type. An alternative is a list: a tag, then the
+shapes of the type's parameters. A class of the application is `["class", stored name, ...]`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from datetime import UTC, datetime, time
+from enum import Enum
+from typing import Any, Final, TypeAlias
+
+from rafthttp.state.format1.values import ENCODER, make_decoder
+from rafthttp.state.values import library, limits
+from rafthttp.state.values.packing import SCALARS
+from rafthttp.state.values.table import Table, enum_key
+
+Shape: TypeAlias = list[list[Any]]
+Names: TypeAlias = Mapping[type, str]
+
+ANY: Final = "any"
+CLASS: Final = "class"
+LITERAL: Final = "literal"
+ITEMS: Final = "items"
+"""The tag of a tuple that has a type for each of its items."""
+
+_NONE: Final[frozenset[type]] = frozenset()
+
+
+class MisfitError(TypeError):
+    """A value is not of its annotated type, and cannot be converted.
+
+    Attributes:
+        path: where the part that does not fit is in the value, such as `.items[0]`.
+    """
+
+    def __init__(self, text: str) -> None:
+        text, _, path = text.partition(" - at `$")  # as msgspec writes it
+        super().__init__(text)
+        self.path = path.removesuffix("`")
+
+
+class Check:
+    """One pass over the arguments of a call, or over a result.
+
+    Args:
+        table: the classes that can be kept.
+        is_argument: whether limits count, and a whole number in place of a float is converted.
+        is_deep: whether to look into models and `Any`, for objects whose class the table lacks.
+
+    Attributes:
+        has_limits: whether limits are checked.
+        converts: whether a part that does not fit may be converted.
+        has_converted: whether one was.
+        losses: for each object that lost its class, a sentence for a warning.
+    """
+
+    def __init__(self, table: Table, *, is_argument: bool, is_deep: bool = False) -> None:
+        self.table = table
+        self.is_argument = is_argument
+        self.is_deep = is_deep
+        self.has_limits = is_argument and not is_deep  # a deep check is the second one
+        self.converts = True
+        self.has_converted = False
+        self.losses: list[str] = []
+        self.in_object = False
+        self.seen: dict[tuple[int, int], tuple[Any, Any]] = {}
+
+
+class Kind:
+    """One annotation.
+
+    Attributes:
+        annotation: as it was written.
+        free: the scalar types whose values fit without a further check.
+    """
+
+    def __init__(self, annotation: Any, parts: Sequence[Kind] = ()) -> None:
+        self.annotation = annotation
+        self.parts = parts
+        self.free = _NONE
+
+    def shape(self, names: Names) -> Shape:
+        """Return the type as data, with the stored names of classes."""
+        raise NotImplementedError
+
+    def accepts(self, value: Any) -> bool:
+        """Return whether the value itself has the right class, whatever its parts are."""
+        raise NotImplementedError
+
+    def conform(self, value: Any, check: Check) -> Any:
+        """Return the value itself if it fits, or else a copy in which parts were converted.
+
+        Raises:
+            MisfitError: a part neither fits nor can be converted.
+        """
+        if type(value) in self.free:
+            return value
+        return self.inside(value, check) if self.accepts(value) else self.convert(value, check)
+
+    def inside(self, value: Any, check: Check) -> Any:
+        """Do the same as `conform` for a value that `accepts` is true for."""
+        return value
+
+    def convert(self, value: Any, check: Check) -> Any:
+        """Return what format 1 makes of a value that does not have this type."""
+        text = f"Expected `{_spelled(self.annotation)}`, got `{type(value).__name__}`"
+        if not check.converts:
+            raise MisfitError(text)
+        try:
+            decoder = make_decoder(self.annotation)
+        except TypeError:
+            raise MisfitError(text) from None
+        try:
+            converted = decoder.decode(ENCODER.encode(value))
+        except Exception as error:
+            raise MisfitError(limits.describe_failure(error)) from error
+        if not self.accepts(converted):
+            raise MisfitError(text)
+        check.has_converted = True
+        return self.inside(converted, check)
+
+
+def _spelled(annotation: Any) -> str:
+    return annotation.__name__ if isinstance(annotation, type) else str(annotation)
+
+
+def with_known_zone(value: Any) -> Any:
+    """Replace the UTC of another library, such as pytz, by Python's."""
+    if not isinstance(value, datetime | time) or "utc" not in type(value.tzinfo).__name__.lower():
+        return value
+    return value if value.utcoffset() else value.replace(tzinfo=UTC)
+
+
+class LeafKind(Kind):
+    """A class of `library` that has no parameters."""
+
+    def __init__(self, kind: type, tag: str) -> None:
+        super().__init__(kind)
+        self.tag = tag
+        self.free = frozenset({kind}) & SCALARS
+
+    def shape(self, names: Names) -> Shape:
+        """Return the shape (`Kind.shape`)."""
+        return [[self.tag]]
+
+    def accepts(self, value: Any) -> bool:
+        """Return whether the value is an instance."""
+        return isinstance(value, self.annotation)
+
+    def conform(self, value: Any, check: Check) -> Any:
+        """Check a value (`Kind.conform`)."""
+        kind = type(value)
+        if kind is int and self.annotation is float and (check.in_object or not check.is_argument):
+            return value
+        if self.accepts(value) and check.table.has(kind):
+            return with_known_zone(value) if check.is_deep else value
+        return self.convert(value, check)
+
+
+class LiteralKind(Kind):
+    """A `Literal`."""
+
+    def __init__(self, annotation: Any, values: Sequence[Any], parts: Sequence[Kind]) -> None:
+        super().__init__(annotation, parts)
+        self.values = values
+
+    def shape(self, names: Names) -> Shape:
+        """Return one alternative for each value: its class, and the value as text."""
+        return _sorted(
+            [
+                [[".NoneType"]]
+                if value is None
+                else [[LITERAL, part.shape(names), literal_key(value)]]
+                for value, part in zip(self.values, self.parts, strict=True)
+            ]
+        )
+
+    def accepts(self, value: Any) -> bool:
+        """Return whether the value is one of those listed."""
+        return any(type(value) is type(one) and value == one for one in self.values)
+
+
+def literal_key(value: Any) -> str:
+    """Return how a shape lists the value of a `Literal`."""
+    return enum_key(value) if isinstance(value, Enum) else ascii(value)
+
+
+def _sorted(shapes: Sequence[Shape]) -> Shape:
+    found = {repr(one): one for shape in shapes for one in shape}
+    return [found[key] for key in sorted(found)]
+
+
+class UnionKind(Kind):
+    """A union."""
+
+    def __init__(self, annotation: Any, parts: Sequence[Kind]) -> None:
+        super().__init__(annotation, parts)
+        self.free = _NONE.union(*(part.free for part in parts))
+
+    def shape(self, names: Names) -> Shape:
+        """Return the alternatives of all parts, in an order that no spelling changes."""
+        return _sorted([part.shape(names) for part in self.parts])
+
+    def accepts(self, value: Any) -> bool:
+        """Return whether a part accepts the value."""
+        return any(part.accepts(value) for part in self.parts)
+
+    def conform(self, value: Any, check: Check) -> Any:
+        """Check a value with the part that it fits, or else with the first that converts it."""
+        if type(value) in self.free:
+            return value
+        parts = [part for part in self.parts if part.accepts(value)]
+        if len(parts) == 1:
+            return parts[0].conform(value, check)
+        # Of a class and its base, the class itself is tried first.
+        parts.sort(key=lambda part: getattr(part, "kind", None) is not type(value))
+        converts, check.converts = check.converts, False
+        try:
+            for part in parts or self.parts:
+                with suppress(MisfitError):
+                    return part.conform(value, check)
+        finally:
+            check.converts = converts
+        try:
+            return self.convert(value, check)
+        except MisfitError:
+            for part in parts or self.parts:  # format 1 may not know the union as a whole
+                with suppress(MisfitError):
+                    return part.conform(value, check)
+            raise
+
+    def inside(self, value: Any, check: Check) -> Any:
+        """Check a value that was converted (`Kind.inside`)."""
+        converts, check.converts = check.converts, False
+        try:
+            return self.conform(value, check)
+        finally:
+            check.converts = converts
+
+
+class LimitedKind(Kind):
+    """A type with limits, which are no part of its shape, and so may change freely.
+
+    Args:
+        annotation: the whole annotation.
+        inner: the type without its limits.
+        marks: the limits.
+        rule: one of `limits.RULES`, which takes the place of the inner type in the check.
+    """
+
+    def __init__(
+        self, annotation: Any, inner: Kind, marks: Sequence[Any], rule: Any = None
+    ) -> None:
+        super().__init__(annotation, [inner])
+        self._marks, self._rule = marks, rule
+        self._checks: dict[Any, list[Callable[[Any], object]]] = {}
+
+    def shape(self, names: Names) -> Shape:
+        """Return the shape of the inner type."""
+        return self.parts[0].shape(names)
+
+    def accepts(self, value: Any) -> bool:
+        """Return whether the inner type accepts the value."""
+        return self.parts[0].accepts(value)
+
+    def conform(self, value: Any, check: Check) -> Any:
+        """Check a value and its limits (`Kind.conform`)."""
+        value = self.parts[0].conform(value, check)
+        if value is None or not check.has_limits:
+            return value
+        # The limits are given the value's class alone. With the whole annotation, the validators of
+        # the models in it would run a second time.
+        kind = self._rule or _without_application(value)
+        if kind not in self._checks:
+            self._checks[kind] = limits.checks_of(kind, self._marks)
+        for function in self._checks[kind]:
+            try:
+                function(value)
+            except Exception as error:
+                raise MisfitError(limits.describe_failure(error)) from error
+        return value
+
+
+def _without_application(value: Any) -> Any:
+    for kind in (list, tuple, dict):
+        if isinstance(value, kind):
+            return kind
+    return type(value) if library.name_of(type(value)) else Any

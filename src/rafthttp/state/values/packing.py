@@ -1,0 +1,91 @@
+"""Turn a tree of plain values into msgpack and back, also with numbers and text that it lacks."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from msgspec.msgpack import Decoder, Encoder, Ext
+
+SCALARS: Final[frozenset[type]] = frozenset({type(None), bool, int, float, str, bytes})
+
+ARGUMENT_DEPTH_MAX: Final = 100
+"""Levels of nesting in an argument. The writer counts them, so Python's stack does not decide."""
+DEPTH_MAX: Final = 128
+"""The same for fields and results, which must have room around an argument that was accepted."""
+
+_INTEGER: Final = 0
+"""The extension type of an integer beyond 64 bits: big-endian, in two's complement."""
+_TEXT: Final = 1
+"""The extension type of text with surrogates: UTF-8 that allows them."""
+_SURROGATE: Final = re.compile("[\ud800-\udfff]")
+
+
+class RefusedError(TypeError):
+    """A value cannot be kept exactly. Nothing was written."""
+
+
+class UnnamedClassError(RefusedError):
+    """A value has a class that no annotation names."""
+
+    def __init__(self, kind: type) -> None:
+        super().__init__(
+            f"a value of type {kind.__qualname__} cannot be sent: use str, bytes, int, float, bool,"
+            " None, list, dict, tuple or dates, or name its class in the annotation of a field or"
+            " a command, if it is an enum, a dataclass or a model of pydantic"
+        )
+        self.kind = kind
+
+
+class UnreadableError(ValueError):
+    """Stored bytes cannot be read."""
+
+
+class Later:
+    """A part of a tree that is only made when the tree is packed."""
+
+    __slots__ = ("make",)
+
+    def __init__(self, make: Callable[[], Any]) -> None:
+        self.make = make
+
+
+def _made(part: Later) -> Any:
+    return part.make()
+
+
+def unescape(code: int, data: memoryview) -> Any:
+    """Return the value of an extension type."""
+    if code == _INTEGER:
+        return int.from_bytes(data, signed=True)
+    if code == _TEXT:
+        return str(data, "utf-8", "surrogatepass")
+    raise ValueError(f"the extension type {code} is unknown")
+
+
+_encode: Final = Encoder(enc_hook=_made).encode
+unpack: Final = Decoder(ext_hook=unescape).decode
+
+
+def pack(tree: Any) -> bytes:
+    """Return a tree as msgpack."""
+    try:
+        return _encode(tree)
+    except (OverflowError, UnicodeEncodeError):
+        return _encode(_escaped(tree))
+
+
+def _escaped(tree: Any) -> Any:
+    kind = type(tree)
+    # In a `Later`, because an `Ext` cannot be the key of a dictionary.
+    if kind is int and not -(1 << 63) <= tree < 1 << 64:
+        return Later(partial(Ext, _INTEGER, tree.to_bytes(tree.bit_length() // 8 + 1, signed=True)))
+    if kind is str and _SURROGATE.search(tree):
+        return Later(partial(Ext, _TEXT, tree.encode("utf-8", "surrogatepass")))
+    if kind is dict:
+        return {_escaped(key): _escaped(item) for key, item in tree.items()}
+    if kind is list or kind is tuple:
+        return [_escaped(item) for item in tree]
+    return _escaped(tree.make()) if kind is Later else tree

@@ -1,0 +1,171 @@
+"""`Reader`: makes values from the trees of one `Writer`, in the order in which they were made."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import Any, Final
+
+from rafthttp.raft.errors import describe_error
+from rafthttp.state.values import exceptions
+from rafthttp.state.values.library import Box, put_all
+from rafthttp.state.values.packing import SCALARS, UnreadableError, unpack
+from rafthttp.state.values.records import ABSENT, GIVEN, Record
+from rafthttp.state.values.table import Table
+from rafthttp.state.values.writer import EXCEPTION
+
+_UNFINISHED: Final = None
+"""Stands among the numbered objects for one that cannot be referred to."""
+
+
+class Reader:
+    """Reads one call, one answer or one snapshot. It uses the trees up.
+
+    Attributes:
+        takes_exceptions: whether exceptions can be read.
+        objects: by their numbers.
+        unknown: class, name and value of each attribute in `Table.unknown_fields` that was met.
+    """
+
+    def __init__(self, table: Table) -> None:
+        self.table = table
+        self.takes_exceptions = False
+        self.objects: list[Any] = []
+        self.unknown: list[tuple[type, str, Any]] = []
+        self._late: list[tuple[Any, list[Any], list[Any]]] = []
+
+    def value(self, tree: Any) -> Any:
+        """Return the value of a tree.
+
+        Raises:
+            UnreadableError: the tree is damaged, or names what this program lacks.
+        """
+        try:
+            made = self.build(tree)
+            if self._late:
+                self.finish()
+        except MemoryError:
+            raise
+        except Exception as error:
+            raise UnreadableError(describe_error(error)) from error
+        return made
+
+    def values(self, trees: dict[str, Any]) -> None:
+        """Replace each tree of a dictionary, which has no number itself, by its value."""
+        for name, tree in trees.items():
+            if type(tree) not in SCALARS:
+                trees[name] = self.value(tree)
+
+    def finish(self) -> None:
+        """Fill dictionaries whose keys are objects, which only now have all that a hash needs."""
+        for container, keys, items in self._late:
+            size = len(container) + len(keys)
+            put_all(container, zip(keys, items, strict=True))
+            if len(container) != size:
+                raise ValueError("two keys of a dictionary are equal")
+        self._late.clear()
+
+    def many(self, trees: Any) -> list[Any]:
+        """Return the values of what `Writer.many` returned."""
+        if type(trees) is not list:
+            raise TypeError("a list was expected")
+        if not SCALARS.issuperset(map(type, trees)):
+            for at, tree in enumerate(trees):
+                if type(tree) is dict or type(tree) is list:
+                    trees[at] = self.build(tree)
+        return trees
+
+    def build(self, tree: Any) -> Any:
+        """Return the value of a tree. Dictionaries in it may stay empty until `finish`."""
+        if type(tree) is list:
+            self.objects.append(tree)
+            return self.many(tree)
+        if type(tree) is not dict:
+            return tree
+        name = tree.pop("", None)
+        record = None
+        made: Any = tree
+        if name is not None:
+            record = self.table.records_by_name.get(name)
+            if record is None:
+                return self.other(name, tree)
+            made = record.new()
+        self.objects.append(made)
+        for key, item in tree.items():
+            if type(item) is dict or (type(item) is list and (record is None or key != GIVEN)):
+                tree[key] = self.build(item)
+        if record is not None:
+            self.fill(record, made, tree)
+        return made
+
+    def fill(self, record: Record, made: Any, attributes: dict[str, Any]) -> None:
+        """Give a new object its attributes, and the fields that its writer did not have."""
+        if self.table.unknown_fields:
+            for name in self.table.unknown_fields.get(record.kind, ()):
+                if name in attributes:
+                    self.unknown.append((record.kind, name, attributes.pop(name)))
+        if not record.fields.issubset(attributes):
+            attributes = self._completed(record, attributes)
+        if record.is_simple and GIVEN not in attributes:
+            record.own_dict.__set__(made, attributes)
+        else:
+            record.fill(made, attributes)
+
+    def _completed(self, record: Record, attributes: dict[str, Any]) -> dict[str, Any]:
+        absent = attributes.pop(ABSENT, "").split()
+        new = [name for name in record.order if name not in attributes and name not in absent]
+        if not new:
+            return attributes
+        defaults = self.table.defaults[record.kind]
+        for name in new:
+            if name not in defaults:
+                raise LookupError(f"{record.kind.__name__}.{name} is new and needs a default")
+            attributes[name] = load(self.table.own, defaults[name])
+        return {name: attributes[name] for name in record.order if name in attributes} | attributes
+
+    def other(self, name: Any, tree: dict[str, Any]) -> Any:
+        """Return a value that is neither plain nor a record."""
+        if type(name) is int:
+            found = self.objects[name] if name >= 0 else _UNFINISHED
+            if found is _UNFINISHED:
+                raise LookupError(f"object {name} is not known")
+            return found
+        if name == EXCEPTION and self.takes_exceptions:
+            return self._exception(tree)
+        row = self.table.row_named(name)
+        if not isinstance(row, Box):
+            return row.build(*self.many(tree["v"]))
+        made = self.empty(row, tree["v"])
+        self.objects.append(made)
+        self.extend(made, tree.get("k"), tree["i"])
+        return made
+
+    def empty(self, box: Box, settings: list[Any]) -> Any:
+        """Return an empty container."""
+        if box.build is defaultdict and settings[0] is not None:
+            return defaultdict(self.table.class_named(settings[0]))
+        return box.build(*settings)
+
+    def extend(self, container: Any, keys: Any, items: Any) -> None:
+        """Add the values of trees to a container. A dictionary gets them at `finish`."""
+        if keys is None:
+            container.extend(self.many(items))
+        else:
+            self.put(container, self.many(keys), self.many(items))
+
+    def put(self, container: Any, keys: list[Any], items: list[Any]) -> None:
+        """Add keys and items to a dictionary at `finish`."""
+        self._late.append((container, keys, items))
+
+    def _exception(self, tree: dict[str, Any]) -> Exception:
+        number = len(self.objects)
+        self.objects.append(_UNFINISHED)
+        arguments = self.many(tree["v"])
+        self.finish()
+        error = self.objects[number] = exceptions.blank(tree["c"], arguments)
+        exceptions.fill(error, dict(zip(tree["k"], self.many(tree["i"]), strict=True)))
+        return error
+
+
+def load(table: Table, data: bytes) -> Any:
+    """Return the value that `dump` was called with, or raise `UnreadableError`."""
+    return Reader(table).value(unpack(data))

@@ -1,0 +1,198 @@
+"""`Record`: reads and sets the attributes of an object without running code of its class.
+
+It serves dataclasses, classes of attrs, structs of msgspec, and models of pydantic.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Sequence
+from functools import partial
+from types import BuiltinFunctionType, GetSetDescriptorType, MemberDescriptorType
+from typing import Any, Final
+
+import msgspec
+
+from rafthttp.state.values.packing import RefusedError
+
+GIVEN: Final = "!"
+"""Stands among the attributes of a model, with the sorted names in its `model_fields_set`."""
+EXTRA: Final = "+"
+"""Stands among the attributes of a model, with the dictionary of its extra fields."""
+ABSENT: Final = "?"
+"""Lists the fields that an object lacks, so that a reader does not take them for new ones."""
+_RESERVED: Final = frozenset({"", "#", GIVEN, EXTRA, ABSENT})
+
+HEAP_TYPE: Final = 1 << 9
+"""CPython's flag of classes that were not compiled into the interpreter (`Py_TPFLAGS_HEAPTYPE`)."""
+
+_ATTRS_HASH: Final = "_attrs_cached_hash"
+_SET_CLASS: Final = vars(object)["__class__"].__set__
+
+
+def is_model(kind: Any) -> bool:
+    """Return whether `kind` is a model class of pydantic, which is not imported for that."""
+    main = sys.modules.get("pydantic.main")
+    return main is not None and isinstance(kind, type) and issubclass(kind, main.BaseModel)
+
+
+def has_only_attributes(kind: type) -> bool:
+    """Return whether the attributes of an object of this class are all that it has."""
+    return all(
+        base.__flags__ & HEAP_TYPE and type(vars(base).get("__new__")) is not BuiltinFunctionType
+        for base in kind.__mro__[:-1]
+    )
+
+
+class Record:
+    """Where the objects of one class keep their attributes.
+
+    Args:
+        kind: the class.
+        fields: the names of its declared attributes, with the private ones of a model.
+
+    Attributes:
+        new: makes an object that has no attributes yet.
+        own_dict: the descriptor of `__dict__`, or None.
+        slots: the descriptors of the slots, by name.
+        given: the slot of a model's `model_fields_set`, or None.
+        extra: the slot of a model's extra fields, or None.
+        private: the slot of a model's private attributes, or None.
+        private_names: the attributes in that slot.
+        caches: attributes that are left out, because they are computed again.
+        has_hash: whether attrs caches the hash in an attribute, which is None until then.
+        is_simple: whether all attributes are in `__dict__`.
+        takes_setattr: whether `object.__setattr__` of each field makes a whole object.
+    """
+
+    def __init__(self, kind: Any, fields: Sequence[str]) -> None:
+        self.kind = kind
+        self.fields = frozenset(fields)
+        self.order = tuple(fields)
+        found = {name: one for base in reversed(kind.__mro__) for name, one in vars(base).items()}
+        self.new: Callable[[], Any] = partial(object.__new__, kind)
+        self.own_dict: Any = next(
+            (
+                one
+                for base in kind.__mro__
+                if type(one := vars(base).get("__dict__")) is GetSetDescriptorType
+            ),
+            None,
+        )
+        self.slots: dict[str, Any] = {
+            name: one for name, one in found.items() if type(one) is MemberDescriptorType
+        }
+        # A `RootModel` hides the last two slots, and has its private attributes in `__dict__`.
+        self.given: Any = self.slots.pop("__pydantic_fields_set__", None)
+        self.extra: Any = self.slots.pop("__pydantic_extra__", None)
+        self.private: Any = self.slots.pop("__pydantic_private__", None)
+        self.private_names: tuple[str, ...] = (
+            () if self.private is None else tuple(kind.__private_attributes__)
+        )
+        caches = [name for name, one in found.items() if type(one).__name__ == "cached_property"]
+        caches += ["__orig_class__", _ATTRS_HASH]
+        self.has_hash = _ATTRS_HASH in found or _caches_hash(kind)
+        # attrs turns a cached property of a class with slots into a slot.
+        caches += [
+            name
+            for name, slot in self.slots.items()
+            if name not in self.fields and "__attrs_attrs__" in vars(slot.__objclass__)
+        ]
+        if issubclass(kind, msgspec.Struct):
+            self.slots = {name: self.slots[name] for name in kind.__struct_fields__}
+            self.new = _struct_maker(kind)
+        self.caches = frozenset(caches) - self.fields
+        self.slots = {name: one for name, one in self.slots.items() if name not in self.caches}
+        self.is_simple = (
+            self.own_dict is not None and not self.slots and not self.has_hash and not self.given
+        )
+        self.takes_setattr = not (
+            self.given
+            or self.has_hash
+            or issubclass(kind, msgspec.Struct)
+            or any(hasattr(found.get(name), "__set__") for name in self.fields - self.slots.keys())
+        )
+
+    def attributes(self, value: Any) -> dict[str, Any]:
+        """Return a new dictionary with all attributes of an object.
+
+        Raises:
+            RefusedError: an attribute has a name that cannot be stored.
+        """
+        found: dict[str, Any] = {}
+        if self.own_dict is not None:
+            found.update(self.own_dict.__get__(value))
+        for name, slot in self.slots.items():
+            try:
+                found[name] = slot.__get__(value)
+            except AttributeError:
+                continue
+        if self.private is not None and (private := self.private.__get__(value)):
+            if undeclared := private.keys() - self.private_names:
+                raise RefusedError(f"{min(undeclared)} is no private attribute of {self.kind}")
+            found.update(private)
+        if found.keys() != self.fields:
+            for name in self.caches:
+                found.pop(name, None)
+            if not _RESERVED.isdisjoint(found) or any(type(name) is not str for name in found):
+                raise RefusedError(f"an attribute of a {self.kind.__name__} has no proper name")
+            if absent := self.fields - found.keys():
+                found[ABSENT] = " ".join(sorted(absent))
+        if self.given is not None:
+            found[GIVEN] = sorted(self.given.__get__(value))
+            if self.extra is not None and (extra := self.extra.__get__(value)) is not None:
+                found[EXTRA] = extra
+        return found
+
+    def fill(self, made: Any, attributes: dict[str, Any]) -> None:
+        """Give a new object its attributes. It may keep the dictionary as its own."""
+        if self.given is not None:
+            self._fill_model(made, attributes)
+        elif GIVEN in attributes:  # the class was a model in an earlier release
+            del attributes[GIVEN]
+            attributes.update(attributes.pop(EXTRA, None) or {})
+        for name, slot in self.slots.items():
+            if name in attributes:
+                slot.__set__(made, attributes.pop(name))
+        if self.own_dict is not None:
+            self.own_dict.__set__(made, attributes)
+        if self.has_hash:
+            object.__setattr__(made, _ATTRS_HASH, None)
+
+    def _fill_model(self, made: Any, attributes: dict[str, Any]) -> None:
+        given, extra = attributes.pop(GIVEN, None), attributes.pop(EXTRA, None)
+        if self.extra is not None:
+            self.extra.__set__(made, extra)
+        if self.private is not None:
+            private = None
+            if self.private_names:
+                private = {}
+                for name in self.private_names:
+                    if name in attributes:
+                        private[name] = attributes.pop(name)
+            self.private.__set__(made, private)
+        self.given.__set__(made, set(attributes if given is None else given))
+
+
+def _caches_hash(kind: Any) -> bool:
+    code = getattr(kind.__hash__, "__code__", None)
+    return code is not None and _ATTRS_HASH in code.co_names
+
+
+def _struct_maker(kind: Any) -> Callable[[], Any]:
+    """Return what makes an empty struct. Only its constructor can, which calls `__post_init__`."""
+    blanks = dict.fromkeys(kind.__struct_fields__)
+    if not hasattr(kind, "__post_init__"):
+        return partial(kind, **blanks)
+    twin = type(kind)(kind.__name__, (kind,), {"__post_init__": _do_nothing})
+
+    def new() -> Any:
+        made = twin(**blanks)
+        _SET_CLASS(made, kind)
+        return made
+
+    return new
+
+
+def _do_nothing(*_: object) -> None:
+    """Take the place of `__post_init__`."""

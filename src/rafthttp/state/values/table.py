@@ -1,0 +1,200 @@
+"""`Table`: the classes of an application that data may name, with their names in that data."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from enum import Enum, Flag
+from functools import partial
+from typing import Any, TypeAlias
+
+from rafthttp.state.values import library
+from rafthttp.state.values.library import Row, Value
+from rafthttp.state.values.packing import SCALARS, RefusedError, UnnamedClassError
+from rafthttp.state.values.records import Record
+
+Layout: TypeAlias = Record | Value
+"""How the objects of an application's class are taken apart and made again."""
+
+
+class NotActiveError(RefusedError):
+    """A value has a part that some readers do not know yet. The text names the part."""
+
+
+class Table:
+    """The classes of one state machine. Data can name no others, except those of `library`.
+
+    Args:
+        layouts: of the application's classes.
+        names: the stored name of each class that this table has.
+        own: the table with which `defaults` are written; by default this one.
+
+    Attributes:
+        defaults: the encoded defaults of the fields of each class, for objects that lack them.
+        new_classes: classes that some readers do not know yet.
+        new_parts: for each class, the fields or enum values that some readers do not know yet.
+        unknown_fields: for each class, the fields that the writer of the data has and this program
+            lacks, with the checksums of their defaults.
+        drops_new_fields: whether new fields are left out even if they do not have their default.
+    """
+
+    def __init__(
+        self, layouts: Mapping[type, Layout], names: Mapping[type, str], own: Table | None = None
+    ) -> None:
+        self.names = dict(names)
+        self.classes = {name: kind for kind, name in names.items()}
+        self.records: dict[type, Record] = {}
+        self.rows: dict[type, Row] = {}
+        for kind, name in names.items():
+            layout = layouts.get(kind)
+            if isinstance(layout, Record):
+                self.records[kind] = layout
+            elif layout is not None:
+                self.rows[kind] = Value(name, layout.parts, layout.build, layout.is_leaf)
+        self.records_by_name = {names[kind]: record for kind, record in self.records.items()}
+        self.own: Table = self if own is None else own
+        self.defaults: dict[type, dict[str, bytes]] = {} if own is None else own.defaults
+        self.new_classes: set[type] = set()
+        self.new_parts: dict[type, frozenset[str]] = {}
+        self.unknown_fields: dict[type, dict[str, int | None]] = {}
+        self.drops_new_fields = False
+
+    def has(self, kind: type) -> bool:
+        """Return whether objects of exactly this class can be kept."""
+        return kind in self.records or kind in self.rows or library.name_of(kind) is not None
+
+    def row(self, kind: type) -> Row:
+        """Return how to keep objects of a class that is no record.
+
+        Raises:
+            RefusedError: they cannot be kept.
+        """
+        row = self.rows.get(kind)
+        if row is None:
+            row = library.row_of(kind)
+            if row is None:
+                raise set_error("a value") if is_set(kind) else UnnamedClassError(kind)
+            self.rows[kind] = row
+        return row
+
+    def row_named(self, name: str) -> Row:
+        """Return how to read objects whose class is no record."""
+        if name.startswith("."):
+            return library.row_named(name)
+        return self.rows[self.class_named(name)]
+
+    def class_named(self, name: str) -> Any:
+        """Return the class with a stored name, or raise `LookupError`."""
+        if name.startswith("."):
+            return library.class_named(name)
+        if name not in self.classes:
+            raise LookupError(f"this program has no class {name}")
+        return self.classes[name]
+
+    def factory_name(self, factory: Any) -> str:
+        """Return the stored name of the factory of a `defaultdict`, or raise `RefusedError`."""
+        name = None
+        if isinstance(factory, type):
+            name = self.names.get(factory) or library.name_of(factory)
+        if name is None:
+            raise FactoryError(factory)
+        return name
+
+
+class FactoryError(RefusedError):
+    """A `defaultdict` has a factory that cannot be named."""
+
+    def __init__(self, factory: Any) -> None:
+        super().__init__(
+            f"a defaultdict with the factory {getattr(factory, '__name__', factory)} cannot be kept"
+            " here: use a class such as int or list, or make the defaultdict a field's default"
+        )
+
+
+def is_set(kind: type) -> bool:
+    """Return whether a class is a set, whose order no other process can restore."""
+    return issubclass(kind, set | frozenset)
+
+
+def set_error(where: str) -> RefusedError:
+    """Return the refusal of a set."""
+    return RefusedError(
+        f"{where} is or has a set. The order of a set differs from process to process, so the"
+        " copies of the state would differ: use dict[..., None] or a sorted list"
+    )
+
+
+def enum_key(member: Any) -> str:
+    """Return how a schema lists the member of an enum: by a plain value, or else by its name."""
+    return ascii(member._value_) if type(member._value_) in SCALARS else f"={member._name_}"
+
+
+def enum_layout(kind: type[Enum]) -> Value:
+    """Return the layout of an enum. No `_missing_` of the application is asked for a value."""
+    by_value = {one._value_: one for one in kind if type(one._value_) in SCALARS}
+    missing: Any = vars(Flag)["_missing_"].__func__
+
+    def parts(member: Any) -> Sequence[Any]:
+        if type(member._value_) not in SCALARS:
+            return (None, member._name_)
+        if member._value_ not in by_value and not isinstance(member, Flag):
+            raise RefusedError(f"{member!r} was made by _missing_, and cannot be kept")
+        return (member._value_,)
+
+    def build(value: Any, name: str | None = None) -> Any:
+        if name is not None:
+            return kind[name]
+        if issubclass(kind, Flag):
+            known = kind._value2member_map_.get(value)
+            return missing(kind, value) if known is None else known
+        if value not in by_value:
+            raise LookupError(f"{kind.__name__} of this program lacks the value {value!r}")
+        return by_value[value]
+
+    return Value("", parts, build)
+
+
+def tuple_layout(kind: Any) -> Value:
+    """Return the layout of a named tuple. Items that a later release has added get defaults."""
+    fields: tuple[str, ...] = kind._fields
+
+    def parts(value: Any) -> Sequence[Any]:
+        _check_no_attributes(value)
+        return tuple(tuple.__iter__(value))
+
+    def build(*items: Any) -> Any:
+        if len(items) > len(fields):
+            raise LookupError(f"{kind.__name__} of this program has only {len(fields)} items")
+        added = [kind._field_defaults[name] for name in fields[len(items) :]]
+        return tuple.__new__(kind, (*items, *added))
+
+    return Value("", parts, build, False)
+
+
+def scalar_layout(kind: type) -> Value | None:
+    """Return the layout of a subclass of text, bytes or a number; None for any other class."""
+    bases: dict[Any, Callable[[Any], Any]] = {
+        str: str.__str__,
+        bytes: bytes.__bytes__,
+        int: int.__int__,
+        float: float.__float__,
+    }
+    base: Any = next((base for base in bases if issubclass(kind, base)), None)
+    if base is None:
+        return None
+
+    def parts(value: Any) -> Sequence[Any]:
+        _check_no_attributes(value)
+        return (bases[base](value),)
+
+    return Value("", parts, partial(_new_scalar, base, kind))
+
+
+def _new_scalar(base: Any, kind: type, value: Any) -> Any:
+    if type(value) is not base:
+        raise TypeError(f"a {kind.__name__} is no {type(value).__name__}")
+    return base.__new__(kind, value)
+
+
+def _check_no_attributes(value: Any) -> None:
+    if getattr(value, "__dict__", None):
+        raise RefusedError(f"the attributes of a {type(value).__name__} cannot be kept")

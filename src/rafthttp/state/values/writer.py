@@ -1,0 +1,223 @@
+"""`Writer`: turns values into trees of plain values.
+
+A value that is not plain becomes a map whose key "" has the name of its class, or the number of an
+object that was written before. Objects are numbered in the order in which they are first met.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from datetime import UTC, datetime
+from enum import Enum, Flag
+from typing import Any, Final
+
+from rafthttp.state.values import exceptions
+from rafthttp.state.values.library import Box, keys_and_items
+from rafthttp.state.values.packing import DEPTH_MAX, SCALARS, RefusedError, pack
+from rafthttp.state.values.records import GIVEN, Record
+from rafthttp.state.values.table import NotActiveError, Table, enum_key
+
+EXCEPTION: Final = ".exception"
+
+
+class Writer:
+    """Writes one call, one answer or one snapshot. An object that it meets again stays one object.
+
+    Args:
+        table: the classes that it may write.
+        depth_max: how deep values may be nested.
+
+    Attributes:
+        is_strict: whether to refuse classes, fields and enum values that are not active yet.
+        takes_exceptions: whether exceptions can be written.
+        is_plain: whether msgpack alone reads everything that was written so far.
+        count: how many objects were numbered.
+        referred: the numbers of the objects that were met again.
+    """
+
+    def __init__(self, table: Table, depth_max: int = DEPTH_MAX) -> None:
+        self.table = table
+        self.depth_max = depth_max
+        self.is_strict = False
+        self.takes_exceptions = False
+        self.is_plain = True
+        self.count = 0
+        self.numbers: dict[int, int] = {}
+        self.referred: set[int] = set()
+        self._made: list[object] = []
+        """Objects that only the writer holds. If they were freed, others could get their ids."""
+
+    def tree(self, value: Any) -> Any:
+        """Return a value as a tree for `pack`, which later changes of the value do not reach.
+
+        Raises:
+            RefusedError: the value cannot be kept exactly.
+        """
+        return self.take(value, self.depth_max)
+
+    def many(self, items: list[Any], left: int) -> Any:
+        """Return the trees of several values. The list is a copy, which this may use up."""
+        for at, item in enumerate(items):
+            if type(item) not in SCALARS:
+                items[at] = self.take(item, left)
+        return items
+
+    def take(self, value: Any, left: int) -> Any:
+        """Return the tree of a value that may have `left` more levels."""
+        kind = type(value)
+        if kind in SCALARS or (kind is datetime and value.tzinfo is UTC and not value.fold):
+            return value
+        record = self.table.records.get(kind)
+        if record is None and kind is not list and kind is not dict:
+            return self._other(value, left)
+        reference = self.number(value)
+        if reference is not None:
+            return reference
+        left = self.deeper(left)
+        if record is not None:
+            return self._record(value, record, left)
+        if kind is list:
+            return self.many(value.copy(), left)
+        if self.has_plain_keys(value):
+            tree = value.copy()
+            for key, item in tree.items():
+                if type(item) not in SCALARS:
+                    tree[key] = self.take(item, left)
+            return tree
+        return self._box(value, ".dict", (), left)
+
+    def has_plain_keys(self, value: dict[Any, Any]) -> bool:
+        """Return whether a dictionary is written as a map."""
+        return "" not in value and SCALARS.issuperset(map(type, value))
+
+    def deeper(self, left: int) -> int:
+        """Return the levels that are left inside a container, or raise `RefusedError`."""
+        if left < 1:
+            raise RefusedError(f"a value is nested more than {self.depth_max} levels deep")
+        return left - 1
+
+    def number(self, value: Any) -> dict[str, int] | None:
+        """Number an object that is new, or return the reference to one that is not."""
+        number = self.numbers.setdefault(id(value), self.count)
+        if number == self.count:
+            self.count += 1
+            return None
+        self.is_plain = False
+        self.referred.add(number)
+        return {"": number}
+
+    def settings(self, value: Any, box: Box) -> Sequence[Any]:
+        """Return the settings of a container as plain values."""
+        settings = box.settings(value)
+        if type(value) is defaultdict and settings[0] is not None:
+            self._check_active(settings[0])
+            return (self.table.factory_name(settings[0]),)
+        return settings
+
+    def _record(self, value: Any, record: Record, left: int) -> Any:
+        self.is_plain = False
+        table, kind = self.table, type(value)
+        attributes = record.attributes(value)
+        if table.new_classes or table.new_parts:
+            self._check_active(kind)
+            self._check_known(kind, leave_out_new(table, kind, attributes))
+        tree = {"": table.names[kind]}
+        for name, item in attributes.items():
+            if type(item) not in SCALARS and name != GIVEN:
+                item = self.take(item, left)  # noqa: PLW2901 - its tree takes its place
+            tree[name] = item
+        return tree
+
+    def _other(self, value: Any, left: int) -> Any:
+        self.is_plain = False
+        table, kind = self.table, type(value)
+        if self.takes_exceptions and not table.has(kind):
+            if isinstance(value, Exception):
+                return self.number(value) or self._exception(value, self.deeper(left))
+            if isinstance(value, Enum) and isinstance(value, int | str):  # such as `HTTPStatus`
+                return value.value
+        row = table.row(kind)
+        if isinstance(row, Box):
+            return self.number(value) or self._box(
+                value, row.name, self.settings(value, row), self.deeper(left)
+            )
+        parts = list(row.parts(value))
+        if table.new_classes or table.new_parts:
+            self._check_active(kind)
+            self._check_known(kind, leave_out_new_items(table, value, parts))
+        return {"": row.name, "v": self.parts(parts, left if row.is_leaf else self.deeper(left))}
+
+    def parts(self, parts: list[Any], left: int) -> Any:
+        """Return the trees of the parts of a value that has no identity."""
+        return self.many(parts, left)
+
+    def _box(self, value: Any, name: str, settings: Sequence[Any], left: int) -> Any:
+        self.is_plain = False
+        keys, items = keys_and_items(value)
+        tree = {"": name, "v": settings}
+        if keys is not None:
+            tree["k"] = self.many(list(keys), left)
+        tree["i"] = self.many(list(items), left)
+        return tree
+
+    def _exception(self, error: Exception, left: int) -> Any:
+        name, arguments, attributes = exceptions.take_apart(error)
+        self._made.append((arguments, attributes))
+        return {
+            "": EXCEPTION,
+            "c": name,
+            "v": self.many(list(arguments), left),
+            "k": list(attributes),
+            "i": self.many(list(attributes.values()), left),
+        }
+
+    def _check_active(self, kind: Any) -> None:
+        if self.is_strict and kind in self.table.new_classes:
+            raise NotActiveError(f"the class {kind.__name__}")
+
+    def _check_known(self, kind: type, used: Iterable[str]) -> None:
+        if self.is_strict:
+            for name in used:
+                raise NotActiveError(f"{kind.__name__}.{name}")
+
+
+def dump(table: Table, value: Any) -> bytes:
+    """Return one value as bytes, or raise `RefusedError`."""
+    return pack(Writer(table).tree(value))
+
+
+def leave_out_new(table: Table, kind: type, attributes: dict[str, Any]) -> list[str]:
+    """Remove the new fields of an object that have their default, and return the other new ones."""
+    used: list[str] = []
+    for name in sorted(table.new_parts.get(kind, ())):
+        if name in attributes:
+            if table.drops_new_fields or is_default(table, kind, name, attributes[name]):
+                del attributes[name]
+            else:
+                used.append(name)
+    return used
+
+
+def leave_out_new_items(table: Table, value: Any, parts: list[Any]) -> list[str]:
+    """Do the same as `leave_out_new` for a named tuple or the member of an enum."""
+    kind = type(value)
+    new = table.new_parts.get(kind)
+    if not new:
+        return []
+    if isinstance(value, Enum):
+        members = list(value) if isinstance(value, Flag) else [value]
+        return [str(member.name) for member in members if enum_key(member) in new]
+    while parts and (name := kind._fields[len(parts) - 1]) in new:
+        if not table.drops_new_fields and not is_default(table, kind, name, parts[-1]):
+            return [name]
+        parts.pop()
+    return []
+
+
+def is_default(table: Table, kind: type, name: str, value: Any) -> bool:
+    """Return whether a field has exactly its default."""
+    try:
+        return dump(table.own, value) == table.defaults[kind].get(name)
+    except RefusedError:
+        return False

@@ -97,3 +97,18 @@ async def test_a_member_whose_state_differs_is_named_with_the_last_equal_index(
         assert not health.healthy
         assert health.differing == {odd.id: equal_until}
         assert f"the state of {odd.id} differs from that of the other members" in caplog.text
+
+
+@pytest.mark.slow
+async def test_a_difference_in_an_old_item_is_reported_after_any_members_snapshot(
+    tmp_path: Path,
+) -> None:
+    async with TypedNodes(tmp_path, Seats) as nodes:
+        leader, odd, other = (nodes.running[(nodes.leader + step) % 3] for step in range(3))
+        for number in range(50):
+            await leader.call(Seats.book, str(number))
+        (await odd.read()).taken[3] = "changed"
+        await other.read()
+        await other.raft.snapshot()
+        await until(lambda: (health := leader.health()) and health.differing, "a report")
+        assert list(leader.health().differing) == [odd.id]

@@ -1,13 +1,17 @@
 """`StateMachine` as a plain class in unit tests, and what a class must not declare."""
 
+import time
+from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Callable
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from typing import Any, ClassVar
 
 import pytest
 from pydantic import BaseModel
 
-from rafthttp.state.machine import StateMachine, command
+from harness.typed_members import Members
+from rafthttp.state.machine import StateMachine, command, query
 
 
 class Counter(StateMachine):
@@ -107,3 +111,54 @@ def test_a_command_names_each_of_its_arguments() -> None:
 
     with pytest.raises(TypeError, match=r"Loose.add\(\) has \*amounts: int: name each argument"):
         Loose()
+
+
+@pytest.mark.parametrize("value", [[], {"a": 1}, set(), deque(), defaultdict(int), bytearray()])
+def test_a_container_without_an_annotation_is_named_when_the_class_is_defined(value):
+    mixin = type("Mixin", (), {"jobs": value})
+    for bases, body in (((StateMachine,), {"jobs": value}), ((mixin, StateMachine), {})):
+        with pytest.warns(UserWarning, match=r"Queue\.jobs has no annotation.*ClassVar"):
+            type("Queue", bases, body)
+
+
+def test_constants_and_new_defaults_of_inherited_fields_cause_no_warning():
+    class Quiet(Counter):
+        history = [1]  # noqa: RUF012
+        names: ClassVar[list["NotDefinedYet"]] = []  # noqa: F821
+        sizes = (1, 2)
+
+    assert Quiet.history == [1]
+
+
+class Sessions(StateMachine):
+    expires: dict[str, datetime]
+
+    @command
+    def log_in(self, token: str, seconds: int) -> bool:
+        self.expires[token] = self.entry.time + timedelta(seconds=seconds)
+        return self.is_valid(token)
+
+    @query
+    def is_valid(self, token: str) -> bool:
+        return self.expires[token] > self.entry.time
+
+    @query
+    def log_in_secretly(self) -> None:
+        self.log_in("secret", 1)
+
+
+def test_a_query_has_the_present_time_unless_a_command_calls_it():
+    members = Members(Sessions)  # its log was written years ago
+    assert members.call(Sessions.log_in, "old", 60)
+    assert members.call(Sessions.log_in, "new", 10**10)
+    for ask in (members.first.state.is_valid, partial(members.call, Sessions.is_valid)):
+        assert (ask("old"), ask("new")) == (False, True)
+    with pytest.raises(RuntimeError, match="would change the state of this process only"):
+        members.call(Sessions.log_in_secretly)
+
+
+def test_the_time_of_a_query_is_never_before_that_of_the_last_command(monkeypatch):
+    members = Members(Sessions)
+    members.call(Sessions.log_in, "expired", 0)
+    monkeypatch.setattr(time, "time_ns", lambda: 0)
+    assert not members.call(Sessions.is_valid, "expired")

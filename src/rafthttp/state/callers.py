@@ -133,7 +133,8 @@ def _is_foreign(client: _Described, definition: Definition, methods: Collection[
         return not (theirs & own) if has_name else not (theirs <= own or own <= theirs)
     common = client.methods.keys() & methods
     is_part = len(common) > 1 and len(common) in (len(client.methods), len(methods))
-    return not (has_name or is_part or client.methods.keys() == set(methods))
+    is_same = theirs == own and client.methods.keys() == set(methods)
+    return not (has_name or is_part or is_same)
 
 
 def answer_in_format_1(method: Method, table: Table, answer: bytes) -> bytes:

@@ -1,0 +1,242 @@
+"""Entries of format 1 are applied even if they are no longer valid, and the change to format 2."""
+
+from collections import defaultdict, deque
+from dataclasses import dataclass, field
+from datetime import UTC, date, datetime, timedelta, timezone
+from decimal import Decimal
+from typing import Annotated, Literal, Union
+
+import msgspec
+import pytest
+from pydantic import (
+    BaseModel,
+    Field,
+    FutureDate,
+    FutureDatetime,
+    HttpUrl,
+    PositiveInt,
+    SecretStr,
+    create_model,
+    field_validator,
+)
+
+from harness.typed_members import Members
+from rafthttp import ReplicaFailedError, StateMachine, VersionError, command
+from rafthttp.state.methods import head_of
+
+PAST = datetime(2020, 1, 1, tzinfo=UTC)
+
+
+class Card(BaseModel):
+    kind: Literal["card"] = "card"
+    until: FutureDate
+
+
+class Cash(BaseModel):
+    kind: Literal["cash"] = "cash"
+
+
+class Job(BaseModel):
+    name: str = Field(alias="Name", max_length=2)
+    at: FutureDatetime
+    again: list[FutureDatetime | None]
+    count: PositiveInt
+    link: HttpUrl
+    payment: Cash | Card
+    tag: Annotated[str, Field(pattern="a")] | None
+
+    @field_validator("count")
+    @classmethod
+    def refuse(cls, count):
+        raise RuntimeError("a validator may raise anything")
+
+
+@dataclass
+class Slot:
+    at: datetime
+
+    def __post_init__(self):
+        assert self.at > datetime.now(UTC)
+
+
+class Queue(StateMachine):
+    added: list[tuple[Job, Slot, int]]
+
+    @command
+    def add(self, job: Job, slot: Slot, size: Annotated[int, msgspec.Meta(gt=0)]) -> None:
+        self.added.append((job, slot, size))
+
+
+def test_an_entry_that_is_no_longer_valid_is_applied():
+    job = {
+        "Name": "long",
+        "at": "2020-01-01T00:00:00Z",
+        "again": ["2020-01-01T00:00:00Z", None],
+        "count": -1,
+        "link": "https://example.org/",
+        "payment": {"kind": "card", "until": "2020-01-01"},
+        "tag": "b",
+    }
+    members = Members(Queue, format_number=1)
+    arguments = {"job": job, "slot": {"at": PAST}, "size": 0}
+    members.apply(head_of("add") + msgspec.msgpack.encode(arguments))
+    for copy in (members.first, members.first.restarted()):
+        ((stored, slot, size),) = copy.state.added
+        assert vars(stored) == {
+            "name": "long",
+            "at": PAST,
+            "again": [PAST, None],
+            "count": -1,
+            "link": HttpUrl("https://example.org/"),
+            "payment": Card.model_construct(until=date(2020, 1, 1)),
+            "tag": "b",
+        }
+        assert (slot.at, size) == (PAST, 0)
+
+
+class Account(BaseModel):
+    token: SecretStr
+
+
+class Bank(StateMachine):
+    accounts: list[Account]
+    times: list[datetime]
+    hits: defaultdict[str, int]
+
+    @command
+    def open(self, account: Account) -> None:
+        self.accounts.append(account)
+
+    @command
+    def note(self, at: datetime, number: int = 0) -> datetime:
+        self.times.append(at)
+        return at
+
+    @command
+    def hit(self, user: str) -> int:
+        self.hits[user] += 1
+        return self.hits[user]
+
+
+class MoreBank(Bank):
+    recent: deque[int]
+
+    @command
+    def note(self, at: datetime, number: int = 0, more: deque[int] | None = None) -> datetime:
+        self.recent.extend([number] * bool(number))
+        return super().note(at)
+
+    @command
+    def forget(self, numbers: deque[int]) -> None: ...
+
+
+def change_format(members):
+    members.apply(members.first.fsm.activation())
+    assert members.first.fsm.rules.is_format_2
+
+
+def test_a_value_that_format_1_changes_is_logged_and_is_exact_after_the_change(caplog):
+    members = Members(Bank, format_number=1)
+    at = PAST.astimezone(timezone(timedelta(hours=2)))
+    assert members.call(Bank.note, PAST) == PAST
+    assert not caplog.text
+    with pytest.raises(VersionError, match="not kept exactly"):
+        members.first.fsm.encode(Bank.note, (at,), {}, is_exact=True)
+    assert members.call(Bank.note, at).utcoffset() == timedelta(0)
+    assert "Bank.note().at is not kept exactly until all members" in caplog.text
+    _, under_way = members.first.fsm.encode(Bank.note, (PAST,), {})
+    change_format(members)
+    members.apply(under_way)
+    assert members.call(Bank.note, at).utcoffset() == timedelta(hours=2)
+    members.call(Bank.open, Account(token="key"))
+    for copy in (members.replayed(), members.first.restarted()):
+        assert [one.hour for one in copy.state.times] == [0, 0, 0, 2]
+        assert copy.state.accounts[0].token.get_secret_value() == "key"
+
+
+def test_what_only_format_2_knows_waits_for_it():
+    members = Members(Bank, MoreBank, format_number=1)
+    members.members.reverse()
+    members.call(MoreBank.note, PAST)
+    for function, *args in (
+        (MoreBank.forget, deque()),
+        (MoreBank.note, PAST, 0, deque()),
+        (MoreBank.note, PAST, 1 << 70),
+    ):
+        with pytest.raises(VersionError, match="Nothing was done"):
+            members.call(function, *args)
+    assert members.first.restarted(Bank).state.times == [PAST]
+    members.call(MoreBank.note, PAST, 5)
+    with pytest.raises(TypeError, match="the field recent of MoreBank can only be stored once"):
+        members.first.snapshot()
+    del members.members[1]
+    change_format(members)
+    members.call(MoreBank.note, PAST, 1 << 70, deque())
+    assert members.first.restarted().state.recent == deque([5, 1 << 70])
+
+
+def test_a_defaultdict_gets_its_factory_at_the_change_so_that_a_replay_does_the_same():
+    members = Members(Bank, format_number=1)
+    members.members.append(members.first.restarted())
+    with pytest.raises(KeyError):
+        members.call(Bank.hit, "ann")
+    change_format(members)
+    assert members.call(Bank.hit, "ann") == 1
+    assert members.replayed().state.hits == {"ann": 1}
+
+
+def test_an_entry_of_format_2_is_refused_after_an_old_backup_was_restored():
+    members = Members(Bank, format_number=1)
+    backup = members.first.snapshot()
+    change_format(members)
+    method, under_way = members.first.fsm.encode(Bank.note, (PAST,), {})
+    members.first.fsm.restore(backup)
+    with pytest.raises(Exception, match="nothing was done"):
+        members.first.fsm.result(method, members.apply(under_way))
+    assert members.first.state.times == []
+
+
+def test_the_first_entry_of_a_new_cluster_does_not_change_the_format_of_an_old_one():
+    members = Members(Bank, format_number=1)
+    members.apply(Members(Bank).log[0].data)
+    assert members.first.fsm.rules.is_format_1
+
+
+def program(kind):
+    return type("Shop", (StateMachine,), {"__annotations__": {"orders": list[kind]}})
+
+
+class Counted(Decimal):
+    made = 0
+
+    def __new__(cls):
+        cls.made += 1
+        return Decimal(cls.made)
+
+
+def test_what_was_never_stable_in_a_schema_matches_anything():
+    @dataclass
+    class Order:
+        price: Decimal = field(default_factory=Counted)
+
+    old = Members(program(Order), format_number=1).first
+    assert old.restarted(program(Order)).fsm.rules.refusal is None
+    one, other = (
+        create_model("Order", pay=(kind, ...)) for kind in (Union[Card, Cash], Cash | Card)
+    )  # noqa: UP007
+    old = Members(program(one), format_number=1).first
+    assert old.restarted(program(other)).fsm.rules.refusal is None
+
+
+def test_a_type_that_format_1_lacks_cannot_come_with_the_same_release():
+    @dataclass
+    class Order:
+        name: str
+
+    @dataclass
+    class MoreOrder:
+        name: str
+        steps: deque[int] = field(default_factory=deque)
+
+    with pytest.raises(ReplicaFailedError, match="Upgrade raft-http on all members first"):
+        Members(program(Order), format_number=1).first.restarted(program(MoreOrder))

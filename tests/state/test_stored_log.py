@@ -1,0 +1,92 @@
+"""A release that cannot use the data on its disk is refused at its start, and says why."""
+
+import shutil
+
+import pytest
+
+from harness.servers.typed_nodes import TypedNodes
+from harness.waiting import until
+from rafthttp import Node, RaftError, RaftHttpError, ShutdownError, StateMachine, command
+
+
+def release(kind, **attributes):
+    class Shop(StateMachine):
+        price: kind = 1
+        version = attributes.get("version", 1)
+        oldest = attributes.get("oldest", 1)
+
+        @command
+        def double(self) -> None:
+            self.price *= 2
+
+    return Shop
+
+
+async def double(machine, directory, *, takes_snapshot=False):
+    async with Node(machine, data_dir=directory) as node:
+        await node.call(machine.double)
+        await until(lambda: not node._typed.fsm.rules.differ, "the release is active")
+        if takes_snapshot:
+            await node.raft.snapshot()
+        return node.state.price
+
+
+@pytest.mark.parametrize("takes_snapshot", [False, True])
+async def test_another_type_is_refused_and_the_old_release_starts_again(tmp_path, takes_snapshot):
+    await double(release(int), tmp_path, takes_snapshot=takes_snapshot)
+    with pytest.raises(RaftHttpError, match=r"Shop\.price has another type"):
+        await Node(release(float), data_dir=tmp_path).start()
+    assert await double(release(int), tmp_path) == 4
+
+
+async def test_a_rollback_is_refused_if_the_log_behind_the_snapshot_has_a_later_release(tmp_path):
+    await double(release(int), tmp_path, takes_snapshot=True)
+    await double(release(int, version=2), tmp_path)
+    with pytest.raises(RaftHttpError, match="version 2 of Shop is active, and it has 1"):
+        await Node(release(int), data_dir=tmp_path).start()
+
+
+async def test_a_release_without_old_rules_needs_a_snapshot_behind_their_commands(tmp_path):
+    await double(release(int), tmp_path)
+    await double(release(int, version=2), tmp_path)
+    last = release(int, version=3, oldest=2)
+    with pytest.raises(RaftHttpError, match="only has the rules from version 2 on"):
+        await Node(last, data_dir=tmp_path).start()
+    await double(release(int, version=2), tmp_path, takes_snapshot=True)
+    assert await double(last, tmp_path) == 16
+
+
+async def test_callers_of_a_member_that_learns_of_the_other_type_later_see_the_cause(
+    tmp_path,
+):
+    old, new = release(int), release(float)
+    nodes = TypedNodes(tmp_path, old)
+    try:
+        for number in range(3):
+            await nodes.start(number)
+        await nodes.running[0].call(old.double)
+        await nodes.stop(2)
+        shutil.rmtree(nodes._settings[2]["RAFTHTTP_DATA_DIR"])
+        node = await nodes.start(2, new)
+        await until(lambda: node.raft.failure, "the member stops")
+        for call in (node.read(), node.call(new.double)):
+            with pytest.raises(RaftError, match=r"Shop\.price has another type"):
+                await call
+    finally:
+        await nodes.close()
+
+
+async def test_an_unreadable_entry_stops_the_node_at_every_start_and_callers_see_it(tmp_path):
+    shop = release(int)
+    async with Node(shop, data_dir=tmp_path) as node:
+        with pytest.raises(TypeError, match="no command of Shop"):
+            await node.apply(b"garbage")
+        await node.call(shop.double)
+        text = f"the entry at log index {node.raft.last_index + 1} cannot be read"
+        with pytest.raises(ShutdownError, match="shut down"):
+            await node.raft.apply(b"garbage")
+        with pytest.raises(ShutdownError, match=text):
+            await node.call(shop.double)
+    async with Node(shop, data_dir=tmp_path) as node:
+        with pytest.raises(ShutdownError, match=text):
+            await node.read()

@@ -25,11 +25,13 @@ EXAMPLES = Path(__file__).parents[2] / "examples"
 
 
 @contextmanager
-def terminal(*command: str) -> Generator[tuple[subprocess.Popen[bytes], int, Callable[[], str]]]:
+def terminal(
+    *command: str, cwd: Path = EXAMPLES
+) -> Generator[tuple[subprocess.Popen[bytes], int, Callable[[], str]]]:
     """Run a command in a terminal. Yields the process, a descriptor for keys, and its output."""
     keys, inside = pty.openpty()
     process = subprocess.Popen(
-        command, stdin=inside, stdout=inside, stderr=inside, cwd=EXAMPLES, start_new_session=True
+        command, stdin=inside, stdout=inside, stderr=inside, cwd=cwd, start_new_session=True
     )
     os.close(inside)
     output = bytearray()
@@ -98,6 +100,47 @@ def test_no_process_outlives_a_killed_terminal_not_even_a_paused_one() -> None:
         wait_until(lambda: "pausing n2" in output(), "n2 is paused")
         process.kill()
     wait_until(lambda: all(is_free(port + number) for number in range(3)), "all have ended")
+
+
+MISTAKES = """
+from typing import Any
+from fastapi import FastAPI
+from rafthttp import Node, StateMachine, command, query
+
+class Tags(StateMachine):
+    tags: list[Any]
+
+    @command
+    def add(self) -> None:
+        self.tags.append({"a set"})
+
+    @query
+    def last(self) -> None:
+        self.tags.pop()
+
+node = Node(Tags)
+app = node.mount(FastAPI())
+
+@app.post("/")
+async def both() -> None:
+    await node.call(Tags.add)
+    await node.call(Tags.last)
+"""
+
+
+def test_mistakes_of_commands_and_queries_are_shown(tmp_path: Path) -> None:
+    (tmp_path / "tags.py").write_text(MISTAKES)
+    port = str(free_ports(1)[0])
+    command = [sys.executable, "-m", "rafthttp", "dev", "tags:app", "--nodes", "1", "--port", port]
+    with terminal(*command, cwd=tmp_path) as (process, keys, output):
+        wait_until(lambda: "q         stop all" in output(), "the keys are explained")
+        httpx.post(f"http://127.0.0.1:{port}/", timeout=30).raise_for_status()
+        for text in ("command Tags.add() at log index", "query Tags.last() has changed the state"):
+            wait_until(
+                lambda text=text: f"MISTAKE IN THE APPLICATION: the {text}" in output(), text
+            )
+        os.write(keys, b"q")
+        assert process.wait(30) == 0
 
 
 def is_free(port: int) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import sys
 import time
 from pathlib import Path
@@ -13,7 +14,7 @@ import pytest
 from fastapi import FastAPI, HTTPException
 
 from harness.pages import blocks
-from rafthttp import Node, StateMachine, command
+from rafthttp import Node, StateMachine, command, query
 from rafthttp.testing import TestCluster
 
 ROOT = Path(__file__).parents[2]
@@ -25,7 +26,7 @@ class Seats(StateMachine):
     """A state that goes wrong on request."""
 
     taken: dict[str, str]
-    price: float = 1.0
+    note: Any = None
     seen: list[float]
 
     @command
@@ -37,10 +38,15 @@ class Seats(StateMachine):
         if rule == "clock":
             self.seen.append(time.time())
         else:
-            self.price = 2
+            self.note = {"a set"} if rule == "set" else None
+
+    @query
+    def take_one(self) -> None:
+        self.taken["A1"] = "a query"
 
 
 def make_app() -> FastAPI:
+    logging.disable()  # findings do not depend on it
     node = Node(Seats)
     app = node.mount(FastAPI())
 
@@ -54,7 +60,12 @@ def make_app() -> FastAPI:
 
     @app.post("/break")
     async def break_rule(rule: str) -> None:
-        await node.call(Seats.forget_the_rules, rule)
+        if rule == "query":
+            await node.call(Seats.take_one)
+        elif rule == "endpoint":
+            (await node.read()).note = {"a set"}
+        else:
+            await node.call(Seats.forget_the_rules, rule)
 
     @app.get("/leader")
     async def leader() -> str:
@@ -124,7 +135,11 @@ async def test_a_cluster_goes_on_through_a_kill_a_pause_and_a_partition() -> Non
 
 @pytest.mark.parametrize(
     ("rule", "message"),
-    [("clock", "the members' states differ"), ("type", "another state after a restart")],
+    [
+        ("clock", "the members' states differ"),
+        ("set", r"command Seats.forget_the_rules\(\) at log index \d+ has made .* field note"),
+        ("endpoint", "no snapshot can keep the state of n1: the field note of Seats"),
+    ],
 )
 async def test_a_command_that_breaks_the_rules_fails_the_test(rule: str, message: str) -> None:
     async def broken() -> None:
@@ -132,6 +147,18 @@ async def test_a_command_that_breaks_the_rules_fails_the_test(rule: str, message
             await client.post(f"{cluster.url('n1')}/break?rule={rule}")
 
     with pytest.raises(AssertionError, match=message):
+        await broken()
+
+
+async def test_a_query_that_changed_the_state_counts_after_its_member_was_killed() -> None:
+    async def broken() -> None:
+        async with httpx.AsyncClient(timeout=30) as client, TestCluster(make_app, 1) as cluster:
+            (await client.post(f"{cluster.url('n1')}/break?rule=query")).raise_for_status()
+            await cluster.kill("n1")
+            await cluster.start("n1")
+            await cluster.ready()
+
+    with pytest.raises(AssertionError, match=r"query Seats.take_one\(\) has changed the state"):
         await broken()
 
 

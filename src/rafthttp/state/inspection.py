@@ -5,7 +5,9 @@ It reads the whole state after each command and around each query, so no product
 
 from __future__ import annotations
 
+import asyncio
 import time
+from collections import defaultdict
 from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from typing import Final
@@ -23,6 +25,8 @@ _QUICK_SECONDS: Final = 0.005
 _PAUSE_FACTOR: Final = 4
 """After a longer one, checks pause so many times as long, so that a large state stays usable."""
 _NAMES_MAX: Final = 5
+_FINDINGS_MAX: Final = 10
+_TEXT_MAX: Final = 1000
 
 
 class _Pace:
@@ -32,8 +36,8 @@ class _Pace:
         self._is_limited = is_limited
         self._next = 0.0
 
-    def is_due(self) -> bool:
-        return time.perf_counter() >= self._next
+    def seconds_left(self) -> float:
+        return max(self._next - time.perf_counter(), 0.0)
 
     @contextmanager
     def timed(self) -> Generator[None]:
@@ -46,29 +50,53 @@ class _Pace:
                 self._next = time.perf_counter() + _PAUSE_FACTOR * seconds
 
 
+def _running_loop() -> asyncio.AbstractEventLoop | None:
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None
+
+
 class Inspector:
     """Checks one copy of the state.
 
     Args:
         rules: returns the active rules.
         report: gets a sentence for each mistake.
-        is_paced: whether to leave out checks while they would take most of the time.
+        is_paced: whether the copy is a node's. Checks are then put off or left out while they would
+            take most of the time.
+
+    Attributes:
+        findings: the first sentences that were reported.
     """
 
     def __init__(
         self, rules: Callable[[], ActiveRules], report: Callable[[str], None], *, is_paced: bool
     ) -> None:
-        self._rules, self._report = rules, report
-        self._commands, self._queries = _Pace(is_paced), _Pace(is_paced)
+        self.findings: list[str] = []
+        self._rules, self._reporter, self._is_paced = rules, report, is_paced
+        self._commands = _Pace(is_paced)
+        self._queries = defaultdict[str, _Pace](lambda: _Pace(is_paced))
+        """By name, so that a frequent query does not use up the checks of a rare one."""
         self._unchecked: dict[str, int] = {}
         """The commands since the last check, with the last log index of each."""
         self._failure = ""
 
+    def _report(self, text: str) -> None:
+        text = " ".join(text[:_TEXT_MAX].split())
+        if len(self.findings) < _FINDINGS_MAX:
+            self.findings.append(text)
+        self._reporter(text)
+
     def after_command(self, label: str, index: int) -> None:
-        """Check that a snapshot could keep the state."""
+        """Check that a snapshot could keep the state, now or after a pause."""
+        is_first = not self._unchecked
         self._unchecked[label] = index
-        if self._commands.is_due():
+        seconds = self._commands.seconds_left()
+        if not seconds:
             self.check_commands()
+        elif is_first and (loop := _running_loop()) is not None:  # no further command may come
+            loop.call_later(seconds, self.check_commands)
 
     def check_commands(self) -> None:
         """Do that check now, if it was left out after a command."""
@@ -83,7 +111,8 @@ class Inspector:
                 failure = str(error)
         is_new, self._failure = failure not in ("", self._failure), failure
         if is_new:
-            names = [f"{label} at log index {at}" for label, at in commands.items()][:_NAMES_MAX]
+            names = [f"{label} at log index {at}" for label, at in commands.items()]
+            names[_NAMES_MAX:] = ["another one"] if len(names) > _NAMES_MAX else []
             self._report(
                 f"the command {' or '.join(names)} has made a value that no snapshot can keep, in"
                 f" {failure}"
@@ -92,7 +121,9 @@ class Inspector:
     @contextmanager
     def around_query(self, name: str) -> Generator[None]:
         """Check that a query changes nothing."""
-        if not self._queries.is_due():
+        pace = self._queries[name]
+        # While a query runs on another thread, commands may change the state.
+        if pace.seconds_left() or (self._is_paced and _running_loop() is None):
             yield
             return
         rules = next(iter(self._rules().of.values()))
@@ -100,7 +131,7 @@ class Inspector:
         try:
             yield
         finally:
-            with self._queries.timed():
+            with pace.timed():
                 after = whole_checksum(rules)
             if after != before:
                 self._report(

@@ -20,26 +20,30 @@ class WholeState:
         checksum: of the state as it is.
         restored_checksum: of the state after a restart from a snapshot.
         failure: why no snapshot can keep the state, or None.
+        findings: the first mistakes that the copy's `Inspector` has reported.
     """
 
     index: int
     checksum: int
     restored_checksum: int
     failure: str | None = None
+    findings: tuple[str, ...] = ()
 
     @classmethod
     def of(cls, fsm: TypedFSM[StateMachine]) -> WholeState:
         """Take the checksums. It takes as long as a snapshot and a restart, so only tests ask."""
+        findings: tuple[str, ...] = ()
         if fsm.inspector is not None:
             fsm.inspector.check_commands()
+            findings = tuple(fsm.inspector.findings)
         written, restored = io.BytesIO(), TypedFSM(type(fsm.application))
         try:
             Snapshot(fsm.rules, fsm.history, is_format_2=fsm.rules.is_format_2).persist(written)
         except TypeError as error:
-            return cls(fsm.history.index, 0, 0, str(error))
+            return cls(fsm.history.index, 0, 0, str(error), findings)
         written.seek(0)
         restored.restore(written)
-        return cls(fsm.history.index, _checksum(fsm), _checksum(restored))
+        return cls(fsm.history.index, _checksum(fsm), _checksum(restored), None, findings)
 
 
 def _checksum(fsm: TypedFSM[StateMachine]) -> int:

@@ -3,7 +3,8 @@
     python -m rafthttp.testing.application MODULE:ATTRIBUTE PORT
 
 The process that started this one holds the other end of stdin. So no member outlives it, however it
-ends. Requests that members send to each other are left out of the access log.
+ends. Requests that members send to each other are left out of the access log. Each node has an
+`Inspector`, whose findings are printed.
 """
 
 from __future__ import annotations
@@ -20,6 +21,8 @@ from uvicorn.importer import import_from_string
 
 from rafthttp.http import raft_protocol
 from rafthttp.http.probes import probe_paths
+from rafthttp.state import inspection
+from rafthttp.testing.processes import FINDING
 
 _STOP_SECONDS: Final = 5
 """Open responses, such as an event stream, have this long to end."""
@@ -38,9 +41,15 @@ class _WithoutMembers(logging.Filter):
         return path not in self._paths
 
 
+def _print_finding(text: str) -> None:
+    """Write one line in one piece, whatever the application has done to logging and `sys`."""
+    os.write(2, f"{FINDING}{text}\n".encode(errors="replace"))
+
+
 def main(target: str, port: int) -> None:
     """Run the application named `MODULE:ATTRIBUTE`, or made by the function of that name."""
     sys.path.insert(0, os.getcwd())  # as uvicorn does
+    inspection.reporter = _print_finding
     app = import_from_string(target)
     config = uvicorn.Config(
         app() if inspect.isfunction(app) and not inspect.signature(app).parameters else app,

@@ -14,13 +14,23 @@ import re
 import subprocess
 import sys
 from collections.abc import Sequence
-from typing import cast
+from typing import NamedTuple, cast
 
 from rafthttp.raft.fsm import FSM
 from rafthttp.raft.types import Log, LogType
+from rafthttp.state.machine import StateMachine
 from rafthttp.testing.replicas import Agreement, StateMachineError, results_of
+from rafthttp.testing.typed_replicas import Copy
 
 _SECONDS_MAX = 60
+
+
+class _Outcome(NamedTuple):
+    """The result of a command, what of it must be equal, and the checksums of fields after it."""
+
+    text: str
+    compared: str | int
+    fields: dict[str, int]
 
 
 def check_other_hash_seed(seen: Agreement) -> None:
@@ -29,16 +39,19 @@ def check_other_hash_seed(seen: Agreement) -> None:
     Does nothing if the state machine is not made at the top level of a module, because another
     process cannot import it then.
     """
-    make = seen.make
+    make = seen.origin
     name = getattr(make, "__qualname__", "<")
     module = inspect.getmodule(make)
     path = getattr(module, "__file__", None)
     if "<" in name or path is None:
         return
-    commands = [(index, data.hex()) for index, data in sorted(seen.commands.items())]
-    task = json.dumps({"path": path, "name": name, "commands": commands})
+    logs = [log for _, log in sorted(seen.commands.items())]
+    commands = [(log.index, log.data.hex(), log.appended_at_ns) for log in logs]
+    task = json.dumps(
+        {"path": path, "name": name, "commands": commands, "fields": seen.compares_fields}
+    )
     hash_seed = "1" if os.environ.get("PYTHONHASHSEED") != "1" else "2"
-    own = apply_all(make, commands)
+    own = apply_all(make, commands, with_fields=seen.compares_fields)
     # The module may import others that only the `sys.path` of this process finds.
     paths = os.pathsep.join(path for path in sys.path if path)
     done = subprocess.run(
@@ -54,21 +67,36 @@ def check_other_hash_seed(seen: Agreement) -> None:
         raise StateMachineError(
             f"{seen.name} cannot be created in another process: {done.stderr.strip()[-300:]}"
         )
-    for (_, data), here, there in zip(commands, own, json.loads(done.stdout), strict=True):
-        if here != there:
-            raise StateMachineError(
-                f"{seen.name} is not deterministic: the result of {bytes.fromhex(data)!r} is {here}"
-                f" here, and {there} in a process with another PYTHONHASHSEED. Does it depend on"
-                " the order of a set, or on a hash?"
-            )
+    for log, here, there in zip(logs, own, json.loads(done.stdout), strict=True):
+        if here.compared != there[1]:
+            what = f"the result of {seen.describe(log)} is {here.text} here, and {there[0]}"
+        elif names := [one for one, value in here.fields.items() if there[2][one] != value]:
+            what = f"after {seen.describe(log)}, the field {', '.join(names)} has another value"
+        else:
+            continue
+        raise StateMachineError(
+            f"{seen.name} is not deterministic: {what} in a process with another PYTHONHASHSEED."
+            " Does it depend on the order of a set, or on a hash?"
+        )
 
 
-def apply_all(make: object, commands: Sequence[tuple[int, str]]) -> list[str]:
-    """Apply commands to a new state machine, and return their results as text."""
+def apply_all(
+    make: object, commands: Sequence[tuple[int, str, int | None]], *, with_fields: bool
+) -> list[_Outcome]:
+    """Apply commands to a new state machine. Each has its index, its data and its time."""
     assert callable(make)
-    fsm = cast("FSM", make())
-    logs = [Log(index, 1, LogType.COMMAND, bytes.fromhex(data)) for index, data in commands]
-    return [_text(answer) for answer in results_of(fsm, logs)]
+    logs = [
+        Log(index, 1, LogType.COMMAND, bytes.fromhex(data), appended_at_ns=time_ns)
+        for index, data, time_ns in commands
+    ]
+    if not (isinstance(make, type) and issubclass(make, StateMachine)):
+        texts = map(_text, results_of(cast("FSM", make()), logs))
+        return [_Outcome(text, text, {}) for text in texts]
+    copy = Copy(make)
+    return [
+        _Outcome(_text(answer), answer.checksum, copy.checksums() if with_fields else {})
+        for answer in map(copy.apply, logs)
+    ]
 
 
 def _text(answer: object) -> str:
@@ -89,5 +117,5 @@ def main() -> None:
     make: object = module
     for part in task["name"].split("."):
         make = getattr(make, part)
-    answers = apply_all(make, task["commands"])
+    answers = apply_all(make, task["commands"], with_fields=task["fields"])
     sys.stdout.write(json.dumps(answers))

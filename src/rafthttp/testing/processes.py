@@ -36,7 +36,11 @@ from rafthttp.raft.errors import RaftHttpError
 from rafthttp.state.whole_state import WholeState
 from rafthttp.testing.member_relay import MemberRelay
 
+FINDING: Final = "MISTAKE IN THE APPLICATION: "
+"""Begins a line in which a member prints what its `Inspector` has found."""
+
 _OUTPUT_LINES: Final = 1000
+_FINDINGS_MAX: Final = 10
 _STOP_SECONDS: Final = 10.0
 _POLL_SECONDS: Final = 0.05
 
@@ -112,6 +116,8 @@ class TestCluster:
         self._ports = list(ports)
         self._on_output = on_output
         self._cut: set[tuple[str, str]] = set()
+        self._findings: dict[str, None] = {}
+        """Of all processes so far, in their order. Each member finds the same after a command."""
         self._relays: list[MemberRelay] = []
         self._stack = AsyncExitStack()
 
@@ -277,8 +283,9 @@ class TestCluster:
         Members whose `Node` has an `FSM` instead of a `StateMachine` are not compared.
 
         Raises:
-            AssertionError: a command did something else on another member; or the state would be
-                another one after a restart, because it is not what the annotations say.
+            AssertionError: a command did something else on another member, or has made a value
+                that no snapshot can keep; or a query has changed the state. Such a value or query
+                also counts on a member that has ended since.
             TimeoutError: the members did not come to the same log index in time.
         """
         members = [one for one in self.members.values() if one.runs and not one.paused]
@@ -290,6 +297,10 @@ class TestCluster:
             async with asyncio.timeout(timeout):
                 while True:
                     states = await asyncio.gather(*(_whole_state(client, one) for one in members))
+                    for _, state in states:  # the lines that they printed may not be read yet
+                        self._findings |= dict.fromkeys(state.findings if state else ())
+                    if self._findings:
+                        raise AssertionError("\n".join(list(self._findings)[:_FINDINGS_MAX]))
                     if _are_equal(states):
                         return
                     await asyncio.sleep(_POLL_SECONDS)
@@ -331,6 +342,8 @@ class TestCluster:
         while line := await process.stdout.readline():
             text = line.decode("utf-8", "replace").rstrip()
             member.output.append(text)
+            if finding := text.partition(FINDING)[2]:  # the application may have begun the line
+                self._findings[finding] = None
             if self._on_output is not None:
                 self._on_output(member.id, text)
         await process.wait()
@@ -384,10 +397,12 @@ def _are_equal(states: Sequence[tuple[str, WholeState | None]]) -> bool:
     """
     known = {name: state for name, state in states if state is not None}
     for name, state in known.items():
+        if state.failure is not None:
+            raise AssertionError(f"no snapshot can keep the state of {name}: {state.failure}")
         if state.checksum != state.restored_checksum:
             raise AssertionError(
-                f"{name} would have another state after a restart: a field holds what its"
-                " annotation does not say, such as 5 in a float"
+                f"{name} would have another state after a restart: a snapshot does not bring one of"
+                " its values back as it is"
             )
     if len({state.index for state in known.values()}) > 1:
         return False

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import copy
 import io
+import random
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
@@ -42,16 +43,20 @@ class Agreement:
             None, the bytes that a snapshot writes are compared.
 
     Attributes:
+        origin: What the user gave to make a state machine, which another process imports.
+        compares_fields: Whether that process also compares the fields of a `StateMachine`.
         commands: The commands by index.
         answers: The first result of each command, by index.
     """
 
     def __init__(self, make: Callable[[], FSM], state: Callable[[FSM], object] | None) -> None:
         self.make = make
+        self.origin: object = make
+        self.compares_fields = False
         self.name = getattr(make, "__qualname__", repr(make))
         self._state = dump if state is None else state
         self._is_dumped = state is None
-        self.commands: dict[Index, bytes] = {}
+        self.commands: dict[Index, Log] = {}
         self.answers: dict[Index, Any] = {}
         self._states: dict[Index, object] = {0: self.state_of(make())}
 
@@ -59,23 +64,32 @@ class Agreement:
         """Return a copy of what must be equal."""
         return copy.deepcopy(self._state(fsm))
 
-    def answered(self, index: Index, data: bytes, answer: Any) -> None:
+    def entry(self, rng: random.Random, index: Index, command: Any) -> Log:
+        """Return the log entry for what the workload has returned."""
+        return Log(index, 1, LogType.COMMAND, command)
+
+    def describe(self, log: Log) -> str:
+        """Return a command as messages show it."""
+        return short(log.data)
+
+    def answered(self, log: Log, answer: Any) -> None:
         """Compare the result of a command.
 
         Raises:
             StateMachineError: Another replica had another result.
         """
-        self.commands[index] = data
+        index = log.index
+        self.commands[index] = log
         if index not in self.answers:
             self.answers[index] = copy.deepcopy(answer)
             return
         first = self.answers[index]
         if not _same(first, answer):
             raise StateMachineError(
-                f"{self.name} is not deterministic: the result of command {index}, {_short(data)},"
-                f" is {_short(first)} on one replica, and {_short(answer)} on another. It must"
-                " depend on the commands alone: not on the clock, on random numbers, on the order"
-                " of a set, or on something that a snapshot leaves out"
+                f"{self.name} is not deterministic: the result of command {index},"
+                f" {self.describe(log)}, is {short(first)} on one replica, and {short(answer)} on"
+                " another. It must depend on the commands alone: not on the clock, on random"
+                " numbers, on the order of a set, or on something that a snapshot leaves out"
             )
 
     def reached(self, index: Index, fsm: FSM, *, is_restored: bool = False) -> None:
@@ -91,22 +105,26 @@ class Agreement:
         """
         state = self.state_of(fsm)
         first = self._states.setdefault(index, state)
-        if first == state:
-            return
-        hint = ""
-        if self._is_dumped:
-            hint = (
-                ". (These are the bytes that its snapshots wrote. If equal states may write"
-                " different bytes, pass state=, a function that returns what must be equal)"
-            )
+        if first != state:
+            raise StateMachineError(self._difference(index, first, state, is_restored=is_restored))
+
+    def _difference(self, index: Index, first: Any, state: Any, *, is_restored: bool) -> str:
         if is_restored:
-            raise StateMachineError(
+            return (
                 f"{self.name} has another state after snapshot and restore: at command {index} it"
-                f" was {_short(first)}, and then {_short(state)}{hint}"
+                f" was {short(first)}, and then {short(state)}{self._hint()}"
             )
-        raise StateMachineError(
+        return (
             f"{self.name} is not deterministic: after command {index} the state is"
-            f" {_short(first)} on one replica, and {_short(state)} on another{hint}"
+            f" {short(first)} on one replica, and {short(state)} on another{self._hint()}"
+        )
+
+    def _hint(self) -> str:
+        if not self._is_dumped:
+            return ""
+        return (
+            ". (These are the bytes that its snapshots wrote. If equal states may write"
+            " different bytes, pass state=, a function that returns what must be equal)"
         )
 
 
@@ -136,7 +154,8 @@ def _same(first: Any, second: Any) -> bool:
     return has_no_eq and getattr(first, "__dict__", _NOTHING) == getattr(second, "__dict__", None)
 
 
-def _short(value: object) -> str:
+def short(value: object) -> str:
+    """Return the beginning of a value's `repr`."""
     text = repr(value)
     return text if len(text) <= 100 else f"{text[:97]}..."
 
@@ -163,7 +182,7 @@ class Replica:
             return
         for log, result in zip(logs, results_of(self._fsm, logs), strict=True):
             if log.type is LogType.COMMAND:
-                self._agreement.answered(log.index, log.data, result)
+                self._agreement.answered(log, result)
         self.applied = logs[-1].index
         self._agreement.reached(self.applied, self._fsm)
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Iterable, Sequence
-from typing import Final
+from functools import partial
+from typing import Any, Final, cast
 
 from rafthttp.raft.fsm import FSM, check_fsm
 from rafthttp.raft.types import (
@@ -18,8 +19,10 @@ from rafthttp.raft.types import (
     Suffrage,
 )
 from rafthttp.raft.wire.configuration import encode_configuration
+from rafthttp.state.machine import StateMachine
 from rafthttp.testing.hash_seed import check_other_hash_seed
 from rafthttp.testing.replicas import Agreement, Replica
+from rafthttp.testing.typed_replicas import Call, TypedAgreement
 
 SEEDS: Final = 30
 COMMANDS: Final = 300
@@ -32,11 +35,11 @@ _CONFIGURATION_CHANCE: Final = 0.02
 
 
 def simulate(
-    fsm: Callable[[], FSM],
-    workload: Callable[[random.Random], bytes],
+    fsm: Callable[[], FSM] | type[StateMachine],
+    workload: Callable[[random.Random], bytes | Call],
     *,
     seeds: int | Iterable[int] = SEEDS,
-    state: Callable[[FSM], object] | None = None,
+    state: Callable[[Any], object] | None = None,
     commands: int = COMMANDS,
 ) -> None:
     """Check that the replicas of a state machine agree, through restarts and snapshots.
@@ -53,24 +56,35 @@ def simulate(
     in the same state. Finally, the commands of one history are applied in another process, where
     strings have other hashes.
 
+    For a `StateMachine`, the workload returns a call of a command or a query: `(Seats.book, "A1")`
+    or `functools.partial(Seats.book, "A1", user="ann")`. A query must not change the state, and no
+    command may make a value that a snapshot cannot keep. `self.entry.time` begins in the year 2100.
+
     Args:
         fsm: Makes a new state machine; usually its class. The other process can only make it if it
             stands at the top level of its module; otherwise that check is left out.
         workload: Returns the next command. It may use `rng` and no other source of randomness.
         seeds: The number of histories, or the seeds of those to run.
         state: Returns the part of a state machine that must be equal on all replicas. By default,
-            the bytes that its snapshot writes are compared.
+            the fields of a `StateMachine` are compared, or the bytes of an `FSM`'s snapshot.
         commands: The number of log entries in each history.
 
     Raises:
         AssertionError: The replicas differ, or the state machine failed. The message names the
             command, both results, and the seed that repeats it.
         ConfigError: `fsm` does not make an `FSM`.
+        TypeError: `fsm` is a `StateMachine` that no node could run.
     """
-    check_fsm(fsm())
+    new_agreement: Callable[[], Agreement]
+    if isinstance(fsm, type) and issubclass(fsm, StateMachine):
+        new_agreement = partial(TypedAgreement, fsm, state)
+    else:
+        make = cast("Callable[[], FSM]", fsm)
+        check_fsm(make())
+        new_agreement = partial(Agreement, make, state)
     agreement: Agreement | None = None
     for seed in range(seeds) if isinstance(seeds, int) else seeds:
-        agreement = Agreement(fsm, state)
+        agreement = new_agreement()
         try:
             rng = random.Random(seed)  # noqa: S311 - histories are repeated by their seed
             _run(rng, agreement, workload, commands)
@@ -85,7 +99,7 @@ def simulate(
 def _run(
     rng: random.Random,
     agreement: Agreement,
-    workload: Callable[[random.Random], bytes],
+    workload: Callable[[random.Random], object],
     commands: int,
 ) -> None:
     restart_chance = rng.uniform(0, _RESTART_CHANCE_MAX)
@@ -94,7 +108,7 @@ def _run(
     replicas = [Replica(agreement) for _ in range(_REPLICAS)]
     while len(log) < commands:
         for _ in range(rng.randrange(1, 9)):
-            log.append(_entry(rng, len(log) + 1, workload))
+            log.append(_entry(rng, len(log) + 1, agreement, workload))
         replica = rng.choice(replicas)
         if rng.random() < restart_chance:
             replica.restart()
@@ -116,9 +130,14 @@ def _apply_some(rng: random.Random, replica: Replica, log: Sequence[Log]) -> Non
     replica.apply(log[replica.applied : replica.applied + rng.randrange(waiting + 1)])
 
 
-def _entry(rng: random.Random, index: Index, workload: Callable[[random.Random], bytes]) -> Log:
+def _entry(
+    rng: random.Random,
+    index: Index,
+    agreement: Agreement,
+    workload: Callable[[random.Random], object],
+) -> Log:
     if rng.random() >= _CONFIGURATION_CHANCE:
-        return Log(index, 1, LogType.COMMAND, workload(rng))
+        return agreement.entry(rng, index, workload(rng))
     servers = (
         Server(ServerID(f"n{n}"), ServerAddress(f"n{n}.example:80"), Suffrage.VOTER)
         for n in range(1, rng.randrange(2, 6))

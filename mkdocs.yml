@@ -99,6 +99,7 @@ nav:
       - HTTP API: reference/key-value-api.md
       - reference/metrics-and-logs.md
       - reference/servers.md
+      - reference/values.md
       - Session format: reference/sessions.md
       - reference/formats.md
       - reference/glossary.md

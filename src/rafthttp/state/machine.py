@@ -214,7 +214,7 @@ class StateMachine:
 
 def _adopt(machine: type[StateMachine], base: type) -> None:
     """Let the methods of a class name their state machine, and warn of data that is no field."""
-    for name, value in vars(base).items():
+    for name, value in list(vars(base).items()):  # Python 3.14 adds the annotations to it
         if inspect.isfunction(value) and KIND in vars(value):
             vars(value).setdefault(OWNER, machine)
         elif (

@@ -8,6 +8,8 @@ knows exactly what each copy must have, whichever member stops or leads meanwhil
 from __future__ import annotations
 
 import asyncio
+import gzip
+import io
 import itertools
 import signal
 import subprocess
@@ -36,6 +38,8 @@ DIFFERS: Final = "differs from"
 
 _COMPARISON_SECONDS: Final = 3.0
 """A leader compares the copies once a second, at the entry that was its last a second before."""
+
+_SNAPSHOT_IN_FORMAT_1: Final = b"\xf7RHSTA\x01"
 
 _T = TypeVar("_T")
 
@@ -150,7 +154,10 @@ class Cluster(ABC):
     def snapshot(self, member: str) -> None:
         """Have a member take a snapshot with all acknowledged writes."""
         self.request("GET", "/raft/readyz", member)
-        self._administer(lambda one: one.snapshot(member, TIMEOUT_SECONDS))
+        wait_until(
+            lambda: self._administer(lambda one: one.snapshot(member, TIMEOUT_SECONDS)),
+            f"{member} takes a snapshot",
+        )
 
     def is_healthy(self) -> bool:
         """Return whether the dashboard shows all members as healthy."""
@@ -163,20 +170,23 @@ class Cluster(ABC):
         def leads() -> bool:
             if self.request("GET", "/status", member).json()["state"] == "leader":
                 return True
-            try:
-                self._administer(lambda one: one.transfer(member, target, TIMEOUT_SECONDS))
-            except RaftHttpError as error:  # there is an election, or the member lags
-                print(error)
+            self._administer(lambda one: one.transfer(member, target, TIMEOUT_SECONDS))
             return False
 
         wait_until(leads, f"{member} leads")
 
-    def _administer(self, request: Callable[[Administrator], Awaitable[_T]]) -> _T:
+    def _administer(self, request: Callable[[Administrator], Awaitable[_T]]) -> _T | None:
+        """Return None after a refusal, as during an election or a change of the members."""
+
         async def send() -> _T:
             async with Administrator([self._secret], dial_tcp()) as administrator:
                 return await request(administrator)
 
-        return asyncio.run(send())
+        try:
+            return asyncio.run(send())
+        except RaftHttpError as error:
+            print(error)  # shown on a failure
+            return None
 
     # -- writes and reads
 
@@ -240,15 +250,28 @@ class Cluster(ABC):
             assert state == first, f"{member} has another state than {self.members[0]}"
         return first
 
-    def check_none_is_reported(self) -> None:
-        """Let all members take snapshots and compare their copies. None may ever be reported."""
+    def check_none_is_reported(self, earlier: int = 0) -> None:
+        """Let all members take snapshots and compare their copies. None may be reported.
+
+        Args:
+            earlier: how many reports the logs of all processes may have from before.
+        """
         for member in self.members:
             self.snapshot(member)
         end = time.monotonic() + _COMPARISON_SECONDS
         with self.writing():
             wait_until(lambda: time.monotonic() > end, "the leader has compared the copies")
-        assert self.log_lines(DIFFERS) == []
+        reports = self.log_lines(DIFFERS)
+        assert len(reports) == earlier, reports
         wait_until(self.is_healthy, "all members are healthy")
+
+    def wait_for_format_2(self) -> None:
+        """Wait until all members write format 2, which they do once all run today's code."""
+        wait_until(lambda: all(map(self._writes_format_2, self.members)), "the switch to format 2")
+
+    @abstractmethod
+    def _writes_format_2(self, member: str) -> bool:
+        """Return whether this member has switched."""
 
     @abstractmethod
     def read(self, member: str) -> Any:
@@ -303,6 +326,9 @@ class TypedCluster(Cluster):
         """Return a description of each field, with the classes of all values."""
         return self.ask(member, "read")
 
+    def _writes_format_2(self, member: str) -> bool:
+        return self.ask(member, "keeps_offsets") is True
+
     def _program(self, member: str) -> list[str]:
         return [self.module]
 
@@ -323,6 +349,13 @@ class KeyValueCluster(Cluster):
         """Return all keys with their values."""
         keys = [one["key"] for one in self.request("GET", "/kv?limit=10000", member).json()["keys"]]
         return {key: self.request("GET", f"/kv/{key}", member).content for key in keys}
+
+    def _writes_format_2(self, member: str) -> bool:
+        """Look into a backup, because both formats keep all keys and values alike."""
+        file = io.BytesIO()
+        if not self._administer(lambda one: one.backup(member, file, TIMEOUT_SECONDS)):
+            return False
+        return _SNAPSHOT_IN_FORMAT_1 not in gzip.decompress(file.getvalue())
 
     def _program(self, member: str) -> list[str]:
         # Without trailing entries, a member that misses a snapshot gets it from the leader.

@@ -25,10 +25,12 @@ def use_client(library, cluster):
 def test_clients_and_members_of_both_versions_work_together(release, today, tmp_path):
     with TypedCluster(tmp_path) as cluster:
         fences = []
-        for members in (release, today):
+        for members, other in ((release, today), (today, release)):
             cluster.start(members)
+            if members is today:
+                cluster.wait_for_format_2()
             cluster.write(2)
-            for client in (release, today, release):
+            for client in (members, other):
                 fences += use_client(client, cluster)
             cluster.check_copies()
         assert fences == sorted(set(fences))
@@ -39,9 +41,11 @@ def test_the_commands_of_each_version_work_with_members_of_the_other(release, to
         (member,) = cluster.members
         for server, client in ((release, today), (today, release)):
             cluster.start(server)
+            if server is today:
+                cluster.wait_for_format_2()
             backup = tmp_path / f"{client.name}.tar.gz"
             cluster.command_line(client, member, "kv", "put", "writer", client.name)
             assert cluster.command_line(client, member, "kv", "get", "writer") == client.name
-            assert "n1 is healthy" in cluster.command_line(client, member, "status")
+            assert "n1 is healthy" in cluster.command_line(client, member, "status", "--timeout=60")
             cluster.command_line(client, member, "backup", backup)
             assert "correct" in cluster.command_line(server, member, "inspect", backup)

@@ -25,6 +25,7 @@ def test_a_rolling_upgrade_with_rollbacks_loses_nothing(release, today, kind, tm
                 for other in set(cluster.members) - {member}:
                     cluster.snapshot(other)
                 cluster.start(library, member)
+                assert "Receiving the snapshot" in cluster.servers[member].output()
 
             lead(third)
             start_behind(today, first)  # a new follower gets the snapshot of an old leader
@@ -47,5 +48,7 @@ def test_a_rolling_upgrade_with_rollbacks_loses_nothing(release, today, kind, tm
             lead(third)
             cluster.start(today, third)  # the last old member stops while it leads
             lead(third)
+            cluster.wait_for_format_2()
+            more_writes()
         cluster.check_none_is_reported()
         cluster.check_copies()

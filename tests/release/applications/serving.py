@@ -17,7 +17,16 @@ from starlette.applications import Starlette
 from starlette.responses import JSONResponse
 from starlette.routing import Route
 
+from rafthttp import StateMachine, VersionError, command
 from rafthttp.admin import admin_app
+
+
+class Probe(StateMachine):
+    """Shows the format of the log: a command in format 1 gets every time in UTC."""
+
+    @command
+    def show_time(self, time: datetime) -> str:
+        return time.isoformat()
 
 
 def describe(value):
@@ -47,6 +56,13 @@ def serve(node, *actions, without=()):
         health = node.health()
         return health and list(health.differing)
 
+    async def keeps_offsets():
+        time = "2026-03-01T00:30:00+05:30"
+        try:
+            return await node.call(Probe.show_time, datetime.fromisoformat(time)) == time
+        except VersionError:
+            return False
+
     def route(action):
         async def answer(request):
             return JSONResponse(await action(**await request.json()))
@@ -54,7 +70,8 @@ def serve(node, *actions, without=()):
         return Route(f"/{action.__name__}", answer, methods=["POST"])
 
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
-    app = node.mount(Starlette(routes=[route(one) for one in (read, differing, *actions)]))
+    routes = [route(one) for one in (read, differing, keeps_offsets, *actions)]
+    app = node.mount(Starlette(routes=routes))
     app.mount("/", admin_app(node))
     host, port = os.environ["RAFTHTTP_ADDRESS"].split(":")
     uvicorn.run(app, host=host, port=int(port), access_log=False)

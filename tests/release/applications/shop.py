@@ -8,8 +8,9 @@ from typing import Any, Literal, NamedTuple, NotRequired, TypedDict
 from uuid import UUID, uuid4
 
 from pydantic import BaseModel, Field, field_validator
+from serving import Probe
 
-from rafthttp import StateMachine, command, query
+from rafthttp import command, query
 
 
 class Size(Enum):
@@ -102,7 +103,7 @@ class SoldOutError(Exception):
         self.left = left
 
 
-class Shop(StateMachine):
+class Shop(Probe):
     count: int
     orders: dict[int, Order]
     parcels: dict[int, Parcel]

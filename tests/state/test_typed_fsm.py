@@ -1,14 +1,15 @@
 """`TypedFSM` with a seat-booking application: commands, errors, snapshots, bad entries."""
 
+import functools
 import io
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from enum import Enum
-from typing import Any
+from typing import Annotated, Any
 
 import pytest
 from fastapi import HTTPException
-from pydantic import BaseModel
+from pydantic import AfterValidator, BaseModel, validate_call
 
 from harness.typed_members import Members
 from rafthttp import CommandError, Log, RaftError, ReplicaFailedError
@@ -232,3 +233,56 @@ def test_wrong_arguments_are_found_before_anything_is_sent() -> None:
         encode(Seats.book, "A1", object())
     with pytest.raises(TypeError, match="is no method of Seats, which this node runs"):
         encode(print, 5)
+
+
+_VALIDATED: list[int] = []
+
+
+def _only_if_open(function):
+    @functools.wraps(function)
+    def checked(self, *args, **kwargs):
+        if not self.is_open:
+            raise PermissionError("closed")
+        return function(self, *args, **kwargs)
+
+    return checked
+
+
+class Till(StateMachine):
+    is_open: bool
+
+    @command
+    @_only_if_open
+    def below(self) -> None: ...
+
+    @_only_if_open
+    @command
+    def above(self, *, amount: int = 1) -> None: ...
+
+    @query
+    @_only_if_open
+    def asked(self) -> None: ...
+
+    @command
+    @validate_call
+    def remind(self, at: Annotated[int, AfterValidator(_VALIDATED.append)]) -> int:
+        return at
+
+
+@pytest.mark.parametrize("function", [Till.below, Till.above, Till.asked])
+def test_decorators_run_as_in_a_plain_call(function):
+    for call in (
+        functools.partial(function, Till()),
+        functools.partial(Members(Till).call, function),
+    ):
+        with pytest.raises(PermissionError):
+            call()
+
+
+def test_an_entry_of_format_1_is_replayed_as_it_was_applied_without_decorators():
+    assert Members(Till, format_number=1).call(Till.below) is None
+
+
+def test_validate_call_does_not_validate_on_the_copies():
+    assert Members(Till, Till).call(Till.remind, 5) == 5
+    assert _VALIDATED == [5]

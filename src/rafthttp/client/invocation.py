@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import inspect
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import lru_cache
 from typing import Any, NamedTuple
 
@@ -85,6 +86,10 @@ class Invocation:
                 f"{self._method.label} has an argument that the member's earlier release of"
                 f" raft-http cannot store ({describe_error(error)}). Upgrade the members first"
             ) from error
+        old = self._method.old()
+        if old is not None and not self._arguments.startswith(PLAIN):
+            with suppress(Exception):  # the member refuses them, and says why
+                self._method.report_changes(values, old.decode(ENCODER.encode(encoded)), False)
         return Call(self._method.function.__name__, encoded, self.request_id)
 
     def result(self, answer: bytes) -> Any:

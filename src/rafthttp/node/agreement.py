@@ -53,6 +53,8 @@ _ANSWER_SECONDS: Final = 1.0
 _REMINDER_SECONDS: Final = 60.0
 
 _SWEEP_SECONDS: Final = 10.0
+_IDLE_SWEEPS_MAX: Final = 4
+"""Comparisons without a command between them. Their entries could cause snapshots without end."""
 _SWEEP_PAUSE_FACTOR: Final = 4
 """After each part of the state, the comparison pauses so many times as long as it took."""
 
@@ -103,6 +105,7 @@ class Agreement:
         self._format = FormatChange(raft, fsm)
         self._swept: Index = 0
         """The last command before the last comparison of the whole state began."""
+        self._idle_sweeps = 0
         self._is_sweep_due = asyncio.Event()
         self._index: Index = 0
         """Members are asked for the checksum that was the last one in the round before."""
@@ -154,7 +157,10 @@ class Agreement:
         await self._compare(index, members, reports)
         self._index = fsm.history.index
         snapshot_index = max([fsm.snapshot_index, *(one.snapshot_index for one in reports if one)])
-        if fsm.rules.is_format_2 and min(snapshot_index, fsm.changed_index) > self._swept:
+        if fsm.changed_index > self._swept:
+            self._idle_sweeps = 0
+        is_due = snapshot_index > self._swept and self._idle_sweeps < _IDLE_SWEEPS_MAX
+        if is_due and fsm.rules.is_format_2:
             self._is_sweep_due.set()
 
     def _activation(self, reports: Sequence[Report | None]) -> bytes | None:
@@ -172,6 +178,7 @@ class Agreement:
             await self._is_sweep_due.wait()
             swept, self._swept = self._swept, self._fsm.history.index
             self._is_sweep_due.clear()
+            self._idle_sweeps += 1
             try:
                 await self._sweep()
             except RaftError as error:  # the next leader begins again

@@ -111,7 +111,7 @@ class Definition:
 
     def _add_methods(self, prefix: str, kind: str, defaults: list[Any]) -> Table:
         signatures = [
-            Signature(self.name, inspect.unwrap(function), self.types)
+            Signature(self.name, function, self.types)
             for _, function in inspect.getmembers(self.machine, inspect.isfunction)
             if vars(function).get(KIND) == kind
         ]

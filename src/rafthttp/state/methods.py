@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import copy
 import inspect
+import logging
 import warnings
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -19,6 +20,7 @@ from typing import Any, Final, NoReturn, get_type_hints
 import msgspec
 from msgspec.structs import asdict, astuple
 
+from rafthttp.raft.errors import VersionError
 from rafthttp.state.format1.methods import OldMethod
 from rafthttp.state.format1.values import ENCODER
 from rafthttp.state.values.checksums import Checksums
@@ -39,6 +41,8 @@ from rafthttp.state.values.reader import Reader, load
 from rafthttp.state.values.table import NotActiveError, Table
 from rafthttp.state.values.types import Types
 from rafthttp.state.values.writer import Writer, dump
+
+_log = logging.getLogger("rafthttp.node")
 
 MAGIC: Final = b"\xf7RHCAL\x01"
 """Begins each command of a `StateMachine` in the log, in both formats. A release that only has
@@ -74,7 +78,7 @@ class Signature:
 
     Args:
         owner: name of the class, for errors.
-        function: the undecorated function.
+        function: as the class has it.
         types: learns the classes that the annotations name.
 
     Raises:
@@ -82,7 +86,8 @@ class Signature:
     """
 
     def __init__(self, owner: str, function: Callable[..., Any], types: Types) -> None:
-        self.function = function
+        self.decorated = _decorated(function)
+        self.function = function = inspect.unwrap(function)
         self.label = label = f"{owner}.{function.__name__}()"
         self.python = inspect.signature(function)
         self.hints = get_type_hints(function, include_extras=True)
@@ -105,6 +110,21 @@ class Signature:
         return [one.default for one in self.arguments.values() if one.default is not NO_DEFAULT]
 
 
+def _decorated(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Return a function with the application's decorators, as a plain call runs it.
+
+    Left out are `@command` itself, and pydantic's `@validate_call`: the caller has checked.
+    """
+
+    def is_of_application(wrapper: Any) -> bool:
+        module = getattr(wrapper, "__globals__", {}).get("__name__", "")
+        is_of_library = module.partition(".")[0] in ("rafthttp", "pydantic")
+        return not is_of_library and not inspect.iscoroutinefunction(wrapper)
+
+    found: Callable[..., Any] = inspect.unwrap(function, stop=is_of_application)
+    return found
+
+
 class Method:
     """One command or query.
 
@@ -122,6 +142,7 @@ class Method:
         bind: takes the same arguments as the function, adds the defaults, and returns a struct.
         read_plain: returns that struct for the arguments behind `PLAIN`.
         with_values: the function, with all arguments by position.
+        with_old_values: the same without the application's decorators, as format 1 runs it.
     """
 
     def __init__(self, signature: Signature, prefix: str, table: Table, *, is_query: bool) -> None:
@@ -147,13 +168,13 @@ class Method:
         self.read_plain: Callable[[bytes], Any] = msgspec.msgpack.Decoder(
             self.bind, ext_hook=unescape
         ).decode
-        self.with_values: Callable[..., Any] = (
-            self._with_keywords if self._keywords else self.function
-        )
+        self.with_values = self._by_position(signature.decorated)
+        self.with_old_values = self._by_position(self.function)
         self.head = head_of(self.name)
         self._plain_head = self.head + PLAIN
         self._fast: set[tuple[type, ...]] = set()
         """Types of all arguments with which a call needs neither a check nor the writer."""
+        self._reported: set[str] = set()
         self._old: list[OldMethod | None] = []
 
     def typed(self) -> dict[str, Typed]:
@@ -289,10 +310,32 @@ class Method:
                 [self.name, [[name, Checksums(self.table).of(one)] for name, one in arguments]]
             )
 
-    def _with_keywords(self, machine: object, *values: object) -> Any:
+    def report_changes(
+        self, values: Mapping[str, Any], arriving: Mapping[str, Any], is_refused: bool
+    ) -> None:
+        """Log, once for each, the arguments that format 1 changes; or raise `VersionError`."""
+        checksums = Checksums(self.table)
+        for name, value in values.items():
+            if checksums.of(value) == checksums.of(arriving[name]):
+                continue
+            text = f"{self.label}.{name} is not kept exactly until all members run this release"
+            if is_refused:
+                raise VersionError(text)
+            if name not in self._reported:
+                self._reported.add(name)
+                _log.warning(
+                    "%s of raft-http: it may lose a time zone, a secret, or which fields of a model"
+                    " were set. Upgrade all members",
+                    text,
+                )
+
+    def _by_position(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        return partial(self._with_keywords, function) if self._keywords else function
+
+    def _with_keywords(self, function: Callable[..., Any], machine: object, *values: object) -> Any:
         first = len(self._positional)
         keywords = dict(zip(self._keywords, values[first:], strict=True))
-        return self.function(machine, *values[:first], **keywords)
+        return function(machine, *values[:first], **keywords)
 
     def _raise_for(
         self, args: Sequence[Any], kwargs: Mapping[str, Any], error: Exception

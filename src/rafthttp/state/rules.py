@@ -6,7 +6,6 @@ of its entries what the old one does not know, and refuses calls that need it.
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final
@@ -22,8 +21,6 @@ from rafthttp.state.values.admission import Admission
 from rafthttp.state.values.binding import Binding
 from rafthttp.state.values.checksums import Checksums, newest_items
 from rafthttp.state.values.table import NotActiveError
-
-_log = logging.getLogger("rafthttp.node")
 
 _UNTIL: Final = (
     "Nothing was done. It can be used soon after the last member was started with this release"
@@ -158,7 +155,6 @@ class OldRules(Rules):
             self.why_unfit += self._hint()
         self._active = active
         self._has_grown = self.program != active
-        self._warned: set[str] = set()
 
     def _hint(self) -> str:
         definition = self.machine._definition
@@ -186,29 +182,16 @@ class OldRules(Rules):
             if self._has_grown:
                 shape = self.program.commands[method.name]
                 data = ENCODER.encode(reduced(decode_plain(data), shape, active, method.label))
-        except UnknownPartError as error:
-            raise _new(str(error)) from None
+        except UnknownPartError as part:
+            raise _new(str(part)) from None
         except Exception as error:
             raise VersionError(
                 f"{method.label} has an argument that an earlier release of raft-http cannot store"
                 f" ({describe_error(error)}), and not all members are upgraded yet. {_UNTIL}"
             ) from error
-        for name, value in () if is_plain else values.items():
-            if Checksums(self.table).of(value) != Checksums(self.table).of(arriving[name]):
-                self._report_change(f"{method.label}.{name}", is_exact)
+        if not is_plain:
+            method.report_changes(values, arriving, is_exact)
         return method.head + data
-
-    def _report_change(self, place: str, is_exact: bool) -> None:
-        text = f"{place} is not kept exactly until all members run this release of raft-http"
-        if is_exact:
-            raise VersionError(text)
-        if place not in self._warned:
-            self._warned.add(place)
-            _log.warning(
-                "%s: it may lose a time zone, a secret, or which fields of a model were set."
-                " Upgrade the other members",
-                text,
-            )
 
     def newest_items(self) -> bytes:
         """Encode the last items of each field (`Rules.newest_items`)."""

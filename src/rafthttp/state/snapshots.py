@@ -94,7 +94,7 @@ def _capture(number: int, rules: Rules) -> _Captured:
         try:
             captured = writer.capture(values[name], definition.fields[name].default)
             pieces += zip(itertools.repeat(name), captured)
-        except RefusedError as error:
+        except Exception as error:
             raise _field_error(definition, name, error) from error
     reader = partial(FieldReader, rules.table, writer.referred)
     return _Captured(number, pieces, lambda: partial(_encode, definition, reader()))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any, BinaryIO, Final, Generic, TypeVar
 
@@ -51,7 +52,7 @@ class TypedFSM(FSM, Generic[_S]):
         digest: of what this program knows, to compare it with that of other members.
         rules: by which entries are applied now.
         history: the last commands.
-        changed_index: the last log index at which the application's state may have changed.
+        changed_index: the last log index at which a command may have changed a state.
         snapshot_index: the last command in the last snapshot that was taken or restored.
         needs_format_1: whether a restart would read a snapshot or commands in format 1.
         inspector: checks each command and query, in tests.
@@ -122,11 +123,11 @@ class TypedFSM(FSM, Generic[_S]):
 
     def check_readable(self, data: bytes) -> None:
         """Raise `TypeError` for bytes that would stop every replica if they were committed."""
-        try:
-            self._read_entry(Log(0, 0, LogType.COMMAND, data))
-        except ReplicaFailedError as error:
-            name = self.application._definition.name
-            raise TypeError(f"these bytes are no command of {name}: use node.call") from error
+        with suppress(ReplicaFailedError):
+            if not isinstance(self._read_entry(Log(0, 0, LogType.COMMAND, data)), str):
+                return
+        name = self.application._definition.name
+        raise TypeError(f"these bytes are no command of {name}: use node.call")
 
     def table_of(self, method: Method) -> Table:
         """Return the table with which the calls and answers of a method are written."""
@@ -206,7 +207,7 @@ class TypedFSM(FSM, Generic[_S]):
         if isinstance(read, str):
             return encode_text(read)
         rules, method, values, is_old = read
-        function = partial(method.with_values, rules.machine)
+        function = partial(method.with_old_values if is_old else method.with_values, rules.machine)
         return self._run(log, rules, method, function, values, is_old)
 
     def _read_entry(self, log: Log) -> tuple[Rules, Method, tuple[Any, ...], bool] | str:
@@ -287,8 +288,9 @@ class TypedFSM(FSM, Generic[_S]):
             data = b""
             if method.name == COMPARE:
                 history.cover(checksum_of(self.rules, values[0]))
-            elif self.cluster.schemas is not self.rules.active:
+            else:
                 self.changed_index = log.index
+            if self.cluster.schemas is not self.rules.active:
                 self._adopt_rules(was_format_1=self.rules.is_format_1)
         self._time_ns = time_ns = log.appended_at_ns or 0
         if time_ns >= history.next_sample_ns:

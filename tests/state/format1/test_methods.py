@@ -221,9 +221,8 @@ def test_what_was_never_stable_in_a_schema_matches_anything():
 
     old = Members(program(Order), format_number=1).first
     assert old.restarted(program(Order)).fsm.rules.refusal is None
-    one, other = (
-        create_model("Order", pay=(kind, ...)) for kind in (Union[Card, Cash], Cash | Card)
-    )  # noqa: UP007
+    spellings = (Union[Card, Cash], Cash | Card)  # noqa: UP007
+    one, other = (create_model("Order", pay=(kind, ...)) for kind in spellings)
     old = Members(program(one), format_number=1).first
     assert old.restarted(program(other)).fsm.rules.refusal is None
 

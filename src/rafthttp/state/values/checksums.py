@@ -14,7 +14,7 @@ from typing import Any, Final
 from zlib import crc32
 
 from rafthttp.state.values.library import Box, keys_and_items
-from rafthttp.state.values.packing import DEPTH_MAX, SCALARS, RefusedError, pack
+from rafthttp.state.values.packing import DEPTH_MAX, SCALARS, pack
 from rafthttp.state.values.reader import load
 from rafthttp.state.values.records import ABSENT, GIVEN
 from rafthttp.state.values.table import Table
@@ -59,7 +59,9 @@ def opened(table: Table, value: Any) -> tuple[Any, Collection[Any] | None, Colle
             return [row.name, row.settings(value)], *keys_and_items(value)
         parts = list(row.parts(value))
         leave_out_new_items(table, value, parts)
-    except RefusedError:  # a snapshot reports it, unless it is a field that is filled again
+    except MemoryError:
+        raise
+    except Exception:  # noqa: BLE001 - a snapshot reports it, unless the field is filled again
         return ("?", *keys_and_items(value)) if isinstance(value, dict) else ("?", None, ())
     return row.name, None, parts
 

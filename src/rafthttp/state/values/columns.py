@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from functools import partial
 from itertools import chain, compress, islice, repeat
-from operator import is_
+from operator import is_, itemgetter
 from sys import getrefcount
 from typing import Any, Final
 
@@ -178,9 +178,8 @@ def _add_columns(columns: dict[str, list[Any]], slot: Any, items: list[Any]) -> 
     names = list(dicts[0])
     if list(chain.from_iterable(dicts)) != names * len(items):
         return False
-    flat = list(chain.from_iterable(map(dict.values, dicts)))
-    for at, name in enumerate(names):
-        columns[name] = flat[at :: len(names)]
+    for name in names:
+        columns[name] = list(map(itemgetter(name), dicts))
     return True
 
 

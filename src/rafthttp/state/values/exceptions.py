@@ -22,6 +22,15 @@ _NEVER_RAISED: Final = (RaftError, StopIteration, StopAsyncIteration)
 _MODULE_DICT: Final[GetSetDescriptorType] = vars(ModuleType)["__dict__"]
 _CLASS_DICT: Final[GetSetDescriptorType] = vars(type)["__dict__"]
 _ERROR_DICT: Final[GetSetDescriptorType] = vars(BaseException)["__dict__"]
+_ERROR_ARGS: Final[GetSetDescriptorType] = vars(BaseException)["args"]
+
+_NATIVE_ATTRIBUTES: Final[dict[type, tuple[str, ...]]] = {
+    OSError: ("filename", "filename2"),
+    ImportError: ("name", "path"),
+    AttributeError: ("name",),
+    NameError: ("name",),
+}
+"""What built-in exceptions keep neither in their arguments nor in `__dict__`."""
 
 _VALIDATION_ERROR: Final = "pydantic_core._pydantic_core:ValidationError"
 """It is written in Rust, and has neither arguments nor attributes."""
@@ -36,8 +45,11 @@ def take_apart(error: Exception) -> tuple[str, Sequence[Any], dict[str, Any]]:
         return name, _validation_parts(error), attributes
     for key, slot in _slots(kind).items():
         with suppress(AttributeError):
-            if (value := slot.__get__(error)) is not None or not issubclass(kind, OSError):
+            value = slot.__get__(error)
+            if value is not None or slot.__objclass__ not in _NATIVE_ATTRIBUTES:
                 attributes[key] = value
+    if isinstance(error, ExceptionGroup):  # the `args` of a subclass may be anything
+        return name, (error.message, error.exceptions), attributes
     return name, error.args, attributes
 
 
@@ -69,16 +81,14 @@ def fill(error: Exception, attributes: dict[str, Any]) -> None:
 
 
 def _slots(kind: type) -> dict[str, Any]:
-    return {
+    slots = {
         key: slot
         for base in kind.__mro__
         for key, slot in _CLASS_DICT.__get__(base).items()
         if type(slot) is MemberDescriptorType
-        and (
-            "__slots__" in _CLASS_DICT.__get__(base)
-            or (base is OSError and key.startswith("filename"))
-        )
+        and ("__slots__" in _CLASS_DICT.__get__(base) or key in _NATIVE_ATTRIBUTES.get(base, ()))
     }
+    return {**slots, "args": _ERROR_ARGS} if issubclass(kind, ExceptionGroup) else slots
 
 
 def _loaded_class(name: str) -> type[Exception] | None:
@@ -105,8 +115,10 @@ def _validation_error(kind: Any, title: str, lines: list[dict[str, Any]]) -> Exc
     custom = sys.modules["pydantic_core"].PydanticCustomError
     for line in lines:
         try:
-            kind.from_exception_data(title, [line])
+            text = kind.from_exception_data(title, [line]).errors()[0]["msg"]
         except (KeyError, TypeError):  # the application has made this type of error itself
+            text = None
+        if text != line["msg"]:
             line["type"] = custom(line["type"], line["msg"], line.get("ctx"))
     error: Exception = kind.from_exception_data(title, lines)
     return error

@@ -69,6 +69,7 @@ class Check:
         self.has_converted = False
         self.losses: list[str] = []
         self.in_object = False
+        self.in_converted = False
         self.seen: dict[tuple[int, int], tuple[Any, Any]] = {}
 
 
@@ -123,7 +124,11 @@ class Kind:
         if not self.accepts(converted):
             raise MisfitError(text)
         check.has_converted = True
-        return self.inside(converted, check)
+        in_converted, check.in_converted = check.in_converted, True
+        try:
+            return self.inside(converted, check)
+        finally:
+            check.in_converted = in_converted
 
 
 def _spelled(annotation: Any) -> str:

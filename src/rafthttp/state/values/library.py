@@ -123,6 +123,12 @@ def _zone_key(zone: Any) -> Sequence[Any]:
     return (zone.key,)
 
 
+def _view_parts(view: memoryview) -> Sequence[Any]:
+    if view.format != "B" or view.ndim != 1:
+        raise RefusedError("a memoryview of anything but bytes cannot be kept: use bytes or a list")
+    return (bytes(view),)
+
+
 def _text(value: Any) -> Sequence[Any]:
     return (str(value),)
 
@@ -188,7 +194,7 @@ _ROWS: Final[dict[type, Row]] = {
     timedelta: Value(".timedelta", lambda one: one.__reduce__()[1], timedelta),
     timezone: Value(".timezone", lambda one: one.__getinitargs__(), timezone),
     complex: Value(".complex", lambda one: (one.real, one.imag), complex),
-    memoryview: Value(".memoryview", lambda one: (bytes(one),), memoryview, False),
+    memoryview: Value(".memoryview", _view_parts, memoryview, False),
     msgspec.UnsetType: Value(".UNSET", lambda _: (), lambda: msgspec.UNSET),
     msgspec.Raw: Value(".Raw", lambda one: (bytes(one),), msgspec.Raw),
     msgspec.msgpack.Ext: Value(

@@ -308,7 +308,13 @@ class ClassKind(Kind):
                     f" {kind.__name__}: name its class in the annotation"
                 )
             check.losses.append(_loss(type(value), kind, lost))
-        if not self._conform(attributes, check) and kind is type(value):
+        # msgspec leaves a default in the class, where the next release may change it.
+        lacks_defaults = check.in_converted and ABSENT in attributes
+        if lacks_defaults:
+            attributes = {
+                one: getattr(value, one) for one in record.order if hasattr(value, one)
+            } | attributes
+        if not self._conform(attributes, check) and kind is type(value) and not lacks_defaults:
             return value
         check.has_converted = True
         attributes.pop(ABSENT, None)

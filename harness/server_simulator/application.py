@@ -9,6 +9,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Final, TypeVar
 
 from harness.invariants import InvariantError
+from harness.portraits import difference, portrait
 from harness.server_simulator.disk import Disk
 from harness.server_simulator.fault_injector import FaultInjector
 from harness.server_simulator.loop import VirtualLoop
@@ -136,7 +137,7 @@ class Hosts:
 
         await self.until(have_applied, "all servers have applied the same entries")
         states = [host.node.state for host in self.all if host.node]
-        fields: list[object] = [state.__dict__ for state in states]
-        if any(one != fields[0] for one in fields):
-            raise InvariantError(f"states: they differ: {fields}")
+        for state in states[1:]:
+            if text := difference(portrait(vars(state)), portrait(vars(states[0]))):
+                raise InvariantError(f"states: they differ {text}")
         return states[0]

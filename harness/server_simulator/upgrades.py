@@ -2,7 +2,8 @@
 
 The servers get the new release in a random order, and some go back to the old one. Meanwhile all
 of them book seats, crash and take snapshots. In the end every copy must have each acknowledged
-booking once, as its caller was told, and none that was refused.
+booking once, as its caller was told, and none that was refused. Values are compared exactly: with
+their classes, zones, hidden attributes, and the objects that they share.
 """
 
 from __future__ import annotations
@@ -10,11 +11,17 @@ from __future__ import annotations
 import asyncio
 import itertools
 import random
-from collections import Counter
+from collections import Counter, deque
 from dataclasses import dataclass
+from datetime import datetime
+from decimal import Decimal
 from typing import Final
+from zoneinfo import ZoneInfo
+
+import pydantic
 
 from harness.invariants import InvariantError
+from harness.portraits import difference, portrait
 from harness.server_simulator.application import Host, Hosts
 from harness.server_simulator.loop import VirtualLoop
 from harness.server_simulator.runs import simulated
@@ -23,6 +30,22 @@ from rafthttp import Node, Outcome, RaftError, StateMachine, command
 
 _FAULTS: Final = Faults(crash_rate=0.5, snapshot_rate=3, transfer_rate=0.5, partition_rate=0.3)
 
+_RECENT_MAX: Final = 5
+
+
+class Card(pydantic.BaseModel):
+    """A payment by card."""
+
+    number: pydantic.SecretStr
+    holder: str = ""
+
+
+@dataclass
+class Cash:
+    """A payment in cash."""
+
+    amount: Decimal
+
 
 @dataclass
 class OldBooking:
@@ -30,17 +53,23 @@ class OldBooking:
 
     seat: int
     price: int
+    payment: Card | Cash
+    at: datetime
 
 
 class OldSeats(StateMachine):
     """The old release."""
 
     bookings: list[OldBooking]
+    by_seat: dict[int, OldBooking]
+    recent: deque[OldBooking] = deque(maxlen=_RECENT_MAX)  # noqa: RUF012 - each copy gets its own
 
     @command
-    def book(self, seat: int) -> int:
+    def book(self, seat: int, payment: Card | Cash, at: datetime) -> int:
         """Book a seat, and return its price."""
-        self.bookings.append(OldBooking(seat, 10))
+        self.bookings.append(OldBooking(seat, 10, payment, at))
+        self.by_seat[seat] = self.bookings[-1]
+        self.recent.append(self.bookings[-1])
         return 10
 
 
@@ -50,6 +79,8 @@ class Booking:
 
     seat: int
     price: int
+    payment: Cash | Card
+    at: datetime
     note: str = ""
 
 
@@ -58,19 +89,25 @@ class NewSeats(StateMachine):
 
     version = 2
     bookings: list[Booking]
+    by_seat: dict[int, Booking]
+    recent: deque[Booking] = deque(maxlen=_RECENT_MAX)  # noqa: RUF012 - each copy gets its own
     gifts: int
 
     @command
-    def book(self, seat: int, note: str = "") -> int:
+    def book(self, seat: int, payment: Cash | Card, at: datetime, note: str = "") -> int:
         """Book a seat, and return its price."""
         price = 12 if self.entry.version >= 2 else 10
-        self.bookings.append(Booking(seat, price, note))
+        self.bookings.append(Booking(seat, price, payment, at, note))
+        self.by_seat[seat] = self.bookings[-1]
+        self.recent.append(self.bookings[-1])
         return price
 
     @command
-    def give(self, seat: int) -> int:
+    def give(self, seat: int, at: datetime) -> int:
         """Book a seat for free."""
-        self.bookings.append(Booking(seat, 0))
+        self.bookings.append(Booking(seat, 0, Cash(Decimal("0.00")), at))
+        self.by_seat[seat] = self.bookings[-1]
+        self.recent.append(self.bookings[-1])
         self.gifts += 1
         return 0
 
@@ -101,12 +138,18 @@ class _Run:
             await asyncio.sleep(self._rng.uniform(0.01, 0.1))
 
     async def _book(self, node: Node, seat: int) -> Booking:
+        at = datetime(2024, 10, 27, 2, seat % 60, fold=seat % 2, tzinfo=ZoneInfo("Europe/Berlin"))
+        card = Card(number=pydantic.SecretStr(str(seat)))
+        payment = card if seat % 3 else Cash(Decimal("12.50"))
         if isinstance(node.state, OldSeats):
-            return Booking(seat, await node.call(OldSeats.book, seat))
+            return Booking(seat, await node.call(OldSeats.book, seat, payment, at), payment, at)
         if self._rng.random() < 0.2:
-            return Booking(seat, await node.call(NewSeats.give, seat))
+            return Booking(
+                seat, await node.call(NewSeats.give, seat, at), Cash(Decimal("0.00")), at
+            )
         note = self._rng.choice(("", "", "window"))
-        return Booking(seat, await node.call(NewSeats.book, seat, note), note)
+        price = await node.call(NewSeats.book, seat, payment, at, note)
+        return Booking(seat, price, payment, at, note)
 
     async def _change_release(self, host: Host) -> None:
         """Stop or kill a server, and start it with the other release."""
@@ -145,8 +188,14 @@ class _Run:
         booked = {booking.seat: booking for booking in state.bookings}
         if len(booked) < len(state.bookings):
             raise InvariantError("bookings: a command was applied twice")
-        if lost := [one for one in acknowledged if booked.get(one.seat) != one]:
-            raise InvariantError(f"bookings: acknowledged, but lost or changed: {lost}")
+        for one in acknowledged:
+            if text := difference(portrait(booked.get(one.seat)), portrait(one)):
+                raise InvariantError(f"bookings: {one} was acknowledged, but is changed {text}")
+        shared = [state.bookings, booked, deque(state.bookings, _RECENT_MAX)]
+        if text := difference(
+            portrait([state.bookings, state.by_seat, state.recent]), portrait(shared)
+        ):
+            raise InvariantError(f"bookings: the fields do not share them: {text}")
         if applied := self._refused & set(booked):
             raise InvariantError(f"bookings: refused, but applied: {applied}")
 

@@ -6,7 +6,8 @@ from harness.invariants import InvariantError
 from harness.server_simulator.locks import simulate_locks
 from harness.server_simulator.upgrades import simulate_upgrade
 from rafthttp.state import leases
-from rafthttp.state.active_rules import ActiveRules
+from rafthttp.state.rules import ExactRules
+from rafthttp.state.values.writer import Writer
 
 pytestmark = pytest.mark.slow
 
@@ -31,12 +32,21 @@ def test_a_holder_that_relies_on_its_lock_for_too_long_is_found(
         simulate_locks(0)
 
 
+def test_a_snapshot_that_splits_a_shared_object_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    def number_again(writer: Writer, _: object) -> None:
+        writer.count += 1
+
+    monkeypatch.setattr(Writer, "number", number_again)
+    with pytest.raises(InvariantError, match=r"they differ|do not share"):
+        simulate_upgrade(0)
+
+
 def test_a_call_that_old_servers_do_not_understand_is_found(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    def unchanged(*arguments: object) -> object:
-        return arguments[-1]
+    def unchanged(rules, method, args, kwargs, _):
+        return method.encode(args, kwargs, rules.table)
 
-    monkeypatch.setattr(ActiveRules, "reduce_call", unchanged)
+    monkeypatch.setattr(ExactRules, "encode", unchanged)
     with pytest.raises(InvariantError):
         simulate_upgrade(0)

@@ -294,6 +294,11 @@ class Store(StateMachine):
         return one
 
     @command
+    def repeat(self) -> None:
+        """Put the last value into one more place. Only so do two places have the same tuple."""
+        self.items.append(self.last)
+
+    @command
     def change_all(self) -> None:
         """Change each object that can change, in place."""
         for one, number in zip(objects_in(list(vars(self).values())), itertools.count(10**6)):

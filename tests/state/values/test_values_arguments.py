@@ -4,6 +4,7 @@ import enum
 import io
 import ipaddress
 import re
+import warnings
 from array import array
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Mapping, Sequence
@@ -73,6 +74,10 @@ def sample(name):
 
 def short(value):
     return re.sub(r" at 0x\w+", "", ascii(value))[:40]
+
+
+class Wallet(pydantic.BaseModel, extra="allow"):
+    __pydantic_extra__: dict[str, app.Card]
 
 
 KEPT = [
@@ -153,6 +158,12 @@ KEPT = [
     validated(pydantic.UUID4, "12345678-1234-4234-8234-123456789012"),
     validated(pydantic.Json[list[int]], "[1]"),
     (LOWER, "ABC"),
+    (Annotated[int | str, Field(union_mode="left_to_right")], "a"),
+    (Annotated[app.Card | app.Cash, Field(discriminator="kind")], app.Cash()),
+    (tuple[pydantic.PositiveInt, app.Rank], (app.Rank.HIGH, app.Rank.LOW)),
+    (tuple[Annotated[int, msgspec.Meta(ge=1)], app.Rank], (app.Rank.HIGH, app.Rank.LOW)),
+    (tuple[LOWER | Annotated[str, Field(min_length=4)], app.Tone], (app.Tone.SOFT, app.Tone.SOFT)),
+    (Wallet, Wallet(first=app.Card())),
 ]
 
 
@@ -175,6 +186,7 @@ LIMITS = [
     (Annotated[list[app.Card], msgspec.Meta(min_length=1)], [app.Card()], [], "length >= 1"),
     (Annotated[list[app.Card], Field(min_length=1)], [app.Card()], [], "at least 1"),
     (Annotated[deque[int], Field(max_length=1)], deque([1]), deque([1, 2]), "at most 1"),
+    (Annotated[deque[int], msgspec.Meta(min_length=1)], deque([1]), deque(), "length >= 1"),
     (Annotated[Decimal, Field(decimal_places=1)], Decimal("1.5"), Decimal("1.55"), "1 decimal"),
     (Annotated[datetime, msgspec.Meta(tz=True)], PAST, NAIVE, "timezone"),
     (pydantic.FutureDatetime, FUTURE, PAST, "in the future"),
@@ -194,6 +206,12 @@ def test_the_caller_checks_a_limit(annotation, good, bad, text):
 def test_the_caller_checks_a_limit_in_a_dataclass():
     line = make_dataclass("Line", [("count", pydantic.PositiveInt)])
     assert_refused(line, line(0), r"greater than 0 - at `\$.value.count`")
+
+
+def test_a_whole_number_in_a_float_of_a_dataclass_is_checked_as_a_float():
+    line = make_dataclass("Line", [("price", Annotated[float, msgspec.Meta(ge=0.5)])])
+    assert_arrives(line, line(5), line(5))
+    assert_refused(line, line(0), ">= 0.5")
 
 
 def test_a_limit_is_checked_again_after_a_call_with_the_same_types():
@@ -297,6 +315,7 @@ class Size(enum.Enum):
     [
         (app.Card, Premium(points=3), app.Card(), "a Premium arrives as a Card, without points"),
         (Line, Printable(ID), Line(ID), "a Printable arrives as a Line"),
+        (int, app.Rank.HIGH, 1, "a Rank arrives as a int"),
         (list[int], Names([1]), [1], "a Names arrives as a list"),
         (Any, [Line(ID)], [{"id": str(ID), "price": 0.0}], "a Line arrives as a dict"),
         (Any, {"a": app.Card()}, {"a": {"kind": "card"}}, "a Card arrives as a dict"),
@@ -347,6 +366,7 @@ def with_attribute(value, name):
     ("annotation", "value", "text"),
     [
         (int, "1", r"Expected `int`, got `str` - at `\$.value`"),
+        (pydantic.SecretStr, "word", "Expected `SecretStr`, got `str`"),
         (Literal[1], True, "Expected"),
         (Line, Line("x"), r"Invalid UUID - at `\$.value.id`"),
         (Line, Discounted(ID), "a Discounted would lose percent as a Line"),
@@ -370,6 +390,30 @@ def with_attribute(value, name):
 )
 def test_the_caller_refuses_by_name_what_cannot_be_kept(annotation, value, text):
     assert_refused(annotation, value, text)
+
+
+def test_a_card_number_keeps_its_attributes():
+    model = pydantic.create_model("Payment", number=(pydantic.PaymentCardNumber, ...))
+    with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+        payment = model(number="4242424242424242")
+    machine = machine_for(model)
+    members = Members(machine)
+    for found in (members.call(machine.keep, payment), *members.first.restarted().state.kept):
+        assert_same(found, payment)
+        assert vars(found.number) == vars(payment.number)
+
+
+def test_text_of_a_subclass_in_a_model_is_kept_unless_it_has_attributes():
+    class Code(str):
+        __slots__ = ("country",)
+
+    class Address(pydantic.BaseModel, arbitrary_types_allowed=True):
+        code: Code
+
+    address = Address(code=Code("a"))
+    assert_arrives(Address, address, address)
+    address.code.country = "b"
+    assert_refused(Address, address, "attributes of a Code")
 
 
 def test_a_time_zone_from_a_file_is_refused():

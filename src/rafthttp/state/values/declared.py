@@ -96,6 +96,14 @@ def fields_of(kind: Any) -> dict[str, Declared]:
     }
 
 
+def extra_annotation(kind: Any) -> Any:
+    """Return the annotation of a model's extra fields, or `Any` if it has none."""
+    if is_model(kind) and kind.model_config.get("extra") == "allow":
+        with suppress(NameError):
+            return get_type_hints(kind, include_extras=True).get("__pydantic_extra__", Any)
+    return Any
+
+
 def _model_fields(kind: Any) -> dict[str, Declared]:
     if not kind.__pydantic_complete__:  # it was defined before a class that it names
         kind.model_rebuild(raise_errors=False)

@@ -9,6 +9,7 @@ shapes of the type's parameters. A class of the application is `["class", stored
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, time
@@ -119,6 +120,8 @@ class Kind:
             raise MisfitError(text) from None
         try:
             converted = decoder.decode(ENCODER.encode(value))
+        except AttributeError as error:  # format 1 takes each class that it lacks for a model
+            raise MisfitError(text) from error
         except Exception as error:
             raise MisfitError(limits.describe_failure(error)) from error
         if not self.accepts(converted):
@@ -133,6 +136,15 @@ class Kind:
 
 def _spelled(annotation: Any) -> str:
     return annotation.__name__ if isinstance(annotation, type) else str(annotation)
+
+
+def loss(kind: type, instead: type, lost: Sequence[str] = ()) -> str:
+    """Return the warning for an object that arrives with another class, or without attributes."""
+    without = f", without {', '.join(lost)}" if lost else ""
+    return (
+        f"a {kind.__qualname__} arrives as a {instead.__name__}{without}, because no annotation"
+        f" of a field or command names {kind.__qualname__}. Name it there to keep it"
+    )
 
 
 def with_known_zone(value: Any) -> Any:
@@ -165,7 +177,10 @@ class LeafKind(Kind):
             return value
         if self.accepts(value) and check.table.has(kind):
             return with_known_zone(value) if check.is_deep else value
-        return self.convert(value, check)
+        converted = self.convert(value, check)
+        if self.accepts(value):
+            check.losses.append(loss(kind, type(converted)))
+        return converted
 
 
 class LiteralKind(Kind):
@@ -282,18 +297,22 @@ class LimitedKind(Kind):
         # The limits are given the value's class alone. With the whole annotation, the validators of
         # the models in it would run a second time.
         kind = self._rule or _without_application(value)
+        if kind is int and not self.accepts(value):  # in an object, it may stand for a float
+            kind = float
         if kind not in self._checks:
             self._checks[kind] = limits.checks_of(kind, self._marks)
         for function in self._checks[kind]:
             try:
-                function(value)
+                function(list(value) if kind is list else value)
             except Exception as error:
                 raise MisfitError(limits.describe_failure(error)) from error
         return value
 
 
 def _without_application(value: Any) -> Any:
+    if isinstance(value, deque):  # msgspec and an older pydantic have no limits for it
+        return list
     for kind in (list, tuple, dict):
         if isinstance(value, kind):
             return kind
-    return type(value) if library.name_of(type(value)) else Any
+    return next((base for base in type(value).__mro__ if library.name_of(base)), Any)

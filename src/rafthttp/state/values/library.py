@@ -170,6 +170,15 @@ def _secret(name: str, kind: Any) -> Row:
     return Value(name, lambda one: (one.get_secret_value(),), kind, name != ".Secret")
 
 
+def _card_number(name: str, kind: Any) -> Row:
+    def build(text: str) -> Any:
+        made = str.__new__(kind, text)  # its constructor validates, and warns that it is deprecated
+        made.bin, made.last4, made.brand = text[:6], text[-4:], kind.validate_brand(text)
+        return made
+
+    return Value(name, _text, build)
+
+
 def _sorted_dict(name: str, kind: Any) -> Row:
     def settings(container: Any) -> Sequence[Any]:
         if container.key is not None:
@@ -235,6 +244,7 @@ _OTHERS: Final[dict[str, tuple[str, Callable[[str, Any], Row]]]] = {
         lambda name, kind: Value(name, lambda one: (one.name, one.email), kind),
     ),
     **dict.fromkeys(("Secret", "SecretStr", "SecretBytes"), ("pydantic.types", _secret)),
+    "PaymentCardNumber": ("pydantic.types", _card_number),
     "ByteSize": ("pydantic.types", lambda name, kind: Value(name, lambda one: (int(one),), kind)),
 }
 """By the name of the class: its module, and what makes its row."""

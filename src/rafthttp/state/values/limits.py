@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import sys
 from collections.abc import Callable, Iterable, Sequence
 from datetime import date, datetime
@@ -47,8 +48,16 @@ def limits_in(marks: Iterable[Any]) -> list[Any]:
             or any(base.__name__ in _LIMITS for base in bases)
             or type_of_rule(mark if isinstance(mark, type) else type(mark)) is not None
         ):
-            found.append(mark)
+            found.append(_without_union_mode(mark))
     return found
+
+
+def _without_union_mode(mark: Any) -> Any:
+    """Return a mark for one alternative of a union, to which pydantic cannot apply a mode."""
+    if hasattr(mark, "union_mode"):
+        mark = copy.copy(mark)
+        del mark.union_mode
+    return mark
 
 
 def _is_of_pydantic(kind: type) -> bool:

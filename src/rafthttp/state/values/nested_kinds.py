@@ -17,10 +17,11 @@ from rafthttp.state.values.kinds import (
     MisfitError,
     Names,
     Shape,
+    loss,
     with_known_zone,
 )
 from rafthttp.state.values.packing import SCALARS
-from rafthttp.state.values.records import ABSENT, GIVEN
+from rafthttp.state.values.records import ABSENT, GIVEN, slot_names
 from rafthttp.state.values.table import Table, is_set, set_error
 
 
@@ -61,16 +62,8 @@ class AnyKind(Kind):
         except Exception:  # noqa: BLE001 - the writer refuses the value by its name
             return value
         check.has_converted = True
-        check.losses.append(_loss(kind, type(plain)))
+        check.losses.append(loss(kind, type(plain)))
         return plain
-
-
-def _loss(kind: type, instead: type, lost: Sequence[str] = ()) -> str:
-    without = f", without {', '.join(lost)}" if lost else ""
-    return (
-        f"a {kind.__qualname__} arrives as a {instead.__name__}{without}, because no annotation"
-        f" of a field or command names {kind.__qualname__}. Name it there to keep it"
-    )
 
 
 class _ContainerKind(Kind):
@@ -144,7 +137,7 @@ class ListKind(_ContainerKind):
 def _in_place_of(value: Any, made: Any, check: Check) -> Any:
     check.has_converted = True
     if type(made) is not type(value):
-        check.losses.append(_loss(type(value), type(made)))
+        check.losses.append(loss(type(value), type(made)))
     return made
 
 
@@ -297,7 +290,7 @@ class ClassKind(Kind):
             lost = [
                 name for name in attributes if name.isidentifier() and name not in record.fields
             ]
-            lost += [name for name in _slot_names(type(value)) if name not in _slot_names(kind)]
+            lost += [name for name in slot_names(type(value)) if name not in slot_names(kind)]
             attributes = {name: one for name, one in attributes.items() if name not in lost}
             if GIVEN in attributes:
                 attributes[GIVEN] = [name for name in attributes[GIVEN] if name not in lost]
@@ -307,7 +300,7 @@ class ClassKind(Kind):
                     f"a {type(value).__qualname__} would lose {', '.join(lost)} as a"
                     f" {kind.__name__}: name its class in the annotation"
                 )
-            check.losses.append(_loss(type(value), kind, lost))
+            check.losses.append(loss(type(value), kind, lost))
         # msgspec leaves a default in the class, where the next release may change it.
         lacks_defaults = check.in_converted and ABSENT in attributes
         if lacks_defaults:
@@ -331,8 +324,3 @@ class ClassKind(Kind):
                 if not kind.accepts(values[name]):
                     kinds[name] = self.anything
         return conform_fields(kinds, values, check)
-
-
-def _slot_names(kind: type) -> list[str]:
-    names = [name for base in kind.__mro__ for name in vars(base).get("__slots__", ())]
-    return [name for name in names if not name.startswith("__")]

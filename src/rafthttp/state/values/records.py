@@ -44,6 +44,12 @@ def has_only_attributes(kind: type) -> bool:
     )
 
 
+def slot_names(kind: type) -> list[str]:
+    """Return the slots that a class and its bases declare, without those of Python itself."""
+    names = [name for base in kind.__mro__ for name in vars(base).get("__slots__", ())]
+    return [name for name in names if not name.startswith("__")]
+
+
 class Record:
     """Where the objects of one class keep their attributes.
 

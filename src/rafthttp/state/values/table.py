@@ -10,7 +10,7 @@ from typing import Any, TypeAlias
 from rafthttp.state.values import library
 from rafthttp.state.values.library import Row, Value
 from rafthttp.state.values.packing import SCALARS, RefusedError, UnnamedClassError
-from rafthttp.state.values.records import Record
+from rafthttp.state.values.records import Record, slot_names
 
 Layout: TypeAlias = Record | Value
 """How the objects of an application's class are taken apart and made again."""
@@ -181,9 +181,10 @@ def scalar_layout(kind: type) -> Value | None:
     base: Any = next((base for base in bases if issubclass(kind, base)), None)
     if base is None:
         return None
+    slots = slot_names(kind)
 
     def parts(value: Any) -> Sequence[Any]:
-        _check_no_attributes(value)
+        _check_no_attributes(value, slots)
         return (bases[base](value),)
 
     return Value("", parts, partial(_new_scalar, base, kind))
@@ -195,6 +196,6 @@ def _new_scalar(base: Any, kind: type, value: Any) -> Any:
     return base.__new__(kind, value)
 
 
-def _check_no_attributes(value: Any) -> None:
-    if getattr(value, "__dict__", None):
+def _check_no_attributes(value: Any, slots: Sequence[str] = ()) -> None:
+    if getattr(value, "__dict__", None) or any(hasattr(value, name) for name in slots):
         raise RefusedError(f"the attributes of a {type(value).__name__} cannot be kept")

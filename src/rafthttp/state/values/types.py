@@ -12,7 +12,14 @@ from types import NoneType, SimpleNamespace, UnionType
 from typing import Annotated, Any, Final, Literal, TypeVar, Union, get_args, get_origin
 
 from rafthttp.state.values import library, limits
-from rafthttp.state.values.declared import NO_DEFAULT, Form, fields_of, form_of, is_validated
+from rafthttp.state.values.declared import (
+    NO_DEFAULT,
+    Form,
+    extra_annotation,
+    fields_of,
+    form_of,
+    is_validated,
+)
 from rafthttp.state.values.kinds import ITEMS, Kind, LeafKind, LimitedKind, LiteralKind, UnionKind
 from rafthttp.state.values.nested_kinds import AnyKind, ClassKind, ListKind, MapKind, TupleKind
 from rafthttp.state.values.packing import RefusedError, UnnamedClassError
@@ -247,6 +254,7 @@ class Types:
                 known.kind.fields[name] = self.anything  # it may never get a value
             if one.default is not NO_DEFAULT:
                 known.defaults[name] = one.default
+        self._kind(extra_annotation(origin), place)
         generic = getattr(origin, "__pydantic_generic_metadata__", {}).get("origin")
         if generic is not None:  # `Page(items=…)` is no instance of `Page[Item]`
             self._kind(generic, place)

@@ -219,7 +219,7 @@ class Cluster(ABC):
         ended = threading.Event()
 
         def write() -> None:
-            while not ended.wait(0.02):  # leaves the processor to a member that starts
+            while not ended.wait(0.05):  # leaves the processor to a member that starts
                 self.write()
 
         def more_writes() -> None:

@@ -180,11 +180,16 @@ def test_the_application_gains_fields_and_a_command_in_the_same_upgrade(release,
         assert cluster.check_copies()["pinned"] == {"list": [0]}
 
 
-def test_classes_are_renamed_in_the_same_upgrade_and_in_the_next(release, today, tmp_path):
+@pytest.mark.parametrize(
+    "upgrades",
+    [[RENAMED], pytest.param([RENAMED, {}], marks=pytest.mark.soak)],
+    ids=["once", "back"],
+)
+def test_classes_are_renamed_in_the_same_upgrade(release, today, upgrades, tmp_path):
     with TypedCluster(tmp_path) as cluster:
         cluster.start(release)
         with cluster.writing() as more_writes:
-            for changes in (RENAMED, {}):
+            for changes in upgrades:
                 more_writes()
                 cluster.snapshot(cluster.members[0])  # the others replay their logs
                 cluster.edit(changes)

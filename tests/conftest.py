@@ -69,6 +69,11 @@ def pytest_sessionstart() -> None:
         signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    """Ignore a warning of Hypothesis on Python 3.14, which cannot see what `gc.freeze` hides."""
+    config.addinivalue_line("filterwarnings", "ignore:It looks like `register_random` was passed")
+
+
 def pytest_collection_finish() -> None:
     """Make `gc.collect()` after a test fast: it passes over all that exists before the tests."""
     gc.collect()

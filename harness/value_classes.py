@@ -13,7 +13,7 @@ from typing import Annotated, Any, Final, Generic, Literal, NamedTuple, NotRequi
 import attrs
 import msgspec
 import pydantic
-from sortedcontainers import SortedDict  # type: ignore[import-untyped]
+from sortedcontainers import SortedDict
 from typing_extensions import TypedDict
 
 from harness.portraits import objects_in
@@ -248,7 +248,7 @@ class Store(StateMachine):
     counts: Counter[str]
     groups: defaultdict[str, list[Any]] = defaultdict(list)  # noqa: RUF012 - as above
     nested: defaultdict[int, Any] = defaultdict(lambda: [0])  # noqa: RUF012 - as above
-    ranked: SortedDict = SortedDict()
+    ranked: SortedDict[int, Any] = SortedDict()
 
     @command
     def put(self, first: Any, second: Any = None) -> Any:
@@ -304,7 +304,7 @@ class Store(StateMachine):
         for one, number in zip(objects_in(list(vars(self).values())), itertools.count(10**6)):
             if isinstance(one, list | deque | bytearray):
                 one.append(1)
-            elif isinstance(one, dict) and type(one) is not SortedDict:
+            elif isinstance(one, dict) and not hasattr(one, "bisect"):  # its keys must be ordered
                 one[f"k{number}"] = 1
             elif isinstance(one, User):
                 vars(one)["body"] = number

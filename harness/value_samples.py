@@ -19,7 +19,7 @@ from zoneinfo import ZoneInfo
 import msgspec
 import pydantic
 import pydantic_core
-from sortedcontainers import SortedDict  # type: ignore[import-untyped]
+from sortedcontainers import SortedDict
 
 from harness import value_classes as app
 

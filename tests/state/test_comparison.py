@@ -3,9 +3,12 @@
 import random
 from collections import OrderedDict, deque
 from dataclasses import dataclass, field
+from datetime import datetime
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
+from pydantic import BaseModel
 
 from harness.typed_members import Members
 from rafthttp import StateMachine, command
@@ -158,3 +161,48 @@ def test_the_work_grows_as_the_state_does(make, monkeypatch):
     (small, _), (large, largest_entry) = work(200), work(2000)
     assert large < 12 * small
     assert make is not tenants or largest_entry < 4 * comparison.WORK_MAX
+
+
+class Review(BaseModel):
+    at: datetime
+    text: str = ""
+
+
+class Reviews(StateMachine):
+    reviews: list[Review]
+    price: float
+    extra: dict[str, Any]
+
+    @command
+    def review(self) -> None:
+        self.reviews.append(Review(at=self.entry.time))
+        self.price = 5
+
+    @command
+    def tag(self) -> None:
+        self.extra["tags"] = ("a", "b")
+
+    @command
+    def charge(self) -> float:
+        return self.price
+
+
+@pytest.mark.parametrize(("function", "is_equal"), [(Reviews.review, True), (Reviews.tag, False)])
+def test_after_format_1_only_changed_values_count(function, is_equal):
+    members = Members(Reviews, format_number=1)
+    members.call(function)
+    members.members.append(members.first.restarted())
+    for _ in range(2):  # a later activation keeps it so
+        members.apply(members.first.fsm.activation())
+    _, entry = members.first.fsm.encode(Reviews.charge, (), {})
+    members.log.append(replace(members.log[-1], index=len(members.log) + 1, data=entry))
+    for member in members.members:
+        member.fsm.apply(members.log[-1])
+    assert sweep(members)[0] is is_equal
+
+
+def test_in_a_cluster_that_began_with_format_2_the_set_fields_of_a_model_count():
+    members = Members(Reviews, Reviews)
+    members.call(Reviews.review)
+    members.first.state.reviews[0].text = ""
+    assert not sweep(members)[0]

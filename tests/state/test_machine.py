@@ -162,3 +162,4 @@ def test_the_time_of_a_query_is_never_before_that_of_the_last_command(monkeypatc
     members.call(Sessions.log_in, "expired", 0)
     monkeypatch.setattr(time, "time_ns", lambda: 0)
     assert not members.call(Sessions.is_valid, "expired")
+    assert not members.first.restarted().state.is_valid("expired")

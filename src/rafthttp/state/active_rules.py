@@ -17,7 +17,14 @@ from rafthttp.state.format1.values import ENCODER
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.methods import PLAIN, WALKED, Method, head_of
 from rafthttp.state.rules import ExactRules, OldRules, Rules
-from rafthttp.state.schema import FORMAT_2, Schema, Schemas, descriptions_in, with_descriptions
+from rafthttp.state.schema import (
+    FORMAT_2,
+    Schema,
+    Schemas,
+    descriptions_in,
+    was_format_1,
+    with_descriptions,
+)
 
 ACTIVATE: Final = "raft.activate"
 """The only command that is always active."""
@@ -66,7 +73,8 @@ class ActiveRules:
             try:
                 descriptions = descriptions_in(active)
                 self.of = {
-                    one._prefix: ExactRules(one, descriptions[one._prefix]) for one in machines
+                    one._prefix: ExactRules(one, descriptions[one._prefix], was_format_1(active))
+                    for one in machines
                 }
             except (msgspec.ValidationError, LookupError):
                 found = "it is of another program, or of a later release of raft-http"

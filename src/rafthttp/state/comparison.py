@@ -33,7 +33,7 @@ is that much larger, so that the whole comparison grows only as the state does."
 
 def checksum_of(rules: ActiveRules, parts: Sequence[Part]) -> bytes:
     """Return the checksum of parts of this copy of the state. They need not exist."""
-    machines = [(one, Checksums(one.table)) for one in rules.of.values()]
+    machines = [(one, Checksums(one.compared)) for one in rules.of.values()]
     found: list[Any] = []
     for number, start, stop, *path in parts:
         own, checksums = machines[number]
@@ -51,7 +51,7 @@ def checksum_of(rules: ActiveRules, parts: Sequence[Part]) -> bytes:
 def whole_checksum(rules: Rules) -> int:
     """Return the checksum of all fields of a state machine, however long that takes."""
     values = vars(rules.machine)
-    return Checksums(rules.table).of([values[name] for name in sorted(values)])
+    return Checksums(rules.compared).of([values[name] for name in sorted(values)])
 
 
 def _follow(
@@ -64,7 +64,7 @@ def _follow(
     items: Collection[Any] = [values.get(name) for name in rules.fields]
     for position in path:
         labels += islice(keys or (), position, position + 1)
-        label, keys, items = opened(rules.table, next(islice(items, position, None), None))
+        label, keys, items = opened(rules.compared, next(islice(items, position, None), None))
         labels.append(pack(label))
     return labels, keys, items
 
@@ -92,7 +92,7 @@ class Sweep:
                 break
             self._waiting.pop()
             if checksums is None:
-                checksums = Checksums(machines[number].table)
+                checksums = Checksums(machines[number].compared)
                 checksums.large = self._large
             _, _, items = _follow(machines[number], path)
             start = stop = min(stop, len(items))

@@ -47,6 +47,7 @@ class History:
     Attributes:
         index: Of the last command.
         checksum: Of all answers, and of samples of the state.
+        time_ns: Of the last command; 0 after a snapshot in format 1.
         floor: All commands behind this index are kept.
     """
 
@@ -54,6 +55,7 @@ class History:
         self.index = self.floor = index
         self.checksum = checksum
         self.next_sample_ns = next_sample_ns
+        self.time_ns = 0
         self._size_bytes = 0
         # The fields of `Applied`, without an object for each command.
         self._indexes: list[int] = []

@@ -23,6 +23,7 @@ from rafthttp.state.format1.unusual_values import UNFIT
 from rafthttp.state.methods import Method
 from rafthttp.state.sessions import answers
 from rafthttp.state.values import exceptions
+from rafthttp.state.values.checksums import whole_as_int
 from rafthttp.state.values.kinds import Check
 from rafthttp.state.values.packing import SCALARS, RefusedError, UnreadableError, pack, unpack
 from rafthttp.state.values.reader import Reader
@@ -78,15 +79,18 @@ def _result(table: Table, result: Any, losses: Sequence[str]) -> bytes:
     return pack([_WALKED, tree, list(dict.fromkeys(losses))])
 
 
-def comparable(result: Any, answer: bytes) -> bytes:
+def comparable(result: Any, answer: bytes, is_tolerant: bool) -> bytes:
     """Return what of an answer is the same on all copies whose states are equal.
 
-    The bytes of a nested value also depend on which of its objects are shared.
+    The bytes of a nested value also depend on which of its objects are shared. For
+    `is_tolerant`, see `Table`.
     """
     kind = type(result)
+    if kind is float and is_tolerant:
+        return _PLAIN_HEAD + pack(whole_as_int(result))
     if kind in SCALARS:
         return answer
-    if kind is list or kind is tuple or kind is dict:
+    if not is_tolerant and (kind is list or kind is tuple or kind is dict):
         keys_are_plain = SCALARS.issuperset(map(type, result))
         if keys_are_plain and (kind is not dict or SCALARS.issuperset(map(type, result.values()))):
             return answer

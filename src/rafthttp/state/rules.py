@@ -6,6 +6,7 @@ of its entries what the old one does not know, and refuses calls that need it.
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final
@@ -35,6 +36,7 @@ class Rules:
         commands: the names of the active commands, also of those that this program lacks.
         fields: the names of the active fields, sorted.
         table: has the stored names of this program's classes.
+        compared: the same, for the checksums with which copies are compared.
         differ: whether this program knows more than what is active.
         why_unfit: why this program must not apply entries, or None.
     """
@@ -44,7 +46,7 @@ class Rules:
         self.version = machine.version
         self.commands: Collection[str] = ()
         self.fields: Sequence[str] = ()
-        self.table = machine._definition.table
+        self.table = self.compared = machine._definition.table
         self.differ = True
         self.why_unfit: str | None = None
 
@@ -85,7 +87,7 @@ class Rules:
 class ExactRules(Rules):
     """The rules in format 2."""
 
-    def __init__(self, machine: StateMachine, active: Description) -> None:
+    def __init__(self, machine: StateMachine, active: Description, was_format_1: bool) -> None:
         super().__init__(machine)
         definition, name = machine._definition, machine._definition.name
         self.version, self.commands, self.fields = (
@@ -105,6 +107,8 @@ class ExactRules(Rules):
             elif machine.version == active.version:
                 binding.differences.append(f"{name}.{command}() is missing")
         self.table = binding.end(adds_classes=True)
+        self.compared = copy.copy(self.table)
+        self.compared.is_tolerant = was_format_1
         self.why_unfit = next(iter(binding.differences), None) or self._why_too_old()
         self._active, self._own = active, self.description()
         self.differ = self._own != active
@@ -135,7 +139,7 @@ class ExactRules(Rules):
     def newest_items(self) -> bytes:
         """Encode the last items of each field (`Rules.newest_items`)."""
         values = vars(self.machine)
-        return b"".join(newest_items(self.table, values.get(name)) for name in self.fields)
+        return b"".join(newest_items(self.compared, values.get(name)) for name in self.fields)
 
 
 class OldRules(Rules):

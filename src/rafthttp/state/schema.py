@@ -21,6 +21,9 @@ FORMAT_2: Final = "format 2"
 """The key of the `Schema` that holds the descriptions of format 2. Its `version` counts their
 activations, and its `fields` have each `Description` under the prefix of its state machine."""
 
+_WAS_FORMAT_1: Final = "format 1"
+"""Is among the `commands` of that `Schema` if the cluster did not begin with format 2."""
+
 
 @dataclass
 class Schema:
@@ -104,7 +107,13 @@ def with_descriptions(active: Schemas, descriptions: Mapping[str, Description]) 
         for prefix, one in descriptions.items()
     }
     plain = decode_plain(msgspec.msgpack.encode(descriptions))
-    return {**schemas, FORMAT_2: Schema(_count(active) + 1, plain, {})}
+    marks: dict[str, Shape] = {_WAS_FORMAT_1: {}} if was_format_1(active) else {}
+    return {**schemas, FORMAT_2: Schema(_count(active) + 1, plain, marks)}
+
+
+def was_format_1(active: Schemas) -> bool:
+    """Return whether a snapshot in format 1 may have had a part in the state of some copy."""
+    return _WAS_FORMAT_1 in active[FORMAT_2].commands if FORMAT_2 in active else bool(active)
 
 
 def may_follow(schemas: Schemas, active: Schemas) -> bool:

@@ -28,6 +28,7 @@ from rafthttp.state.values.table import Table
 
 _OLD_MAGIC: Final = b"\xf7RHSTA\x01"
 _MAGIC: Final = b"\xf7RHSTA\x02"
+_TIME_SIZE_BYTES: Final = 8
 _PIECE: Final = struct.Struct(">BHQ")
 """Number of the state machine, and the sizes of a field's name and of its content."""
 _END: Final = _PIECE.pack(0xFF, 0, 0)
@@ -55,6 +56,8 @@ class Snapshot:
 
     def __init__(self, rules: ActiveRules, history: History, *, is_format_2: bool) -> None:
         self._head = (_MAGIC if is_format_2 else _OLD_MAGIC) + history.head()
+        if is_format_2:
+            self._head += history.time_ns.to_bytes(_TIME_SIZE_BYTES, signed=True)
         capture = _capture if is_format_2 else _capture_old
         # Before the first activation no command has run, and every release can read "no pieces".
         numbered = list(enumerate(rules.of.values())) if rules.active or is_format_2 else []
@@ -137,7 +140,6 @@ class Restored(NamedTuple):
 
     history: History
     values: list[dict[str, Any]]
-    is_format_2: bool
 
 
 def read_snapshot(source: BinaryIO, machines: Sequence[StateMachine]) -> Restored:
@@ -151,6 +153,8 @@ def read_snapshot(source: BinaryIO, machines: Sequence[StateMachine]) -> Restore
     if magic not in (_MAGIC, _OLD_MAGIC):
         raise ValueError("the snapshot is not of a StateMachine, or of a newer release")
     history = History.read(source)
+    if magic == _MAGIC:  # if it is cut off here, so are the pieces
+        history.time_ns = int.from_bytes(read_up_to(source, _TIME_SIZE_BYTES), signed=True)
     values = [machine._definition.initial_values() for machine in machines]
     tables = [machine._definition.table for machine in machines]
     for number, group in itertools.groupby(_read_pieces(source), itemgetter(0)):
@@ -170,7 +174,7 @@ def read_snapshot(source: BinaryIO, machines: Sequence[StateMachine]) -> Restore
             tables = [one.table for one in rules.of.values()]
     if source.read(1):
         raise ValueError("the snapshot has data behind its end")
-    return Restored(history, values, magic == _MAGIC)
+    return Restored(history, values)
 
 
 def _read_fields(

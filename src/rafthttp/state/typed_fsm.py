@@ -81,7 +81,6 @@ class TypedFSM(FSM, Generic[_S]):
         self.changed_index = 0
         self.snapshot_index = 0
         self.needs_format_1 = False
-        self._time_ns = 0
         self._encoder = answers.Encoder()
         self.inspector: Inspector | None = None
         if inspection.reporter is not None:
@@ -93,7 +92,7 @@ class TypedFSM(FSM, Generic[_S]):
         self.application._around_query = self.inspector.around_query
 
     def _last_command(self) -> tuple[int, int]:
-        return self.history.index, self._time_ns
+        return self.history.index, self.history.time_ns
 
     # -- for callers
 
@@ -277,7 +276,7 @@ class TypedFSM(FSM, Generic[_S]):
                 seen = b"" if self.rules.is_format_2 else answer
             else:
                 answer = results.encode_result(method, rules.table, result)
-                seen = results.comparable(result, answer)
+                seen = results.comparable(result, answer, rules.compared.is_tolerant)
         history = self.history
         if machine is self.application:
             self.changed_index = log.index
@@ -292,7 +291,7 @@ class TypedFSM(FSM, Generic[_S]):
                 self.changed_index = log.index
             if self.cluster.schemas is not self.rules.active:
                 self._adopt_rules(was_format_1=self.rules.is_format_1)
-        self._time_ns = time_ns = log.appended_at_ns or 0
+        history.time_ns = time_ns = log.appended_at_ns or 0
         if time_ns >= history.next_sample_ns:
             history.add_sample(self.rules.of[self.application._prefix].newest_items(), time_ns)
         history.add(log.index, data, seen)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import sys
 from collections import defaultdict
 from collections.abc import Collection
+from datetime import tzinfo
 from itertools import islice
 from typing import Any, Final
 from zlib import crc32
@@ -33,12 +34,19 @@ class TooLargeError(Exception):
     """A value needs more work than `Checksums.work_max`."""
 
 
+def whole_as_int(value: Any) -> Any:
+    """Return 5 for 5.0, and any other value as it is."""
+    return int(value) if type(value) is float and value.is_integer() else value
+
+
 def opened(table: Table, value: Any) -> tuple[Any, Collection[Any] | None, Collection[Any]]:
     """Return a plain label of a value, its keys if it has any, and the values in it."""
     kind = type(value)
     if kind in SCALARS:
-        return value, None, ()
+        return whole_as_int(value) if table.is_tolerant else value, None, ()
     try:
+        if table.is_tolerant and isinstance(value, tzinfo) and value.utcoffset(None) is not None:
+            return "offset", None, [value.utcoffset(None)]
         record = table.records.get(kind)
         if record is not None:
             attributes = record.attributes(value)
@@ -48,6 +56,7 @@ def opened(table: Table, value: Any) -> tuple[Any, Collection[Any] | None, Colle
             if kind in table.new_parts:
                 leave_out_new(table, kind, attributes)
             given = attributes.pop(GIVEN, None)
+            given = None if table.is_tolerant else given
             names = sorted(attributes)
             return [table.names[kind], names, given], None, [attributes[name] for name in names]
         if kind is defaultdict:
@@ -98,6 +107,8 @@ class Checksums:
                 self.work += len(value) // _BYTES_PER_WORK
             elif kind not in SCALARS:
                 values[at] = [self._checksum(value, left)]
+            elif kind is float and self._table.is_tolerant:
+                values[at] = whole_as_int(value)
         if self.work > self.work_max and not self.is_tangled:
             raise TooLargeError
         return values

@@ -116,7 +116,9 @@ class Record:
             self.given
             or self.has_hash
             or issubclass(kind, msgspec.Struct)
-            or any(hasattr(found.get(name), "__set__") for name in self.fields - self.slots.keys())
+            or any(
+                hasattr(found.get(name), "__set__") for name in self.fields.difference(self.slots)
+            )
         )
 
     def attributes(self, value: Any) -> dict[str, Any]:

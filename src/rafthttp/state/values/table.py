@@ -35,6 +35,8 @@ class Table:
         unknown_fields: for each class, the fields that the writer of the data has and this program
             lacks, with the checksums of their defaults.
         drops_new_fields: whether new fields are left out even if they do not have their default.
+        is_tolerant: whether checksums ignore what a snapshot in format 1 changed without changing
+            a value: 5 into 5.0, the class of a fixed offset, and a model's `model_fields_set`.
     """
 
     def __init__(
@@ -57,6 +59,7 @@ class Table:
         self.new_parts: dict[type, frozenset[str]] = {}
         self.unknown_fields: dict[type, dict[str, int | None]] = {}
         self.drops_new_fields = False
+        self.is_tolerant = False
 
     def has(self, kind: type) -> bool:
         """Return whether objects of exactly this class can be kept."""

@@ -199,10 +199,3 @@ def test_after_format_1_only_changed_values_count(function, is_equal):
     for member in members.members:
         member.fsm.apply(members.log[-1])
     assert sweep(members)[0] is is_equal
-
-
-def test_in_a_cluster_that_began_with_format_2_the_set_fields_of_a_model_count():
-    members = Members(Reviews, Reviews)
-    members.call(Reviews.review)
-    members.first.state.reviews[0].text = ""
-    assert not sweep(members)[0]

@@ -193,7 +193,8 @@ class Agreement:
             parts = sweep.next_parts(fsm.rules)
             if not parts:
                 break
-            pause = _SWEEP_PAUSE_FACTOR * 2 * (time.perf_counter() - began)  # it is read twice
+            # The leader reads each part twice: to divide the state, and to apply the entry.
+            pause = _SWEEP_PAUSE_FACTOR * 2 * (time.perf_counter() - began)
             _, entry = fsm.encode(ClusterState.compare, (parts,), {})
             await self._raft.apply(plain(entry), timeout=_SWEEP_SECONDS)
             await asyncio.sleep(pause)

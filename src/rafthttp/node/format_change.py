@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from rafthttp.raft.errors import RaftError
 from rafthttp.raft.raft import Raft
-from rafthttp.state.snapshots import Snapshot
+from rafthttp.state.snapshots import trial
 from rafthttp.state.typed_fsm import TypedFSM
 
 _log = logging.getLogger("rafthttp.node")
@@ -64,8 +64,8 @@ class FormatChange:
         if not fsm.rules.is_format_1:
             return
         try:
-            capture = partial(Snapshot, fsm.rules, fsm.history, is_format_2=True)
-            await asyncio.to_thread((await self._raft._read_state(capture)).check)
+            rules = fsm.rules.of[fsm.application._prefix]
+            await asyncio.to_thread(await self._raft._read_state(partial(trial, rules)))
         except TypeError as error:
             self._mark = UNFIT
             _log.warning(

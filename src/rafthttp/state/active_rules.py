@@ -19,7 +19,6 @@ from rafthttp.state.methods import PLAIN, WALKED, Method, head_of
 from rafthttp.state.rules import ExactRules, OldRules, Rules
 from rafthttp.state.schema import (
     FORMAT_2,
-    Schema,
     Schemas,
     descriptions_in,
     was_format_1,
@@ -32,18 +31,6 @@ ACTIVATION_HEAD: Final = head_of(ACTIVATE)
 
 Runnable: TypeAlias = tuple[Rules, Method, Callable[..., Any], Callable[[bytes], Any]]
 """A command with its rules, its bound function, and what reads its arguments."""
-
-
-class _Activation(msgspec.Struct):
-    schemas: dict[str, Schema]
-
-
-_decode_activation: Final = msgspec.msgpack.Decoder(_Activation).decode
-
-
-def schemas_in(arguments: bytes) -> Schemas:
-    """Return the schemas in the encoded arguments of an activation."""
-    return _decode_activation(arguments).schemas
 
 
 class ActiveRules:

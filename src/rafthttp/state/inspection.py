@@ -6,7 +6,6 @@ It reads the whole state after each command and around each query, so no product
 from __future__ import annotations
 
 import asyncio
-import copy
 import time
 from collections import defaultdict
 from collections.abc import Callable, Generator
@@ -15,8 +14,7 @@ from typing import Final
 
 from rafthttp.state.active_rules import ActiveRules
 from rafthttp.state.comparison import whole_checksum
-from rafthttp.state.history import History
-from rafthttp.state.snapshots import Snapshot
+from rafthttp.state.snapshots import trial
 
 reporter: Callable[[str], None] | None = None
 """If it is set, every node that is created afterwards has an `Inspector` that calls it."""
@@ -100,16 +98,15 @@ class Inspector:
             loop.call_later(seconds, self.check_commands)
 
     def check_commands(self) -> None:
-        """Do that check now, if it was left out after a command."""
+        """Check the commands whose check was put off."""
         commands, self._unchecked = self._unchecked, {}
         failure = ""
         if not commands:
             return
-        rules = copy.copy(self._rules())  # without the library's state, which may be the larger one
-        rules.of = dict([next(iter(rules.of.items()))])
+        rules = next(iter(self._rules().of.values()))
         with self._commands.timed():
             try:
-                Snapshot(rules, History(), is_format_2=True).check()
+                trial(rules)()
             except TypeError as error:
                 failure = str(error)
         is_new, self._failure = failure not in ("", self._failure), failure

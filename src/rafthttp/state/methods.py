@@ -32,13 +32,14 @@ from rafthttp.state.values.packing import (
     ARGUMENT_DEPTH_MAX,
     SCALARS,
     RefusedError,
+    TooDeepError,
     UnreadableError,
     pack,
     unescape,
     unpack,
 )
 from rafthttp.state.values.reader import Reader, load
-from rafthttp.state.values.table import NotActiveError, Table
+from rafthttp.state.values.table import NotActiveError, Table, UnkeptError
 from rafthttp.state.values.types import Types
 from rafthttp.state.values.writer import Writer, dump
 
@@ -242,8 +243,10 @@ class Method:
             raise
         except MisfitError as misfit:
             raise TypeError(f"{self.label}: {misfit} - at `${misfit.path}`") from misfit.__cause__
+        except TooDeepError as deep:
+            raise TypeError(f"{self.label}: {deep}") from None
         except (RefusedError, UnreadableError) as error:
-            raise TypeError(f"{self.label}: {error}") from error.__cause__
+            raise UnkeptError(f"{self.label}: {error}") from error.__cause__
         except RecursionError:
             text = f"{self.label}: a value is nested more than {ARGUMENT_DEPTH_MAX} levels deep"
             raise TypeError(text) from None
@@ -254,7 +257,7 @@ class Method:
         """Write arguments. Only if that fails, look for objects whose class nothing names."""
         try:
             return _written(values, table)
-        except NotActiveError:
+        except (NotActiveError, TooDeepError):
             raise
         except RefusedError as refusal:
             try:

@@ -21,7 +21,7 @@ from rafthttp.state.schema import Description, Schema
 from rafthttp.state.values.admission import Admission
 from rafthttp.state.values.binding import Binding
 from rafthttp.state.values.checksums import Checksums, newest_items
-from rafthttp.state.values.table import NotActiveError
+from rafthttp.state.values.table import NotActiveError, Table, UnkeptError
 
 _UNTIL: Final = (
     "Nothing was done. It can be used soon after the last member was started with this release"
@@ -36,7 +36,7 @@ class Rules:
         commands: the names of the active commands, also of those that this program lacks.
         fields: the names of the active fields, sorted.
         table: has the stored names of this program's classes.
-        compared: the same, for the checksums with which copies are compared.
+        compared: the same, for snapshots and for the checksums with which copies are compared.
         differ: whether this program knows more than what is active.
         why_unfit: why this program must not apply entries, or None.
     """
@@ -107,8 +107,7 @@ class ExactRules(Rules):
             elif machine.version == active.version:
                 binding.differences.append(f"{name}.{command}() is missing")
         self.table = binding.end(adds_classes=True)
-        self.compared = copy.copy(self.table)
-        self.compared.is_tolerant = was_format_1
+        self.compared = _compared(self.table, was_format_1)
         self.why_unfit = next(iter(binding.differences), None) or self._why_too_old()
         self._active, self._own = active, self.description()
         self.differ = self._own != active
@@ -158,6 +157,7 @@ class OldRules(Rules):
         if self.why_unfit is not None and self.why_unfit.endswith(" is missing"):
             self.why_unfit += self._hint()
         self._active = active
+        self.compared = _compared(self.table, True)
         self._has_grown = self.program != active
 
     def _hint(self) -> str:
@@ -179,7 +179,9 @@ class OldRules(Rules):
         if old is None or active is None:
             raise _new(method.label)
         _leave_out_new(method, values, old.names.intersection(active["object"]))
-        is_plain = method.write(values, self.table).startswith(PLAIN)
+        is_plain = False
+        with suppress(UnkeptError):  # the earlier release has accepted it
+            is_plain = method.write(values, self.table).startswith(PLAIN)
         try:
             data = old.encode(values)
             arriving = old.decode(data)
@@ -220,6 +222,12 @@ class OldRules(Rules):
             return RESULT + ENCODER.encode(reduced(result, *shapes, "")[RETURN])
         except UnknownPartError:
             return answer
+
+
+def _compared(table: Table, was_format_1: bool) -> Table:
+    compared = copy.copy(table)
+    compared.compares_copies, compared.is_tolerant = True, was_format_1
+    return compared
 
 
 def _leave_out_new(method: Method, values: dict[str, Any], active: Collection[str]) -> None:

@@ -87,6 +87,18 @@ class Description(msgspec.Struct):
     classes: Classes
 
 
+class _Activation(msgspec.Struct):
+    schemas: dict[str, Schema]
+
+
+_decode_activation: Final = msgspec.msgpack.Decoder(_Activation).decode
+
+
+def schemas_in(arguments: bytes) -> Schemas:
+    """Return the schemas in the encoded arguments of an activation."""
+    return _decode_activation(arguments).schemas
+
+
 def descriptions_in(schemas: Schemas) -> dict[str, Description]:
     """Return the descriptions of format 2, or raise `msgspec.ValidationError`."""
     return msgspec.convert(schemas[FORMAT_2].fields, dict[str, Description])

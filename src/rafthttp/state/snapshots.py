@@ -48,49 +48,55 @@ class Snapshot:
     Args:
         rules: the active ones.
         history: the last commands.
-        is_format_2: whether to write that format.
 
     Raises:
         TypeError: a field has a value that cannot be kept. The text names the field.
     """
 
-    def __init__(self, rules: ActiveRules, history: History, *, is_format_2: bool) -> None:
+    def __init__(self, rules: ActiveRules, history: History) -> None:
+        is_format_2 = rules.is_format_2
         self._head = (_MAGIC if is_format_2 else _OLD_MAGIC) + history.head()
         if is_format_2:
             self._head += history.time_ns.to_bytes(_TIME_SIZE_BYTES, signed=True)
         capture = _capture if is_format_2 else _capture_old
         # Before the first activation no command has run, and every release can read "no pieces".
-        numbered = list(enumerate(rules.of.values())) if rules.active or is_format_2 else []
+        numbered = list(enumerate(rules.of.values())) if rules.active else []
         self._captured = [capture(number, one) for number, one in reversed(numbered)]
 
     def persist(self, sink: BinaryIO) -> None:
         """Write the pieces (`FSMSnapshot`)."""
         sink.write(self._head)
-        for number, name, data in self._encoded():
-            sink.write(_PIECE.pack(number, len(name), len(data)) + name)
-            sink.write(data)
-        sink.write(_END)
-
-    def check(self) -> None:
-        """Raise `TypeError` if `persist` would."""
-        for _ in self._encoded():
-            pass
-
-    def _encoded(self) -> Iterator[tuple[int, bytes, bytes]]:
-        """Yield the pieces. Each is read back, because the snapshot replaces the log."""
         for number, pieces, encoder in self._captured:
-            encode = encoder()
+            encode = encoder()  # it reads each piece back, because the snapshot replaces the log
             for name, piece in pieces:
-                yield number, name.encode(), encode(name, piece)
+                field, data = name.encode(), encode(name, piece)
+                sink.write(_PIECE.pack(number, len(field), len(data)) + field)
+                sink.write(data)
+        sink.write(_END)
 
     def release(self) -> None:
         """Free the pieces (`FSMSnapshot`)."""
         self._captured = []
 
 
+def trial(rules: Rules) -> Callable[[], None]:
+    """Capture one state machine in format 2, and return what writes it to nowhere.
+
+    Both steps raise `TypeError` if a snapshot could not keep a field.
+    """
+    _, pieces, encoder = _capture(0, rules)
+
+    def write() -> None:
+        encode = encoder()
+        for name, piece in pieces:
+            encode(name, piece)
+
+    return write
+
+
 def _capture(number: int, rules: Rules) -> _Captured:
     definition, values = rules.machine._definition, vars(rules.machine)
-    writer = FieldWriter(rules.table)
+    writer = FieldWriter(rules.compared)
     pieces: list[tuple[str, Any]] = []
     # A program that lacks the new fields leaves them out, so no other field may refer to them.
     for name in sorted(definition.fields, key=lambda name: name not in rules.fields):

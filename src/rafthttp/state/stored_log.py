@@ -6,7 +6,7 @@ would start, and stop a moment later.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -15,35 +15,48 @@ from rafthttp.raft.errors import ReplicaFailedError
 from rafthttp.raft.storage.protocols import LogStore
 from rafthttp.raft.types import Index, LogType
 from rafthttp.raft.wire.entries import decode_log
-from rafthttp.state.active_rules import ACTIVATION_HEAD, ActiveRules, schemas_in
-from rafthttp.state.methods import MAGIC
-from rafthttp.state.schema import Schemas, may_follow
+from rafthttp.state.active_rules import ACTIVATION_HEAD, ActiveRules
+from rafthttp.state.methods import MAGIC, NAME_AT
+from rafthttp.state.schema import Schemas, may_follow, schemas_in
 from rafthttp.state.typed_fsm import TypedFSM
 
 _READ_BYTES: Final = 4 << 20
 
 
 class Mark(NamedTuple):
-    """An activation with its schemas; or, without schemas, the last command before the next one."""
+    """An activation with its schemas; or the last call of a command before the next activation."""
 
     log_index: Index
     schemas: Schemas | None
+    name: str = ""
 
 
 def find_marks(store: LogStore, after: Index) -> list[Mark]:
     """Read the log behind an index. Call it on a thread, before the server uses the store."""
     marks: list[Mark] = []
     index, last = max(store.first_index(), after + 1), store.last_index()
-    command = 0
+    calls: dict[bytes, Index] = {}
     while index <= last:
         for record in store.get_records(index, last, _READ_BYTES):
             if ACTIVATION_HEAD in record and (schemas := _schemas(record)) is not None:
-                marks += [Mark(command, None), Mark(index, schemas)]
-                command = 0
-            elif MAGIC in record:
-                command = index
+                marks += [*_calls(calls), Mark(index, schemas)]
+                calls = {}
+            elif (at := record.find(MAGIC) + NAME_AT) >= NAME_AT:
+                calls[record[at : at + _name_size(record[at : at + 2])]] = index
             index += 1
-    return [*marks, Mark(command, None)]
+    return [*marks, *_calls(calls)]
+
+
+def _name_size(head: bytes) -> int:
+    """Return the size of a name in msgpack that has up to 255 bytes."""
+    return 2 + head[-1] if head.startswith(b"\xd9") else 1 + (sum(head[:1]) & 0x1F)
+
+
+def _calls(calls: Mapping[bytes, Index]) -> list[Mark]:
+    return [
+        Mark(index, None, name[1 + name.startswith(b"\xd9") :].decode(errors="replace"))
+        for name, index in calls.items()
+    ]
 
 
 def _schemas(record: bytes) -> Schemas | None:
@@ -65,12 +78,17 @@ def check_marks(fsm: TypedFSM[Any], marks: Sequence[Mark], commit_index: Index) 
         commit_index: as far as it is known. An activation behind it counts if a command follows.
     """
     rules = fsm.rules
-    for log_index, schemas in marks:
+    for log_index, schemas, name in marks:
         if log_index <= fsm.history.index:
             continue
         if schemas is None:
             if rules.refusal is not None:
                 raise ReplicaFailedError(_refusal(rules))
+            if rules.is_active(name) and rules.find(name) is None:
+                raise ReplicaFailedError(
+                    f"the log has the command {name} at index {log_index}, which this program"
+                    " lacks. Start a release that has it, and take a snapshot"
+                )
         elif may_follow(schemas, rules.active):
             if log_index > commit_index and log_index == max(one.log_index for one in marks):
                 break

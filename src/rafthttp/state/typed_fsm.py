@@ -16,7 +16,7 @@ from rafthttp.raft.fsm import FSM, FSMSnapshot
 from rafthttp.raft.runtime.fsm_calls import answer_of
 from rafthttp.raft.types import Log, LogType
 from rafthttp.state import inspection, results
-from rafthttp.state.active_rules import ACTIVATE, ActiveRules, schemas_in
+from rafthttp.state.active_rules import ACTIVATE, ActiveRules
 from rafthttp.state.cluster import ClusterState
 from rafthttp.state.comparison import COMPARE, checksum_of
 from rafthttp.state.format1.methods import encode_text
@@ -25,7 +25,7 @@ from rafthttp.state.inspection import Inspector
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.methods import HEAD_SIZES, MAGIC, NAME_AT, PLAIN, WALKED, Method, decode_call
 from rafthttp.state.rules import OldRules, Rules
-from rafthttp.state.schema import digest
+from rafthttp.state.schema import digest, schemas_in
 from rafthttp.state.sessions import answers
 from rafthttp.state.sessions.table import SMALL_SIZE_BYTES_MAX
 from rafthttp.state.snapshots import Snapshot, read_snapshot
@@ -313,7 +313,7 @@ class TypedFSM(FSM, Generic[_S]):
     def snapshot(self) -> FSMSnapshot:
         """Capture both states (`FSM.snapshot`)."""
         self.snapshot_index = self.history.index
-        return Snapshot(self.rules, self.history, is_format_2=self.rules.is_format_2)
+        return Snapshot(self.rules, self.history)
 
     def restore(self, source: BinaryIO) -> None:
         """Replace both states (`FSM.restore`).

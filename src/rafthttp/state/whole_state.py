@@ -38,7 +38,7 @@ class WholeState:
             findings = tuple(fsm.inspector.findings)
         written, restored = io.BytesIO(), TypedFSM(type(fsm.application))
         try:
-            Snapshot(fsm.rules, fsm.history, is_format_2=fsm.rules.is_format_2).persist(written)
+            Snapshot(fsm.rules, fsm.history).persist(written)
         except TypeError as error:
             return cls(fsm.history.index, 0, 0, str(error), findings)
         written.seek(0)

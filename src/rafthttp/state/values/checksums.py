@@ -18,6 +18,7 @@ from rafthttp.state.values.library import Box, keys_and_items
 from rafthttp.state.values.packing import DEPTH_MAX, SCALARS, pack
 from rafthttp.state.values.reader import load
 from rafthttp.state.values.records import ABSENT, GIVEN
+from rafthttp.state.values.stand_ins import stand_in
 from rafthttp.state.values.table import Table
 from rafthttp.state.values.writer import leave_out_new, leave_out_new_items
 
@@ -56,12 +57,14 @@ def opened(table: Table, value: Any) -> tuple[Any, Collection[Any] | None, Colle
             if kind in table.new_parts:
                 leave_out_new(table, kind, attributes)
             given = attributes.pop(GIVEN, None)
-            given = None if table.is_tolerant else given
+            given = None if table.compares_copies else given
             names = sorted(attributes)
             return [table.names[kind], names, given], None, [attributes[name] for name in names]
         if kind is defaultdict:
             factory = getattr(value.default_factory, "__origin__", value.default_factory)
             is_named = isinstance(factory, type) and table.has(factory)
+            if table.is_tolerant and factory is not None and not is_named:
+                return opened(table, stand_in(value))
             return [table.factory_name(factory) if is_named else None], *keys_and_items(value)
         row = table.row(kind)
         if isinstance(row, Box):
@@ -71,6 +74,9 @@ def opened(table: Table, value: Any) -> tuple[Any, Collection[Any] | None, Colle
     except MemoryError:
         raise
     except Exception:  # noqa: BLE001 - a snapshot reports it, unless the field is filled again
+        equal = stand_in(value) if table.is_tolerant else None
+        if equal is not None:
+            return opened(table, equal)
         return ("?", *keys_and_items(value)) if isinstance(value, dict) else ("?", None, ())
     return row.name, None, parts
 
@@ -106,7 +112,11 @@ class Checksums:
             if kind is str or kind is bytes:
                 self.work += len(value) // _BYTES_PER_WORK
             elif kind not in SCALARS:
-                values[at] = [self._checksum(value, left)]
+                is_scalar = self._table.is_tolerant and isinstance(value, str | bytes | int | float)
+                if is_scalar and not self._table.has(kind):
+                    values[at] = whole_as_int(stand_in(value))
+                else:
+                    values[at] = [self._checksum(value, left)]
             elif kind is float and self._table.is_tolerant:
                 values[at] = whole_as_int(value)
         if self.work > self.work_max and not self.is_tangled:

@@ -35,12 +35,8 @@ def _references_max(items: list[Any]) -> int:
     return max(map(getrefcount, items))
 
 
-def _references_of_unshared() -> int:
-    container = [object()]
-    return _references_max(container.copy())
-
-
-_UNSHARED: Final = _references_of_unshared()
+_PROBE: Final = [object()]
+_UNSHARED: Final = _references_max(_PROBE.copy())
 """The reference count of an object that only one container and the writer's list hold. Such an
 object cannot be met again, so it needs no number."""
 
@@ -98,7 +94,9 @@ class ColumnWriter(Writer):
     def _is_leaf(self, kind: type) -> bool:
         if kind in SCALARS:
             return True
-        row = None if kind in self.table.records else self.table.row(kind)
+        if kind in self.table.records or not self.table.has(kind):
+            return False
+        row = self.table.row(kind)
         return isinstance(row, Value) and row.is_leaf
 
     def _leaves(self, items: list[Any]) -> Any:
@@ -106,9 +104,9 @@ class ColumnWriter(Writer):
 
     def _columns(self, items: list[Any], kind: type, left: int) -> dict[str, Any] | None:
         """Return the columns of values of one class, or None if they have no common form."""
-        if kind in self.table.new_parts:
-            return None
         record = self.table.records.get(kind)
+        if kind in self.table.new_parts or not self.table.has(kind) or (record and record.custom):
+            return None
         if record is None and issubclass(kind, tuple):
             row = self.table.row(kind)
             assert isinstance(row, Value), "a tuple has no identity"

@@ -9,7 +9,7 @@ shapes of the type's parameters. A class of the application is `["class", stored
 
 from __future__ import annotations
 
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, time
@@ -19,6 +19,7 @@ from typing import Any, Final, TypeAlias
 from rafthttp.state.format1.values import ENCODER, make_decoder
 from rafthttp.state.values import library, limits
 from rafthttp.state.values.packing import SCALARS
+from rafthttp.state.values.stand_ins import stand_in
 from rafthttp.state.values.table import Table, enum_key
 
 Shape: TypeAlias = list[list[Any]]
@@ -57,7 +58,6 @@ class Check:
     Attributes:
         has_limits: whether limits are checked.
         converts: whether a part that does not fit may be converted.
-        has_converted: whether one was.
         losses: for each object that lost its class, a sentence for a warning.
     """
 
@@ -67,11 +67,14 @@ class Check:
         self.is_deep = is_deep
         self.has_limits = is_argument and not is_deep  # a deep check is the second one
         self.converts = True
-        self.has_converted = False
         self.losses: list[str] = []
         self.in_object = False
         self.in_converted = False
         self.seen: dict[tuple[int, int], tuple[Any, Any]] = {}
+
+    def stand_in(self, value: Any) -> Any | None:
+        """Return an equal value that can be kept, for an attribute of an object; or None."""
+        return stand_in(value) if self.converts and self.in_object else None
 
 
 class Kind:
@@ -109,29 +112,40 @@ class Kind:
         """Do the same as `conform` for a value that `accepts` is true for."""
         return value
 
+    def made_of(self, value: Any, check: Check) -> Any | None:
+        """Convert a value of another class without changing its parts, or return None."""
+        return None
+
     def convert(self, value: Any, check: Check) -> Any:
         """Return what format 1 makes of a value that does not have this type."""
         text = f"Expected `{_spelled(self.annotation)}`, got `{type(value).__name__}`"
         if not check.converts:
             raise MisfitError(text)
         try:
-            decoder = make_decoder(self.annotation)
-        except TypeError:
-            raise MisfitError(text) from None
-        try:
-            converted = decoder.decode(ENCODER.encode(value))
+            converted = self.made_of(value, check)
+            if converted is None:
+                converted = _by_format_1(self.annotation, value, text)
+        except MisfitError:
+            raise
         except AttributeError as error:  # format 1 takes each class that it lacks for a model
             raise MisfitError(text) from error
         except Exception as error:
             raise MisfitError(limits.describe_failure(error)) from error
         if not self.accepts(converted):
             raise MisfitError(text)
-        check.has_converted = True
         in_converted, check.in_converted = check.in_converted, True
         try:
             return self.inside(converted, check)
         finally:
             check.in_converted = in_converted
+
+
+def _by_format_1(annotation: Any, value: Any, refusal: str) -> Any:
+    try:
+        decoder = make_decoder(annotation)
+    except TypeError:
+        raise MisfitError(refusal) from None
+    return decoder.decode(ENCODER.encode(value))
 
 
 def _spelled(annotation: Any) -> str:
@@ -140,6 +154,10 @@ def _spelled(annotation: Any) -> str:
 
 def loss(kind: type, instead: type, lost: Sequence[str] = ()) -> str:
     """Return the warning for an object that arrives with another class, or without attributes."""
+    if kind is defaultdict:
+        return (
+            "a defaultdict arrives as a dict, because its factory is no class such as list or int"
+        )
     without = f", without {', '.join(lost)}" if lost else ""
     return (
         f"a {kind.__qualname__} arrives as a {instead.__name__}{without}, because no annotation"
@@ -177,7 +195,8 @@ class LeafKind(Kind):
             return value
         if self.accepts(value) and check.table.has(kind):
             return with_known_zone(value) if check.is_deep else value
-        converted = self.convert(value, check)
+        equal = check.stand_in(value) if self.accepts(value) else None
+        converted = self.convert(value, check) if equal is None else equal
         if self.accepts(value):
             check.losses.append(loss(kind, type(converted)))
         return converted
@@ -247,13 +266,10 @@ class UnionKind(Kind):
                     return part.conform(value, check)
         finally:
             check.converts = converts
-        try:
-            return self.convert(value, check)
-        except MisfitError:
-            for part in parts or self.parts:  # format 1 may not know the union as a whole
-                with suppress(MisfitError):
-                    return part.conform(value, check)
-            raise
+        for part in parts or self.parts:
+            with suppress(MisfitError):
+                return part.conform(value, check)
+        return self.convert(value, check)
 
     def inside(self, value: Any, check: Check) -> Any:
         """Check a value that was converted (`Kind.inside`)."""

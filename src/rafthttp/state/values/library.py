@@ -2,6 +2,9 @@
 
 Their stored names begin with a dot, which the name of no other class does. A module is imported
 only when data names one of its classes, and only if it is listed here.
+
+A new class here is a change of the format: a member that lacks it stops at an entry that has it. So
+it needs a higher `ClusterState.version`, and must be refused until that version is active.
 """
 
 from __future__ import annotations
@@ -286,14 +289,16 @@ def name_of(kind: type) -> str | None:
 
 
 def class_named(name: str) -> Any:
-    """Return the class with a stored name. Raise `KeyError` if none has it."""
-    found = _NAMED.get(name)
-    return found or getattr(importlib.import_module(_OTHERS[name[1:]][0]), name[1:])
+    """Return the class with a stored name. Raise `LookupError` if none has it."""
+    if name not in _NAMED and name[1:] not in _OTHERS:
+        raise LookupError(f"this release of raft-http has no class {name[1:]}")
+    return _NAMED.get(name) or getattr(importlib.import_module(_OTHERS[name[1:]][0]), name[1:])
 
 
 @cache
 def row_named(name: str) -> Row:
-    """Return the row with a stored name. Raise `KeyError` if none has it."""
+    """Return the row with a stored name. Raise `LookupError` if none has it."""
     if name in _NAMED:
         return _ROWS[_NAMED[name]]
-    return _OTHERS[name[1:]][1](name, class_named(name))
+    kind = class_named(name)
+    return _OTHERS[name[1:]][1](name, kind)

@@ -60,6 +60,13 @@ def _without_union_mode(mark: Any) -> Any:
     return mark
 
 
+def has_serializer(marks: Iterable[Any]) -> bool:
+    """Return whether marks of an `Annotated` tell pydantic how to write a value."""
+    return any(
+        hasattr(one, "__get_pydantic_core_schema__") and not limits_in([one]) for one in marks
+    )
+
+
 def _is_of_pydantic(kind: type) -> bool:
     return kind.__module__.partition(".")[0] in ("pydantic", "annotated_types")
 

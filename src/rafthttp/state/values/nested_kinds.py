@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections import defaultdict, deque
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 
 from rafthttp.state.format1.values import ENCODER, make_decoder
@@ -21,7 +23,7 @@ from rafthttp.state.values.kinds import (
     with_known_zone,
 )
 from rafthttp.state.values.packing import SCALARS
-from rafthttp.state.values.records import ABSENT, GIVEN, slot_names
+from rafthttp.state.values.records import ABSENT, GIVEN, is_model, slot_names
 from rafthttp.state.values.table import Table, is_set, set_error
 
 
@@ -58,11 +60,13 @@ class AnyKind(Kind):
         if check.table.has(kind):
             return with_known_zone(value)
         try:
-            plain = make_decoder(Any).decode(ENCODER.encode(value))
+            plain = check.stand_in(value)
+            if plain is None:
+                plain = make_decoder(Any).decode(ENCODER.encode(value))
         except Exception:  # noqa: BLE001 - the writer refuses the value by its name
             return value
-        check.has_converted = True
-        check.losses.append(loss(kind, type(plain)))
+        lost = ["its secrets, zones and the classes of its values"] * isinstance(plain, dict)
+        check.losses.append(loss(kind, type(plain), lost))
         return plain
 
 
@@ -121,6 +125,11 @@ class ListKind(_ContainerKind):
         """Return whether the value is a container that can be read more than once."""
         return isinstance(value, self.origin) and isinstance(value, list | tuple | deque)
 
+    def made_of(self, value: Any, check: Check) -> Any | None:
+        """Turn a tuple into a list, or a list into a tuple (`Kind.made_of`)."""
+        is_sequence = self.origin in (list, tuple) and isinstance(value, list | tuple)
+        return self.origin(value) if is_sequence else None
+
     def items(self, value: Any, check: Check) -> Any:
         """Check the items."""
         items = _conform_all(self.parts[0], value, check)
@@ -135,7 +144,6 @@ class ListKind(_ContainerKind):
 
 
 def _in_place_of(value: Any, made: Any, check: Check) -> Any:
-    check.has_converted = True
     if type(made) is not type(value):
         check.losses.append(loss(type(value), type(made)))
     return made
@@ -147,6 +155,10 @@ class TupleKind(_ContainerKind):
     def accepts(self, value: Any) -> bool:
         """Return whether the value is a tuple of the right length."""
         return isinstance(value, tuple) and len(value) == len(self.parts)
+
+    def made_of(self, value: Any, check: Check) -> Any | None:
+        """Turn a list into a tuple (`Kind.made_of`)."""
+        return tuple(value) if isinstance(value, list) else None
 
     def items(self, value: Any, check: Check) -> Any:
         """Check the items."""
@@ -243,6 +255,26 @@ class ClassKind(Kind):
             return isinstance(value, dict) and self.kind.__required_keys__ <= value.keys()
         return isinstance(value, self.kind)
 
+    def made_of(self, value: Any, check: Check) -> Any | None:
+        """Make an object of a dictionary, or of an object of another class (`Kind.made_of`)."""
+        kind = self.kind
+        if is_model(type(value)):
+            value = value.model_dump(by_alias=True, round_trip=True)
+        elif dataclasses.is_dataclass(type(value)):
+            value = {one.name: getattr(value, one.name) for one in dataclasses.fields(value)}
+        if issubclass(kind, tuple) and isinstance(value, list | tuple):
+            return kind(*value)
+        if not isinstance(value, dict):
+            return None
+        if is_model(kind):
+            with suppress(ValueError):  # it may accept the values as JSON has them
+                return kind.model_validate(value)
+        elif dataclasses.is_dataclass(kind) and all(one.init for one in dataclasses.fields(kind)):
+            given = {name: one for name, one in value.items() if name in self.fields}
+            conform_fields(self.fields, given, check)
+            return self.kind(**given)
+        return None
+
     def inside(self, value: Any, check: Check) -> Any:
         """Check the fields (`Kind.inside`)."""
         is_named = self._is_dict or check.table.has(type(value))
@@ -309,7 +341,6 @@ class ClassKind(Kind):
             } | attributes
         if not self._conform(attributes, check) and kind is type(value) and not lacks_defaults:
             return value
-        check.has_converted = True
         attributes.pop(ABSENT, None)
         made = record.new()
         record.fill(made, attributes)

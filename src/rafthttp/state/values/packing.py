@@ -16,6 +16,8 @@ ARGUMENT_DEPTH_MAX: Final = 100
 DEPTH_MAX: Final = 128
 """The same for fields and results, which must have room around an argument that was accepted."""
 
+WHAT_TO_USE: Final = "use str, a dataclass, or another type that docs/reference/values.md lists"
+
 _INTEGER: Final = 0
 """The extension type of an integer beyond 64 bits: big-endian, in two's complement."""
 _TEXT: Final = 1
@@ -27,14 +29,17 @@ class RefusedError(TypeError):
     """A value cannot be kept exactly. Nothing was written."""
 
 
+class TooDeepError(RefusedError):
+    """A value is nested too deeply."""
+
+
 class UnnamedClassError(RefusedError):
     """A value has a class that no annotation names."""
 
     def __init__(self, kind: type) -> None:
         super().__init__(
-            f"a value of type {kind.__qualname__} cannot be sent: use str, bytes, int, float, bool,"
-            " None, list, dict, tuple or dates, or name its class in the annotation of a field or"
-            " a command, if it is an enum, a dataclass or a model of pydantic"
+            f"a value of type {kind.__qualname__} cannot be sent: {WHAT_TO_USE}. The annotation of"
+            " a field or a command must name each class of your own"
         )
         self.kind = kind
 
@@ -52,7 +57,9 @@ class Later:
         self.make = make
 
 
-def _made(part: Later) -> Any:
+def _made(part: Any) -> Any:
+    if type(part) is not Later:
+        raise UnnamedClassError(type(part))
     return part.make()
 
 

@@ -1,4 +1,4 @@
-"""Turn a value into plain ones, for those who show it and do not keep it."""
+"""Turn a value into plain values, for display."""
 
 from __future__ import annotations
 

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from rafthttp.raft.errors import describe_error
 from rafthttp.state.values import exceptions
+from rafthttp.state.values.custom import CUSTOM, load_field
 from rafthttp.state.values.library import Box, put_all
 from rafthttp.state.values.packing import SCALARS, UnreadableError, unpack
 from rafthttp.state.values.records import ABSENT, GIVEN, Record
@@ -131,6 +132,9 @@ class Reader:
             return found
         if name == EXCEPTION and self.takes_exceptions:
             return self._exception(tree)
+        if name == CUSTOM:
+            model, field, data = tree["v"]
+            return load_field(self.table.class_named(model), field, data)
         row = self.table.row_named(name)
         if not isinstance(row, Box):
             return row.build(*self.many(tree["v"]))

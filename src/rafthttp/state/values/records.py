@@ -67,6 +67,7 @@ class Record:
         private_names: the attributes in that slot.
         caches: attributes that are left out, because they are computed again.
         has_hash: whether attrs caches the hash in an attribute, which is None until then.
+        custom: the fields of a model whose types only pydantic knows.
         is_simple: whether all attributes are in `__dict__`.
         takes_setattr: whether `object.__setattr__` of each field makes a whole object.
     """
@@ -75,6 +76,7 @@ class Record:
         self.kind = kind
         self.fields = frozenset(fields)
         self.order = tuple(fields)
+        self.custom: set[str] = set()
         found = {name: one for base in reversed(kind.__mro__) for name, one in vars(base).items()}
         self.new: Callable[[], Any] = partial(object.__new__, kind)
         self.own_dict: Any = next(
@@ -144,7 +146,7 @@ class Record:
                 found.pop(name, None)
             if not _RESERVED.isdisjoint(found) or any(type(name) is not str for name in found):
                 raise RefusedError(f"an attribute of a {self.kind.__name__} has no proper name")
-            if absent := self.fields - found.keys():
+            if absent := self.fields.difference(found):
                 found[ABSENT] = " ".join(sorted(absent))
         if self.given is not None:
             found[GIVEN] = sorted(self.given.__get__(value))

@@ -20,6 +20,10 @@ class NotActiveError(RefusedError):
     """A value has a part that some readers do not know yet. The text names the part."""
 
 
+class UnkeptError(TypeError):
+    """An argument has its annotated type, but format 2 cannot keep it. Nothing was sent."""
+
+
 class Table:
     """The classes of one state machine. Data can name no others, except those of `library`.
 
@@ -35,8 +39,11 @@ class Table:
         unknown_fields: for each class, the fields that the writer of the data has and this program
             lacks, with the checksums of their defaults.
         drops_new_fields: whether new fields are left out even if they do not have their default.
-        is_tolerant: whether checksums ignore what a snapshot in format 1 changed without changing
-            a value: 5 into 5.0, the class of a fixed offset, and a model's `model_fields_set`.
+        is_tolerant: whether a value that cannot be kept is written as its `stand_in`, and
+            checksums ignore what a snapshot in format 1 changed without changing a value: 5 into
+            5.0, and the class of a fixed offset.
+        compares_copies: whether checksums ignore a model's `model_fields_set`. If a release adds a
+            field, that differs between the objects that the old and the new program have made.
     """
 
     def __init__(
@@ -60,6 +67,7 @@ class Table:
         self.unknown_fields: dict[type, dict[str, int | None]] = {}
         self.drops_new_fields = False
         self.is_tolerant = False
+        self.compares_copies = False
 
     def has(self, kind: type) -> bool:
         """Return whether objects of exactly this class can be kept."""

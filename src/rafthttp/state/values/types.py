@@ -22,8 +22,8 @@ from rafthttp.state.values.declared import (
 )
 from rafthttp.state.values.kinds import ITEMS, Kind, LeafKind, LimitedKind, LiteralKind, UnionKind
 from rafthttp.state.values.nested_kinds import AnyKind, ClassKind, ListKind, MapKind, TupleKind
-from rafthttp.state.values.packing import RefusedError, UnnamedClassError
-from rafthttp.state.values.records import Record, has_only_attributes
+from rafthttp.state.values.packing import WHAT_TO_USE, RefusedError, UnnamedClassError
+from rafthttp.state.values.records import Record, has_only_attributes, is_model
 from rafthttp.state.values.table import (
     Layout,
     Table,
@@ -88,6 +88,8 @@ class Types:
         self.anything = AnyKind()
         self._kinds: dict[type, Kind] = {}
         self.anything.classes = self._kinds
+        self._is_custom = False
+        """Whether the present field has a type that only pydantic knows."""
 
     def add(self, annotation: Any, where: str) -> Kind:
         """Return the kind of an annotation, and learn its classes.
@@ -132,6 +134,7 @@ class Types:
     def _kind(self, annotation: Any, place: _Place) -> Kind:
         origin, args = get_origin(annotation) or annotation, get_args(annotation)
         if origin is Annotated:
+            self._is_custom = self._is_custom or limits.has_serializer(args[1:])
             return self._limited(annotation, args[0], limits.limits_in(args[1:]), place)
         if limits.type_of_rule(annotation) is not None:
             return self._limited(annotation, annotation, [], place)
@@ -194,9 +197,9 @@ class Types:
         is_of_pydantic = any(one.__module__.startswith("pydantic.") for one in origin.__mro__)
         if not place.in_model and not is_of_pydantic:
             raise RefusedError(
-                f" is or has a {origin.__name__}, which cannot be sent: use str, bytes, int, float,"
-                " bool, None, list, dict, tuple, dates, enums, dataclasses or models of pydantic"
+                f" is or has a {origin.__name__}, which cannot be sent: {WHAT_TO_USE}"
             )
+        self._is_custom = True
         if origin.__module__ != "collections.abc" and origin not in self.classes:
             self._learn_undeclared(origin)
         return self.anything if place.in_model else self._kinds.get(origin, self.anything)
@@ -245,7 +248,9 @@ class Types:
         known = self._register(origin, form, layout)
         known.kind.is_validated = is_validated(origin)
         place = _Place(in_model or known.kind.is_validated)
+        was_custom, infos = self._is_custom, origin.model_fields if is_model(origin) else {}
         for name, one in fields.items():
+            self._is_custom = name in infos and limits.has_serializer(infos[name].metadata)
             try:
                 known.kind.fields[name] = self._kind(one.annotation, place)
             except RefusedError as error:
@@ -254,6 +259,9 @@ class Types:
                 known.kind.fields[name] = self.anything  # it may never get a value
             if one.default is not NO_DEFAULT:
                 known.defaults[name] = one.default
+            if self._is_custom and name in infos and isinstance(layout, Record):
+                layout.custom.add(name)
+        self._is_custom = was_custom
         self._kind(extra_annotation(origin), place)
         generic = getattr(origin, "__pydantic_generic_metadata__", {}).get("origin")
         if generic is not None:  # `Page(items=…)` is no instance of `Page[Item]`

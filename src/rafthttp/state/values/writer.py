@@ -6,19 +6,27 @@ object that was written before. Objects are numbered in the order in which they 
 
 from __future__ import annotations
 
+import logging
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
 from enum import Enum, Flag
+from functools import cache
 from typing import Any, Final
 
 from rafthttp.state.values import exceptions
+from rafthttp.state.values.custom import CUSTOM, dump_field
 from rafthttp.state.values.library import Box, keys_and_items
-from rafthttp.state.values.packing import DEPTH_MAX, SCALARS, RefusedError, pack
+from rafthttp.state.values.packing import DEPTH_MAX, SCALARS, RefusedError, TooDeepError, pack
 from rafthttp.state.values.records import GIVEN, Record
+from rafthttp.state.values.stand_ins import stand_in
 from rafthttp.state.values.table import NotActiveError, Table, enum_key
 
+_log = logging.getLogger("rafthttp.node")
+
 EXCEPTION: Final = ".exception"
+_DATETIME: Final = frozenset({datetime})
+"""The class itself. In a test with freezegun, the name `datetime` of this module is another one."""
 
 
 class Writer:
@@ -40,6 +48,7 @@ class Writer:
         self.table = table
         self.depth_max = depth_max
         self.is_strict = False
+        self.is_tolerant = table.is_tolerant
         self.takes_exceptions = False
         self.is_plain = True
         self.count = 0
@@ -66,7 +75,7 @@ class Writer:
     def take(self, value: Any, left: int) -> Any:
         """Return the tree of a value that may have `left` more levels."""
         kind = type(value)
-        if kind in SCALARS or (kind is datetime and value.tzinfo is UTC and not value.fold):
+        if kind in SCALARS or (kind in _DATETIME and value.tzinfo is UTC and not value.fold):
             return value
         record = self.table.records.get(kind)
         if record is None and kind is not list and kind is not dict:
@@ -94,7 +103,10 @@ class Writer:
     def deeper(self, left: int) -> int:
         """Return the levels that are left inside a container, or raise `RefusedError`."""
         if left < 1:
-            raise RefusedError(f"a value is nested more than {self.depth_max} levels deep")
+            raise TooDeepError(
+                f"a value is nested more than {self.depth_max} levels deep. If objects refer to"
+                " each other in a chain, store their ids instead"
+            )
         return left - 1
 
     def number(self, value: Any) -> dict[str, int] | None:
@@ -125,9 +137,38 @@ class Writer:
         tree = {"": table.names[kind]}
         for name, item in attributes.items():
             if type(item) not in SCALARS and name != GIVEN:
-                item = self.take(item, left)  # noqa: PLW2901 - its tree takes its place
-            tree[name] = item
+                try:
+                    is_custom = name in record.custom
+                    tree[name] = (
+                        self._custom(kind, name, item, left) if is_custom else self.take(item, left)
+                    )
+                except RefusedError as error:
+                    _add_place(error, f"{kind.__name__}.{name}")
+                    raise
+            else:
+                tree[name] = item
         return tree
+
+    def _custom(self, model: type, name: str, value: Any, left: int) -> Any:
+        """Return the tree of a field whose type only pydantic knows."""
+        count, size, is_tolerant = self.count, len(self.numbers), self.is_tolerant
+        self.is_tolerant = False
+        try:
+            return self.take(value, left)
+        except (NotActiveError, TooDeepError):
+            raise
+        except RefusedError:
+            self.count = count
+            while len(self.numbers) > size:
+                self.numbers.popitem()
+            data = dump_field(model, name, value)
+            if data is None and not is_tolerant:
+                raise
+        finally:
+            self.is_tolerant = is_tolerant
+        if data is None:
+            return self.take(value, left)
+        return {"": CUSTOM, "v": [self.table.names[model], name, data]}
 
     def _other(self, value: Any, left: int) -> Any:
         self.is_plain = False
@@ -137,12 +178,18 @@ class Writer:
                 return self.number(value) or self._exception(value, self.deeper(left))
             if isinstance(value, Enum) and isinstance(value, int | str):  # such as `HTTPStatus`
                 return value.value
-        row = table.row(kind)
+        try:
+            row = table.row(kind)
+            parts = list(self.settings(value, row) if isinstance(row, Box) else row.parts(value))
+        except RefusedError:
+            equal = stand_in(value) if self.is_tolerant else None
+            if equal is None:
+                raise
+            _report(kind.__qualname__, type(equal).__name__)
+            self._made.append(equal)
+            return self.parts([equal], left)[0]  # like a tuple, it has no identity
         if isinstance(row, Box):
-            return self.number(value) or self._box(
-                value, row.name, self.settings(value, row), self.deeper(left)
-            )
-        parts = list(row.parts(value))
+            return self.number(value) or self._box(value, row.name, parts, self.deeper(left))
         if table.new_classes or table.new_parts:
             self._check_active(kind)
             self._check_known(kind, leave_out_new_items(table, value, parts))
@@ -182,6 +229,23 @@ class Writer:
                 raise NotActiveError(f"{kind.__name__}.{name}")
 
 
+def _add_place(error: RefusedError, place: str) -> None:
+    """Let an error name the innermost attribute that has the value."""
+    if type(error) is not NotActiveError and " (in " not in str(error):
+        error.args = (f"{error} (in {place})",)
+
+
+@cache
+def _report(kind: str, instead: str) -> None:
+    _log.warning(
+        "A snapshot cannot keep a %s of the state exactly. As in format 1, a restored copy has an"
+        " equal %s in its place. Name the class in the field's annotation, or let the command store"
+        " a value that docs/reference/values.md lists",
+        kind,
+        instead,
+    )
+
+
 def dump(table: Table, value: Any) -> bytes:
     """Return one value as bytes, or raise `RefusedError`."""
     return pack(Writer(table).tree(value))
@@ -194,6 +258,8 @@ def leave_out_new(table: Table, kind: type, attributes: dict[str, Any]) -> list[
         if name in attributes:
             if table.drops_new_fields or is_default(table, kind, name, attributes[name]):
                 del attributes[name]
+                if GIVEN in attributes:
+                    attributes[GIVEN] = [one for one in attributes[GIVEN] if one != name]
             else:
                 used.append(name)
     return used
@@ -205,9 +271,13 @@ def leave_out_new_items(table: Table, value: Any, parts: list[Any]) -> list[str]
     new = table.new_parts.get(kind)
     if not new:
         return []
+    if isinstance(value, Flag):
+        bits = value.value
+        for member in kind.__members__.values():
+            bits &= -1 if enum_key(member) in new else ~member.value
+        return [str(value.name)] if bits else []
     if isinstance(value, Enum):
-        members = list(value) if isinstance(value, Flag) else [value]
-        return [str(member.name) for member in members if enum_key(member) in new]
+        return [value.name] if enum_key(value) in new else []
     while parts and (name := kind._fields[len(parts) - 1]) in new:
         if not table.drops_new_fields and not is_default(table, kind, name, parts[-1]):
             return [name]

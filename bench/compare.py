@@ -30,6 +30,7 @@ FIGURES = (
     "carriers",
     "dial",
     "typed_calls",
+    "exact_values",
     "snapshot",
     "failover",
     "stalls",

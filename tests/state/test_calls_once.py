@@ -12,6 +12,8 @@ from rafthttp import (
     command,
 )
 from rafthttp.state.sessions import table
+from rafthttp.state.sessions.answers import encode_outcome
+from rafthttp.state.sessions.envelope import SessionRequest, numbered, once, opening
 
 
 class Shop(StateMachine):
@@ -79,3 +81,35 @@ async def test_arguments_that_format_1_cannot_write_are_compared_too():
             await node.call_once("key", Shop.buy, size=1 << 70)
         with pytest.raises(RequestReusedError):
             await node.call_once("key", Shop.buy, 1 << 71)
+
+
+async def test_a_refusal_that_had_to_be_dropped_is_still_no_success(monkeypatch):
+    monkeypatch.setattr(table, "KEYS_SIZE_BYTES_MAX", 20_000)
+    async with Node(Shop) as node:
+        for number in range(10):
+            with pytest.raises(ValueError, match="rrr"):
+                await node.call_once(str(number), Shop.refuse, 5000)
+        with pytest.raises(CommandError, match="has raised an exception once") as raised:
+            await node.call_once("0", Shop.refuse, 5000)
+        assert type(raised.value) is CommandError
+
+
+def test_the_length_of_an_answer_does_not_decide_which_requests_are_applied(monkeypatch):
+    """Equal copies write an answer with different lengths if they share different objects."""
+    for limit in ("KEYS", "SESSION", "SESSION_ANSWERS", "SESSIONS"):
+        monkeypatch.setattr(table, f"{limit}_SIZE_BYTES_MAX", 20_000)
+
+    def applied(size):
+        known, session, count = table.SessionTable(), bytes(16), 0
+        known.decide(opening(session), 1)
+        for number in range(300):
+            request = SessionRequest(session, number, 0)
+            for data in (once(str(number), None, b""), numbered(request, None, b"")):
+                if isinstance(place := known.decide(data, 1), table.Place):
+                    known.remember(place, encode_outcome(bytes(size), is_refusal=number % 2 == 0))
+                    count += 1
+        kept = [key.answer for key in known.keys.values()], known.sessions[session].answers.values()
+        assert all(sum(map(len, answers)) < 25_000 for answers in kept)
+        return count
+
+    assert applied(5) == applied(30) == applied(3000) < 600

@@ -90,3 +90,16 @@ async def test_an_unreadable_entry_stops_the_node_at_every_start_and_callers_see
     async with Node(shop, data_dir=tmp_path) as node:
         with pytest.raises(ShutdownError, match=text):
             await node.read()
+
+
+async def test_a_release_without_a_command_of_the_log_is_refused(tmp_path):
+    class Last(StateMachine):
+        version = 2
+        price: int = 1
+
+    await double(release(int), tmp_path)
+    with pytest.raises(RaftHttpError, match=r"the log has the command double at index \d+, which"):
+        await Node(Last, data_dir=tmp_path).start()
+    await double(release(int), tmp_path, takes_snapshot=True)
+    async with Node(Last, data_dir=tmp_path) as node:
+        assert (await node.read()).price == 4

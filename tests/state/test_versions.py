@@ -8,7 +8,7 @@ from typing import cast
 import pytest
 
 from harness.typed_members import Member, Members
-from rafthttp import ReplicaFailedError, StateMachine, VersionError, command
+from rafthttp import CommandError, ReplicaFailedError, StateMachine, VersionError, command
 
 
 @dataclass
@@ -172,3 +172,13 @@ def test_a_type_that_changed_is_named(start: Callable[..., Members]) -> None:
     member = Member(cast("type[StateMachine]", Numbered))
     with pytest.raises(ReplicaFailedError, match=r"Numbered\.taken has another type"):
         member.fsm.restore(start(Seats).members[0].snapshot())
+
+
+def test_a_late_call_of_a_removed_command_is_refused_by_every_copy() -> None:
+    members = Members(MoreSeats)
+    method, late = members.first.fsm.encode(MoreSeats.clear, (), {})
+    members.members = [members.first.restarted(LastSeats)]
+    for _ in range(2):  # a later activation remembers it, too
+        members.apply(members.first.fsm.activation())
+        with pytest.raises(CommandError, match="there is no command clear, and nothing was done"):
+            members.first.fsm.result(method, members.apply(late))

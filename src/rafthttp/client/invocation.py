@@ -7,7 +7,7 @@ import inspect
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -23,6 +23,8 @@ from rafthttp.state.sessions.envelope import SessionRequest
 from rafthttp.state.values.packing import unpack
 from rafthttp.state.values.reader import Reader
 from rafthttp.state.values.table import Table
+
+_decode_given: Final = msgspec.msgpack.Decoder(tuple[str, list[tuple[str, msgspec.Raw]]]).decode
 
 
 class _Class(NamedTuple):
@@ -59,9 +61,8 @@ class Invocation:
         method.bound(args, kwargs)
         given = method.given(args, kwargs)
         self._arguments = method.write(dict(given), self._table)
-        self._fingerprint = b""
-        if self.request_id is not None:
-            self._fingerprint = hashlib.sha256(method.encode_given(given)).digest()
+        self._payload = b"" if self.request_id is None else method.encode_given(given)
+        self._fingerprint = self._payload and hashlib.sha256(self._payload).digest()
 
     def request(self, *, is_described: bool) -> Invoke:
         """Return the request, with or without the description of the class."""
@@ -86,6 +87,8 @@ class Invocation:
                 f"{self._method.label} has an argument that the member's earlier release of"
                 f" raft-http cannot store ({describe_error(error)}). Upgrade the members first"
             ) from error
+        if self._payload:  # the member takes its fingerprint of these, so they stay unconverted
+            encoded = dict(_decode_given(self._payload)[1])
         old = self._method.old()
         if old is not None and not self._arguments.startswith(PLAIN):
             with suppress(Exception):  # the member refuses them, and says why

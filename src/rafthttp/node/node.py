@@ -295,7 +295,7 @@ class Node(Generic[M]):
         Raises:
             RequestReusedError: definite; the key came with another command or other arguments.
             ResultUnavailableError: the first call succeeded, and its result was not kept: it has
-                more than 16 KiB, or more than 60 bytes while the keys fill their 64 MiB.
+                more than 16 KiB, or the results of all keys have filled 64 MiB.
             Exception: as `call`.
         """
         result: R = await self._typed_calls().call(function, args, kwargs, key=key)

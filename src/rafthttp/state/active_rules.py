@@ -21,6 +21,7 @@ from rafthttp.state.schema import (
     FORMAT_2,
     Schemas,
     descriptions_in,
+    removed_commands,
     was_format_1,
     with_descriptions,
 )
@@ -102,10 +103,17 @@ class ActiveRules:
         """Return whether a command is active, also if this program does not have it."""
         return any(name in rules.commands for rules in self.of.values())
 
+    def may_have_had(self, name: str) -> bool:
+        """Return whether a command may have been active earlier. Format 1 has no record of that."""
+        return not self.is_format_2 or name in removed_commands(self.active)
+
     def activation(self) -> bytes:
         """Return the log entry after which all members use what this program knows."""
         descriptions = {prefix: rules.description() for prefix, rules in self.of.items()}
-        return _encode(with_descriptions(self.active, descriptions))
+        return _encode(with_descriptions(self.active, descriptions, self._commands()))
+
+    def _commands(self) -> list[str]:
+        return [name for rules in self.of.values() for name in rules.commands]
 
     def old_activation(self) -> bytes | None:
         """Return the same for a state that must stay in format 1, or None if nothing is new."""

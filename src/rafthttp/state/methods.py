@@ -309,9 +309,8 @@ class Method:
         try:
             return ENCODER.encode((self.name, arguments))
         except Exception:  # noqa: BLE001 - also of the application's serializers
-            return pack(
-                [self.name, [[name, Checksums(self.table).of(one)] for name, one in arguments]]
-            )
+            checksums = [[name, Checksums(self.table).of(one)] for name, one in arguments]
+            return pack([self.name, checksums])
 
     def report_changes(
         self, values: Mapping[str, Any], arriving: Mapping[str, Any], is_refused: bool

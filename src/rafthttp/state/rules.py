@@ -107,6 +107,11 @@ class ExactRules(Rules):
             elif machine.version == active.version:
                 binding.differences.append(f"{name}.{command}() is missing")
         self.table = binding.end(adds_classes=True)
+        for command in commands.keys() & active.commands.keys():
+            arguments = {
+                one: field for one, field in active.commands[command].items() if one != RETURN
+            }
+            binding.require(arguments, f"{name}.{command}()")
         self.compared = _compared(self.table, was_format_1)
         self.why_unfit = next(iter(binding.differences), None) or self._why_too_old()
         self._active, self._own = active, self.description()

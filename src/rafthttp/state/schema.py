@@ -8,7 +8,7 @@ the activation, is always in format 1, so that every release can tell whether it
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
@@ -23,6 +23,8 @@ activations, and its `fields` have each `Description` under the prefix of its st
 
 _WAS_FORMAT_1: Final = "format 1"
 """Is among the `commands` of that `Schema` if the cluster did not begin with format 2."""
+_REMOVED: Final = "removed"
+"""Is among them with the names of the commands that were once active."""
 
 
 @dataclass
@@ -104,12 +106,19 @@ def descriptions_in(schemas: Schemas) -> dict[str, Description]:
     return msgspec.convert(schemas[FORMAT_2].fields, dict[str, Description])
 
 
-def with_descriptions(active: Schemas, descriptions: Mapping[str, Description]) -> Schemas:
+def with_descriptions(
+    active: Schemas, descriptions: Mapping[str, Description], commands: Iterable[str]
+) -> Schemas:
     """Return the schemas that make descriptions of format 2 active.
 
     A release that only has format 1 must accept the first of them, and then find that it cannot go
     on. So they have its shapes unchanged, and higher versions. With other shapes it would ignore
     the activation, and skip all later commands.
+
+    Args:
+        active: the active schemas.
+        descriptions: of this program.
+        commands: the names of the active commands.
     """
     is_switch = bool(active) and FORMAT_2 not in active
     schemas = {
@@ -120,7 +129,15 @@ def with_descriptions(active: Schemas, descriptions: Mapping[str, Description]) 
     }
     plain = decode_plain(msgspec.msgpack.encode(descriptions))
     marks: dict[str, Shape] = {_WAS_FORMAT_1: {}} if was_format_1(active) else {}
+    kept = {name for one in descriptions.values() for name in one.commands}
+    if removed := {*removed_commands(active), *commands} - kept:
+        marks[_REMOVED] = dict.fromkeys(sorted(removed))
     return {**schemas, FORMAT_2: Schema(_count(active) + 1, plain, marks)}
+
+
+def removed_commands(active: Schemas) -> Iterable[str]:
+    """Return the names of the commands that an activation in format 2 has removed."""
+    return active[FORMAT_2].commands.get(_REMOVED, ()) if FORMAT_2 in active else ()
 
 
 def was_format_1(active: Schemas) -> bool:

@@ -27,7 +27,6 @@ from rafthttp.state.methods import HEAD_SIZES, MAGIC, NAME_AT, PLAIN, WALKED, Me
 from rafthttp.state.rules import OldRules, Rules
 from rafthttp.state.schema import digest, schemas_in
 from rafthttp.state.sessions import answers
-from rafthttp.state.sessions.table import SMALL_SIZE_BYTES_MAX
 from rafthttp.state.snapshots import Snapshot, read_snapshot
 from rafthttp.state.values.table import Table
 from rafthttp.state.waiters import Waiters
@@ -238,11 +237,10 @@ class TypedFSM(FSM, Generic[_S]):
         if name != ACTIVATE:
             if active.refusal is not None:
                 raise ReplicaFailedError(f"{active.refusal} (at log index {log.index})")
-            if (found is None or found[1].is_query) and (
-                active.is_format_2 or active.is_active(name)
-            ):
+            is_lacking = found is None or found[1].is_query
+            if is_lacking and (active.is_active(name) or not active.may_have_had(name)):
                 raise _unreadable(log, f"the log has the command {name}, which this program lacks")
-            # A call can be under way while an older backup is restored.
+            # A call can be under way while its command is removed, or an older backup is restored.
             if not active.is_active(name) or not (is_old or active.is_format_2):
                 return f"there is no command {name}, and nothing was done"
         assert found is not None, "the program has every active command"
@@ -299,7 +297,7 @@ class TypedFSM(FSM, Generic[_S]):
 
     def to_remember(self, answer: Any) -> bytes:
         """Return what the table of sessions keeps of an answer (`Remembering`)."""
-        if len(answer) > SMALL_SIZE_BYTES_MAX - 2 and self.rules.is_format_2:
+        if answer != results.NONE and self.rules.is_format_2:
             return results.to_remember(answer)
         return self._encoder.encode(answer)
 

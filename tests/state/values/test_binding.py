@@ -21,6 +21,7 @@ Row = Enum("Row", {"FRONT": "front"})
 MoreRows = Enum("MoreRows", {"FIRST": "front", "BOX": "box"})
 Right = Flag("Right", {"READ": 1, "WRITE": 2})
 MoreRights = Flag("Right", {"READ": 1, "WRITE": 2, "OWN": 4})
+AllRights = Flag("Right", {"READ": 1, "WRITE": 2, "ALL": 255})
 
 
 @dataclass
@@ -91,6 +92,7 @@ GROWN = [
     (list[int], Any, [1], [1], {"a": 1}),
     (Row, MoreRows, Row.FRONT, MoreRows.FIRST, MoreRows.BOX),
     (Right, MoreRights, Right(3), MoreRights(3), MoreRights(5)),
+    (Right, AllRights, Right(3), AllRights(3), AllRights.ALL),
     (Seat, MoreSeat, Seat("A"), MoreSeat("A"), MoreSeat("A", notes=["?"])),
     (Seat, MoreSeat, Seat("A"), MoreSeat("A"), MoreSeat("A", MoreRows.BOX)),
     (Seat, SeatModel, Seat("A"), SeatModel(name="A"), SeatModel(name="A", key=UUID(int=1))),
@@ -163,6 +165,8 @@ def with_default(default):
         (Point, NamedTuple("Point", [("y", int), ("x", int)]), "items has its items in another"),
         (with_default(1), with_default(2), "items.key has another default"),
         (Seat, with_default(field(default_factory=uuid4)), "items.key is new and needs a default"),
+        (Enum("E", "A B"), Enum("E", "A NEW B"), "items has another value for E.B"),
+        (list[Mail], Any, "add() takes a Mail, which is missing"),
         (tuple[Mail, Mail], tuple[Mail, Letter], "items has another type"),
     ],
 )
@@ -240,3 +244,41 @@ def test_an_old_member_leaves_out_a_new_field_whose_class_it_lacks():
     assert first is second
     assert first == Mail("a")
     assert vars(old.restarted(New).state) == vars(New())
+
+
+def test_a_new_field_that_is_left_out_does_not_count_as_set():
+    old, new = (
+        release(create_model("Item", name=(str, ...), **more)) for more in ({}, {"stock": (int, 0)})
+    )
+    members = Members(old, new)
+    members.members.reverse()
+    item = new._define().fields["items"].kind.parts[0].kind(name="a", stock=0)
+    members.call(new.add, item)
+    assert [one.state.items[0].model_fields_set for one in members.members] == [{"name"}] * 2
+
+
+def test_a_model_may_begin_to_allow_extra_fields_and_declare_one_later():
+    class Closed(BaseModel):
+        pass
+
+    class Open(BaseModel, extra="allow"):
+        pass
+
+    class Declared(BaseModel, extra="allow"):
+        size: int = 0
+
+    first = Members(release(Closed)).first
+    first.state.items.append(Closed())
+    second = first.restarted(release(Open))
+    second.state.items[0].size = 5
+    (item,) = second.restarted(release(Declared)).state.items
+    assert (item.size, item.model_dump()) == (5, {"size": 5})
+
+
+def test_a_call_can_be_under_way_while_a_backup_with_an_earlier_class_name_is_restored():
+    new = release(Letter)
+    members = Members(new)
+    _, under_way = members.first.fsm.encode(new.add, (Letter("a"),), {})
+    members.first.fsm.restore(Members(release(Mail)).first.snapshot())
+    members.apply(under_way)
+    assert members.first.state.items == [Letter("a")]

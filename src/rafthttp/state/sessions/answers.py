@@ -19,9 +19,9 @@ VALUE: Final = 0
 RAISED: Final = 1
 NOT_KEPT: Final = 2
 REFUSAL: Final = 3
-"""A value that stands for an exception of a `StateMachine`. It is kept as long as its request."""
 SUCCESS: Final = 4
-"""A value that stands for a result of a `StateMachine`. If it is dropped, empty bytes are left."""
+"""A value that stands for an exception or a result of a `StateMachine` in format 2. Equal copies
+may write it with different lengths. A dropped refusal has no content; a dropped result is b""."""
 
 _NONE: Final = b"\x00\xc0"
 _SIZED: Final = (bytes, str)
@@ -70,7 +70,7 @@ def encode_outcome(answer: bytes, *, is_refusal: bool) -> bytes:
 def without_content(remembered: bytes) -> bytes:
     """Return what is left of an answer when space is short."""
     if remembered[0] == REFUSAL:
-        return remembered
+        return remembered[:1]
     return _DROPPED if remembered[0] == SUCCESS else FORGOTTEN
 
 
@@ -85,7 +85,12 @@ def decode(remembered: bytes) -> Any:
     if remembered[0] == RAISED:
         # The limit of the size may have cut a character in two.
         return CommandError(content.decode("utf-8", "replace"))
-    if remembered[0] != NOT_KEPT:
+    if remembered[0] == REFUSAL and not content:
+        return CommandError(
+            "the command has raised an exception once, and was not applied again. The exception is"
+            " no longer known, because there were too many"
+        )
+    if remembered[0] in (VALUE, REFUSAL, SUCCESS):
         try:
             return msgpack.unpackb(content, strict_map_key=False)
         except (ValueError, TypeError, msgpack.UnpackException):

@@ -2,6 +2,9 @@
 
 The table has no clock of its own: it uses the times in the entries. All replicas must decide alike,
 so every decision follows from the entries alone, and the limits below are part of the format.
+
+The answers of a `StateMachine` in format 2 may have different lengths on equal copies. So they
+count in a second total with the same limits, which only decides whether their content is kept.
 """
 
 from __future__ import annotations
@@ -15,7 +18,7 @@ from rafthttp.raft.errors import (
     SessionExpiredError,
     SessionFormatError,
 )
-from rafthttp.state.sessions.answers import REFUSAL, without_content
+from rafthttp.state.sessions.answers import REFUSAL, SUCCESS, without_content
 from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES, HEAD, REQUEST, VERSION, Kind
 
 _SECOND: Final = 1_000_000_000
@@ -52,6 +55,16 @@ _NEVER: Final = 1 << 80
 _ONCE: Final = Kind.ONCE.value
 
 
+def _counted(answer: bytes) -> int:
+    """Return the size of an answer's content, as far as it decides which requests are applied."""
+    return len(answer) - 1 if answer[0] < REFUSAL else 0
+
+
+def _uncounted(answer: bytes) -> int:
+    """Return the size of a content that does not count there, and may be dropped."""
+    return len(answer) if answer[0] >= REFUSAL and len(answer) > 1 + SMALL_SIZE_BYTES_MAX else 0
+
+
 class Place:
     """Where to keep the answer of a new command, which the caller now applies.
 
@@ -75,7 +88,7 @@ NOWHERE: Final = Place(None, 0, None, 0)
 class Session:
     """A client's session: the answers that it may still ask for, by the number of the request."""
 
-    __slots__ = ("answers", "fingerprints", "lowest", "size", "used_ns")
+    __slots__ = ("answers", "fingerprints", "lowest", "size", "uncounted", "used_ns")
 
     def __init__(self, used_ns: int) -> None:
         self.used_ns = used_ns
@@ -84,6 +97,7 @@ class Session:
         self.fingerprints: dict[int, int] = {}
         """By the number of the request, for those that have a fingerprint."""
         self.size = SESSION_COST_BYTES
+        self.uncounted = 0
 
 
 class Key:
@@ -95,7 +109,7 @@ class Key:
         self.at_ns = at_ns
         self.fingerprint = fingerprint
         self.answer = answer
-        self.size = KEY_COST_BYTES + len(answer) - 1
+        self.size = KEY_COST_BYTES + _counted(answer)
 
 
 class SessionTable:
@@ -119,7 +133,13 @@ class SessionTable:
         self.keys: OrderedDict[bytes, Key] = OrderedDict()
         self._large: OrderedDict[bytes, None] = OrderedDict()
         """Keys whose answer may be dropped, the oldest first."""
-        self._sessions_size = 0
+        self._outcomes: dict[int, OrderedDict[bytes, None]] = {
+            SUCCESS: OrderedDict(),
+            REFUSAL: OrderedDict(),
+        }
+        """The same for answers in format 2, in the order in which they are dropped."""
+        self._sessions_size = self._sessions_uncounted = 0
+        self._keys_uncounted = 0
         self._keys_size = 0
         self._newest: Session | None = None
         self._due_ns = _NEVER
@@ -164,13 +184,9 @@ class SessionTable:
         """Keep the answer of the command that was decided last and then applied."""
         session = place.session
         if session is not None:
-            size = ANSWER_COST_BYTES + len(answer) - 1
-            if (
-                session.size + size > SESSION_ANSWERS_SIZE_BYTES_MAX
-                and len(answer) > 1 + SMALL_SIZE_BYTES_MAX
-            ):
-                answer = without_content(answer)
-                size = ANSWER_COST_BYTES + len(answer) - 1
+            if len(answer) > 1 + SMALL_SIZE_BYTES_MAX:
+                answer = self._keep_in(session, answer)
+            size = ANSWER_COST_BYTES + _counted(answer)
             session.answers[place.sequence] = answer
             if place.fingerprint:
                 session.fingerprints[place.sequence] = place.fingerprint
@@ -179,13 +195,35 @@ class SessionTable:
         elif place.key is not None:
             self.add_key(place.key, Key(self.clock_ns, place.fingerprint, answer))
 
+    def _keep_in(self, session: Session, answer: bytes) -> bytes:
+        """Return what a session keeps of an answer that is not small."""
+        size = _uncounted(answer)
+        if not size:
+            is_full = (
+                session.size + ANSWER_COST_BYTES + len(answer) - 1 > SESSION_ANSWERS_SIZE_BYTES_MAX
+            )
+        else:
+            is_full = (
+                session.uncounted + size > SESSION_ANSWERS_SIZE_BYTES_MAX
+                or self._sessions_uncounted + size > SESSIONS_SIZE_BYTES_MAX
+            )
+        if is_full:
+            return without_content(answer)
+        self._add_uncounted(session, size)
+        return answer
+
+    def _add_uncounted(self, session: Session, size: int) -> None:
+        session.uncounted += size
+        self._sessions_uncounted += size
+
     # -- for reading a snapshot
 
     def add_session(self, key: bytes, session: Session) -> None:
         """Add the next session of a snapshot."""
         session.size = SESSION_COST_BYTES
         for answer in session.answers.values():
-            session.size += ANSWER_COST_BYTES + len(answer) - 1
+            session.size += ANSWER_COST_BYTES + _counted(answer)
+            self._add_uncounted(session, _uncounted(answer))
         self.sessions[key] = session
         self._sessions_size += session.size
         self._due_ns = min(self._due_ns, session.used_ns + SESSION_TTL_NS)
@@ -193,8 +231,13 @@ class SessionTable:
     def add_key(self, key: bytes, entry: Key) -> None:
         """Add a key, which is newer than all others."""
         self.keys[key] = entry
-        if len(entry.answer) > 1 + SMALL_SIZE_BYTES_MAX and entry.answer[0] != REFUSAL:
+        if _counted(entry.answer) > SMALL_SIZE_BYTES_MAX:
             self._large[key] = None
+        elif uncounted := _uncounted(entry.answer):
+            self._outcomes[entry.answer[0]][key] = None
+            self._keys_uncounted += uncounted
+            while self._keys_uncounted > KEYS_SIZE_BYTES_MAX:
+                self._forget_answer(self._outcomes[SUCCESS] or self._outcomes[REFUSAL])
         self._keys_size += entry.size
         self._due_ns = min(self._due_ns, entry.at_ns + KEY_TTL_NS)
 
@@ -229,20 +272,25 @@ class SessionTable:
     def _drop_session(self) -> None:
         _, session = self.sessions.popitem(last=False)
         self._sessions_size -= session.size
+        self._sessions_uncounted -= session.uncounted
 
     def _drop_key(self) -> None:
         key, entry = self.keys.popitem(last=False)
         self._large.pop(key, None)
+        if uncounted := _uncounted(entry.answer):
+            del self._outcomes[entry.answer[0]][key]
+            self._keys_uncounted -= uncounted
         self._keys_size -= entry.size
 
-    def _forget_answer(self) -> None:
+    def _forget_answer(self, keys: OrderedDict[bytes, None]) -> None:
         """Drop the oldest answer that is not small. Its key stays, and marks it as applied."""
-        key, _ = self._large.popitem(last=False)
+        key, _ = keys.popitem(last=False)
         known = self.keys[key]
         self.keys[key] = forgotten = Key(
             known.at_ns, known.fingerprint, without_content(known.answer)
         )
         self._keys_size += forgotten.size - known.size
+        self._keys_uncounted -= _uncounted(known.answer)
 
     def _use(self, key: bytes, session: Session) -> None:
         session.used_ns = self.clock_ns
@@ -305,7 +353,9 @@ class SessionTable:
     def _forget(self, session: Session, number: int) -> None:
         answer = session.answers.pop(number, None)
         if answer is not None:
-            size = ANSWER_COST_BYTES + len(answer) - 1
+            if len(answer) > 1 + SMALL_SIZE_BYTES_MAX:
+                self._add_uncounted(session, -_uncounted(answer))
+            size = ANSWER_COST_BYTES + _counted(answer)
             session.size -= size
             self._sessions_size -= size
             if session.fingerprints:
@@ -323,7 +373,7 @@ class SessionTable:
             if next(iter(self.keys.values())).at_ns + KEY_TTL_NS_MIN < self.clock_ns:
                 self._drop_key()
             elif self._large:
-                self._forget_answer()
+                self._forget_answer(self._large)
             else:
                 return OverloadedError(
                     "there were too many requests with a request_id in the last ten minutes"

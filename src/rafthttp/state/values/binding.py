@@ -18,6 +18,7 @@ from rafthttp.state.values.descriptions import (
     Fields,
     Typed,
     default_checksum,
+    enum_members,
     listed_values,
     optional_keys,
     typed_fields,
@@ -66,8 +67,24 @@ class Binding:
         table = self._table(adds_classes)
         for default, checksum, where in self._defaults:
             if default_checksum(default, table) != checksum:
-                self.differences.append(f"{where} has another default")
+                self.differences.append(
+                    f"{where} has another default (it must be the same in every process)"
+                )
         return table
+
+    def require(self, stored: Fields, where: str) -> None:
+        """After `end`: note a difference if these fields can have a class that this program lacks.
+
+        `Any` in this program accepts it, but the other program's data could not be read.
+        """
+        waiting, seen = [stored], set[str]()
+        for fields in waiting:
+            for name in set(_names_in([one.shape for one in fields.values()])) - seen:
+                seen.add(name)
+                waiting.append(self._stored[name].fields)
+                if name not in self._classes:
+                    called = self._stored[name].name
+                    self.differences.append(f"{where} takes a {called}, which is missing")
 
     def _table(self, adds_classes: bool) -> Table:
         types = self._types
@@ -76,6 +93,10 @@ class Binding:
         added = unique_names(new, self._stored) if adds_classes else {}
         table = Table(types.layouts, names | added, self._own.own)
         table.new_classes = set(added)
+        for kind, name in self._own.names.items() if adds_classes else ():
+            # A call with these names can be under way while a backup with others is restored.
+            if table.classes.setdefault(name, kind) is kind and kind in table.records:
+                table.records_by_name[name] = table.records[kind]
         for kind, name in names.items():
             known, stored = types.classes[kind], self._stored[name]
             parts = known.kind.fields.keys() - stored.fields.keys()
@@ -183,6 +204,9 @@ class Binding:
             self.differences += [
                 f"{where} lacks the value {value}" for value in stored.values if value not in values
             ]
+        for member, value in enum_members(kind, known.form).items():
+            if stored.members.get(member, value) != value:  # as after an insertion among `auto()`
+                self.differences.append(f"{where} has another value for {known.name}.{member}")
         fields = typed_fields(self._types, kind, self._own)
         self._waiting.append((fields, stored.fields, where, optional_keys(kind)))
 

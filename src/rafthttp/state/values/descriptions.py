@@ -51,12 +51,14 @@ class ClassDescription(Struct, array_like=True):
         name: what the program calls it.
         fields: by name.
         values: those of an enum, sorted; or the names of a named tuple's fields, in their order.
+        members: the value of each name of an enum.
     """
 
     form: str
     name: str
     fields: Fields
     values: list[str]
+    members: dict[str, str]
 
 
 Classes: TypeAlias = dict[str, ClassDescription]
@@ -94,7 +96,11 @@ def describe_classes(types: Types, kinds: Iterable[Any], table: Table) -> Classe
         for name in optional_keys(kind):
             fields[name].default = OPTIONAL
         classes[table.names[kind]] = ClassDescription(
-            known.form, known.name, fields, listed_values(kind, known.form)
+            known.form,
+            known.name,
+            fields,
+            listed_values(kind, known.form),
+            enum_members(kind, known.form),
         )
     return classes
 
@@ -102,6 +108,12 @@ def describe_classes(types: Types, kinds: Iterable[Any], table: Table) -> Classe
 def optional_keys(kind: Any) -> frozenset[str]:
     """Return the keys that a typed dictionary may lack; none for any other class."""
     return frozenset(getattr(kind, "__optional_keys__", ()))
+
+
+def enum_members(kind: Any, form: str) -> dict[str, str]:
+    """Return `ClassDescription.members`."""
+    members = kind.__members__ if form == "enum" else {}
+    return {name: enum_key(member) for name, member in members.items()}
 
 
 def listed_values(kind: Any, form: str) -> list[str]:

@@ -10,7 +10,7 @@ from rafthttp.state.values import exceptions
 from rafthttp.state.values.custom import CUSTOM, load_field
 from rafthttp.state.values.library import Box, put_all
 from rafthttp.state.values.packing import SCALARS, UnreadableError, unpack
-from rafthttp.state.values.records import ABSENT, GIVEN, Record
+from rafthttp.state.values.records import ABSENT, EXTRA, GIVEN, Record
 from rafthttp.state.values.table import Table
 from rafthttp.state.values.writer import EXCEPTION
 
@@ -117,7 +117,11 @@ class Reader:
         if not new:
             return attributes
         defaults = self.table.defaults[record.kind]
+        extra = attributes.get(EXTRA) or {}
         for name in new:
+            if name in extra:  # the release has declared what was an extra field of a model
+                attributes[name] = extra.pop(name)
+                continue
             if name not in defaults:
                 raise LookupError(f"{record.kind.__name__}.{name} is new and needs a default")
             attributes[name] = load(self.table.own, defaults[name])

@@ -93,6 +93,7 @@ class Record:
         # A `RootModel` hides the last two slots, and has its private attributes in `__dict__`.
         self.given: Any = self.slots.pop("__pydantic_fields_set__", None)
         self.extra: Any = self.slots.pop("__pydantic_extra__", None)
+        self._allows_extra: bool = is_model(kind) and kind.model_config.get("extra") == "allow"
         self.private: Any = self.slots.pop("__pydantic_private__", None)
         self.private_names: tuple[str, ...] = (
             () if self.private is None else tuple(kind.__private_attributes__)
@@ -172,7 +173,8 @@ class Record:
     def _fill_model(self, made: Any, attributes: dict[str, Any]) -> None:
         given, extra = attributes.pop(GIVEN, None), attributes.pop(EXTRA, None)
         if self.extra is not None:
-            self.extra.__set__(made, extra)
+            # The model may have allowed no extra fields when the object was written.
+            self.extra.__set__(made, {} if extra is None and self._allows_extra else extra)
         if self.private is not None:
             private = None
             if self.private_names:

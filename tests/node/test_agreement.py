@@ -7,7 +7,16 @@ import pytest
 
 from harness.servers.typed_nodes import TypedNodes
 from harness.waiting import until
-from rafthttp import StateMachine, VersionError, command
+from rafthttp import (
+    Config,
+    Node,
+    ReplicaFailedError,
+    StateMachine,
+    StorageError,
+    VersionError,
+    command,
+)
+from rafthttp.node import agreement
 
 
 class Seats(StateMachine):
@@ -53,7 +62,9 @@ async def test_a_release_is_active_soon_after_the_last_member_runs_it(tmp_path: 
             assert (await node.read()).taken == ["a", "b", "b"]
 
 
-async def test_a_new_cluster_with_different_programs_calls_nothing(tmp_path: Path) -> None:
+async def test_a_new_cluster_with_different_programs_calls_nothing(tmp_path, caplog, monkeypatch):
+    monkeypatch.setattr(agreement, "_FIRST_INACTIVE_SECONDS", 0.1)
+    monkeypatch.setattr(agreement, "_INACTIVE_REMINDER_SECONDS", 0.1)
     nodes = TypedNodes[Any](tmp_path, Seats)
     try:
         first = await nodes.start(0)
@@ -62,6 +73,9 @@ async def test_a_new_cluster_with_different_programs_calls_nothing(tmp_path: Pat
         assert first._typed is not None
         with pytest.raises(VersionError, match="Start the same program on each of them"):
             await first._typed.calls.call(Seats.book, ("a",), {}, 0.5)
+        await until(lambda: "runs another program" in caplog.text, "a warning")
+        assert "all calls fail" in caplog.text
+        assert "uuid4() makes every process another program" in caplog.text
     finally:
         await nodes.close()
 
@@ -112,3 +126,91 @@ async def test_a_difference_in_an_old_item_is_reported_after_any_members_snapsho
         await other.raft.snapshot()
         await until(lambda: (health := leader.health()) and health.differing, "a report")
         assert list(leader.health().differing) == [odd.id]
+
+
+@pytest.mark.slow
+async def test_a_leader_whose_state_differs_lets_a_member_of_the_majority_lead(tmp_path):
+    async with TypedNodes(tmp_path, Stock) as nodes:
+        await nodes.running[0].call(Stock.add, 1)
+        odd = nodes.running[nodes.leader]
+        others = [node for node in nodes.running.values() if node is not odd]
+        Stock.wrong.append(odd.state)
+        await odd.call(Stock.add, 1)
+        await until(
+            lambda: any((health := one.health()) and odd.id in health.differing for one in others),
+            "another member leads, and reports the former leader",
+        )
+
+
+@pytest.mark.slow
+async def test_a_leader_leads_on_if_the_equal_copies_are_no_quorum(tmp_path, caplog):
+    async with TypedNodes(tmp_path, Stock, size=4) as nodes:
+        await nodes.running[0].call(Stock.add, 1)
+        number = nodes.leader
+        await nodes.stop((number + 1) % 4)
+        odd = nodes.running[number]
+        Stock.wrong.append(odd.state)
+        await odd.call(Stock.add, 1)
+        await until(lambda: f"the state of {odd.id} differs" in caplog.text, "a report")
+        assert "which has the state of most members" not in caplog.text
+
+
+@pytest.mark.slow
+async def test_the_leader_names_the_members_that_hold_up_its_release(tmp_path, caplog, monkeypatch):
+    monkeypatch.setattr(agreement, "_INACTIVE_SECONDS", 0.0)
+    async with TypedNodes[Any](tmp_path, Seats) as nodes:
+        await nodes.running[0].call(Seats.book, "a")
+        absent = nodes.running[2].id
+        for number in range(3):
+            await nodes.stop(number)
+        for number in (0, 1):
+            await nodes.start(number, MoreSeats)
+        await until(lambda: f"{absent} does not answer. Until it is" in caplog.text, "a warning")
+        assert "nothing new in it takes effect" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("owner", "name"),
+    [
+        (agreement.Agreement, "_ask_all"),
+        (agreement.Agreement, "_sweep_when_due"),
+        (agreement.FormatChange, "run"),
+    ],
+)
+async def test_an_internal_error_is_logged_and_the_work_goes_on(
+    tmp_path, caplog, monkeypatch, owner, name
+):
+    original, calls = getattr(owner, name), []
+
+    async def fail_once(self):
+        calls.append(name)
+        if len(calls) == 1:
+            raise KeyError("planted")
+        await original(self)
+
+    monkeypatch.setattr(agreement, "_RETRY_SECONDS", 0.01)
+    monkeypatch.setattr(owner, name, fail_once)
+    async with Node(Seats, data_dir=tmp_path) as node:
+        assert await node.call(Seats.book, "a") == 1
+        await until(lambda: len(calls) > 1, "another attempt")
+    assert caplog.text.count("internal error in") == 1
+    assert "KeyError: 'planted'" in caplog.text
+
+
+@pytest.mark.parametrize("has_older", [False, True], ids=["alone", "behind one that fits"])
+async def test_a_snapshot_of_another_release_is_not_reported_as_damage(tmp_path, caplog, has_older):
+    config = Config(trailing_logs=0)
+    if has_older:
+        async with Node(Seats, data_dir=tmp_path, config=config) as node:
+            await node.call(Seats.book, "a")
+            await node.raft.snapshot()
+    async with Node(MoreSeats, data_dir=tmp_path, config=config) as node:
+        await until(lambda: node._typed.fsm.rules.is_active("free"), "the release is active")
+        await node.call(MoreSeats.book, "b")
+        await node.raft.snapshot()
+    with pytest.raises(ReplicaFailedError, match="as before; the data are unchanged") as raised:
+        await Node(Seats, data_dir=tmp_path, config=config).start()
+    assert isinstance(raised.value, StorageError)
+    assert "Traceback" not in caplog.text
+    async with Node(MoreSeats, data_dir=tmp_path, config=config) as node:
+        assert "B" in (await node.read()).taken

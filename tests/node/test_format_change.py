@@ -1,13 +1,17 @@
 """A cluster changes to format 2 by itself, but only if that can keep its state."""
 
-from datetime import datetime, timedelta, timezone
+import logging
+from datetime import UTC, datetime, timedelta, timezone
 from typing import Any
 
-from harness.servers.typed_nodes import EmptyFSM
+import pytest
+
+from harness.servers.typed_nodes import EmptyFSM, TypedNodes
 from harness.typed_members import Members
 from harness.waiting import until
 from rafthttp import Node, StateMachine, command
 from rafthttp.node import format_change
+from rafthttp.state.typed_fsm import TypedFSM
 
 MIDNIGHT = datetime(2026, 1, 2, tzinfo=timezone(timedelta(hours=2)))
 
@@ -38,11 +42,69 @@ async def write_old_log(directory, members):
             await node.apply(log.data)
 
 
-async def test_the_first_call_after_an_upgrade_is_exact_and_a_snapshot_follows(tmp_path):
+async def test_the_first_call_after_an_upgrade_is_exact_and_a_snapshot_follows(tmp_path, caplog):
+    caplog.set_level(logging.INFO, "rafthttp.node")
     await write_old_log(tmp_path, Members(Notes, format_number=1))
     async with Node(Notes, data_dir=tmp_path) as node:
         assert (await node.call(Notes.note, MIDNIGHT)).day == 2
         await until(lambda: node.raft.stats()["last_snapshot_index"], "a snapshot")
+    assert caplog.text.count("the cluster has changed to format 2") == 1
+
+
+async def test_a_failed_snapshot_after_the_change_is_logged(tmp_path, caplog, monkeypatch):
+    def fail(_):
+        raise OSError("no space left")
+
+    await write_old_log(tmp_path, Members(Notes, format_number=1))
+    monkeypatch.setattr(TypedFSM, "snapshot", fail)
+    async with Node(Notes, data_dir=tmp_path):
+        await until(lambda: "could not be taken: no space left" in caplog.text, "an error")
+    assert "ERROR" in caplog.text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_fit", [True, False])
+async def test_an_outdated_check_is_repeated_when_the_last_member_is_there(
+    tmp_path, caplog, monkeypatch, is_fit
+):
+    checks = []
+    trial = format_change.trial
+    monkeypatch.setattr(format_change, "trial", lambda rules: checks.append(1) or trial(rules))
+    monkeypatch.setattr(format_change, "_VALID_SECONDS", 0.0)
+    nodes = TypedNodes[Any](tmp_path, EmptyFSM)
+    try:
+        node, _ = [await nodes.start(number, EmptyFSM()) for number in (0, 1)]
+        for log in Members(Notes, format_number=1).log:
+            await node.apply(log.data)
+        for number in (0, 1):
+            await nodes.stop(number)
+        node, other = [await nodes.start(number, Notes) for number in (0, 1)]
+        await until(lambda: len(checks) == 2, "both members check their state")
+        await (
+            node.call(Notes.note, datetime(2026, 1, 2, tzinfo=UTC))
+            if is_fit
+            else node.call(Notes.tag)
+        )
+        await other.read()
+        assert len(checks) == 2
+        if not is_fit:  # the last member would find the value in its first check
+            monkeypatch.setattr(
+                format_change,
+                "trial",
+                lambda rules: (
+                    trial(rules) if rules.machine in (node.state, other.state) else lambda: None
+                ),
+            )
+        await nodes.start(2, Notes)
+        fsm = node._typed.fsm
+        if is_fit:
+            await until(lambda: fsm.rules.is_format_2, "format 2")
+            assert len(checks) >= 5
+        else:
+            await until(lambda: "format 2 cannot keep" in caplog.text, "a warning")
+            assert fsm.rules.is_format_1
+    finally:
+        await nodes.close()
 
 
 async def test_a_state_that_format_2_cannot_keep_is_named_and_a_release_can_mend_it(

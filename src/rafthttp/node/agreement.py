@@ -5,13 +5,16 @@ not what is active, it writes an entry from which on all members use it.
 
 It also compares the checksums of the same log entry (`History`). The checksums of two members are
 equal up to one entry, and differ from there on, so a binary search finds it. After a member
-has taken a snapshot, it lets the checksums cover the whole state (`state.comparison`).
+has taken a snapshot, it lets the checksums cover the whole state (`state.comparison`). A leader
+whose own copy differs from that of a quorum lets one of them lead.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import math
+import random
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -21,8 +24,8 @@ import msgspec
 
 from rafthttp.http.handler import ForwardRequest, ForwardResponse
 from rafthttp.http.layer import Layer
-from rafthttp.node.format_change import UNFIT, FormatChange
-from rafthttp.raft.errors import EntryTooLargeError, ForwardError, RaftError
+from rafthttp.node.format_change import OUTDATED, UNCHECKED, UNFIT, FormatChange
+from rafthttp.raft.errors import EntryTooLargeError, ForwardError, RaftError, ShutdownError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.types import Index, Leader, Server, ServerAddress, ServerID, State
 from rafthttp.state.cluster import ClusterState
@@ -34,11 +37,14 @@ from rafthttp.state.whole_state import WholeState
 _log = logging.getLogger("rafthttp.node")
 
 STATE: Final = "state"
-"""The operation that asks a member for its `Report`. The body is a log index in decimal digits, or
-`WHOLE`."""
+"""The operation that asks a member for its `Report`. The body is a log index in decimal digits,
+`WHOLE` or `CHECK`."""
 
 WHOLE: Final = b"whole"
 """Asks for a `WholeState` instead."""
+
+CHECK: Final = b"check"
+"""Also asks the member to repeat an outdated check for format 2."""
 
 _PAUSE_SECONDS: Final = 1.0
 """Between two rounds of questions."""
@@ -51,6 +57,14 @@ _FORMAT_1_PAUSE_SECONDS: Final = 0.2
 
 _ANSWER_SECONDS: Final = 1.0
 _REMINDER_SECONDS: Final = 60.0
+_RETRY_SECONDS: Final = 10.0
+"""After an internal error, and after a failed transfer of leadership, which makes commands wait."""
+
+_INACTIVE_SECONDS: Final = 30.0
+_FIRST_INACTIVE_SECONDS: Final = 5.0
+_INACTIVE_REMINDER_SECONDS: Final = 600.0
+"""Until the leader warns that its program is not active; the same in a new cluster, whose calls
+fail meanwhile; and until it warns again."""
 
 _SWEEP_SECONDS: Final = 10.0
 _IDLE_SWEEPS_MAX: Final = 4
@@ -111,20 +125,43 @@ class Agreement:
         """Members are asked for the checksum that was the last one in the round before."""
         self._agreed: dict[ServerID, Index] = {}
         """The last index at which a member was known to have the state of this one."""
+        self._transfer_at = -math.inf
+        """The earliest time for the next attempt to transfer leadership."""
+        self._warn_at: float | None = None
+        """When to warn that this program is not active."""
         self.differing: Mapping[ServerID, Index] = {}
 
     async def run(self) -> None:
         """Ask again and again, until this is cancelled."""
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._format.run())
-            tasks.create_task(self._sweep_when_due())
-            await self._ask_again_and_again()
+            tasks.create_task(self._keep_running(self._format.run, "the change to format 2"))
+            tasks.create_task(self._keep_running(self._sweep_when_due, "the comparison of copies"))
+            await self._keep_running(self._ask_again_and_again, "the requests for members' reports")
+
+    def repeat_check(self) -> None:
+        """Check again that format 2 can keep the state, if the last check is outdated."""
+        self._format.repeat_check()
 
     def report(self, index: Index) -> bytes:
         """Return this member's `Report`, encoded."""
         fsm = self._fsm
         report = Report(self._format.digest, fsm.history.checksum_at(index), fsm.snapshot_index)
         return msgspec.msgpack.encode(report if fsm.rules.is_format_2 else report[:2])
+
+    async def _keep_running(self, work: Callable[[], Awaitable[None]], name: str) -> None:
+        while True:
+            try:
+                await work()
+            except ShutdownError:
+                return
+            except Exception:  # noqa: BLE001 - logged; the member serves without this work
+                _log.exception(
+                    "%s: internal error in %s. The member goes on, and tries again in %g s",
+                    self._raft.id,
+                    name,
+                    _RETRY_SECONDS,
+                )
+                await asyncio.sleep(_RETRY_SECONDS)
 
     async def _ask_again_and_again(self) -> None:
         while True:
@@ -141,8 +178,8 @@ class Agreement:
                     await asyncio.sleep(_REMINDER_SECONDS)
                 except RaftError as error:  # another member leads, or will soon
                     _log.debug("%s: could not activate this release: %s", self._raft.id, error)
-            elif self.differing or self._agreed:
-                self.differing, self._agreed = {}, {}
+            else:
+                self.differing, self._agreed, self._warn_at = {}, {}, None
             rules = self._fsm.rules
             pause = _FORMAT_1_PAUSE_SECONDS if rules.is_format_1 else _PAUSE_SECONDS
             await asyncio.sleep(pause if rules.active else _FIRST_PAUSE_SECONDS)
@@ -154,6 +191,10 @@ class Agreement:
         activation = self._activation(reports)
         if activation is not None:
             await raft.apply(plain(activation), timeout=_ANSWER_SECONDS)
+        elif self._waits_for_outdated_checks(reports):
+            self.repeat_check()
+            await asyncio.gather(*(self._request(member, CHECK) for member in members))
+        self._warn_if_inactive(members, reports)
         await self._compare(index, members, reports)
         self._index = fsm.history.index
         snapshot_index = max([fsm.snapshot_index, *(one.snapshot_index for one in reports if one)])
@@ -171,7 +212,50 @@ class Agreement:
         digests = {self._format.digest, *(one.digest for one in reports if one is not None)}
         if digests == {digest}:
             return rules.activation()
-        return rules.old_activation() if digests <= {digest, digest + UNFIT} else None
+        checked = {digest, digest + OUTDATED, digest + UNFIT}
+        return rules.old_activation() if digest + UNFIT in digests and digests <= checked else None
+
+    def _waits_for_outdated_checks(self, reports: Sequence[Report | None]) -> bool:
+        """Return whether nothing else keeps the cluster from changing to format 2."""
+        digest = self._fsm.digest
+        digests = {self._format.digest, *(one.digest if one else None for one in reports)}
+        return digests - {digest} == {digest + OUTDATED}
+
+    def _warn_if_inactive(
+        self, members: Sequence[Server], reports: Sequence[Report | None]
+    ) -> None:
+        """Name the members that have kept this program from becoming active for long."""
+        rules, digest, now = self._fsm.rules, self._fsm.digest, time.monotonic()
+        if not rules.differ or rules.refusal is not None:
+            self._warn_at = None
+            return
+        if self._warn_at is None:
+            self._warn_at = now + (_INACTIVE_SECONDS if rules.active else _FIRST_INACTIVE_SECONDS)
+        if now < self._warn_at:
+            return
+        known = {
+            None: "does not answer",
+            digest + UNCHECKED: "has not yet checked its state for format 2",
+            digest + UNFIT: "has a state that format 2 cannot keep (its log names the field)",
+        }
+        offered: dict[ServerID, bytes | None] = {self._raft.id: self._format.digest}
+        for member, report in zip(members, reports, strict=True):
+            offered[member.id] = report.digest if report else None
+        causes = [
+            f"{server_id} {known.get(one, 'runs another program')}"
+            for server_id, one in offered.items()
+            if one not in (digest, digest + OUTDATED)
+        ]
+        if causes:
+            self._warn_at = now + _INACTIVE_REMINDER_SECONDS
+            _log.warning(
+                "%s: the program of this leader is not active yet, because %s. Until it is, %s."
+                " Start the same program on every member, or remove a member that is gone. A"
+                " default such as datetime.now() or uuid4() makes every process another program",
+                self._raft.id,
+                ", ".join(causes),
+                "nothing new in it takes effect" if rules.active else "all calls fail",
+            )
 
     async def _sweep_when_due(self) -> None:
         while True:
@@ -202,11 +286,12 @@ class Agreement:
 
     async def _ask(self, member: Server, index: Index) -> Report | None:
         """Return what a member reports, or None if it does not answer."""
+        return await self._request(member, str(index).encode())
+
+    async def _request(self, member: Server, body: bytes) -> Report | None:
         address = self._address_of(Leader(member.id, member.address))
         try:
-            response = await self._layer.forward(
-                address, STATE, str(index).encode(), _ANSWER_SECONDS
-            )
+            response = await self._layer.forward(address, STATE, body, _ANSWER_SECONDS)
         except ForwardError:
             return None
         if response.status == 503:  # it is starting or stopping
@@ -245,6 +330,27 @@ class Agreement:
                 self._report(server_id, agreed)
         known = {one: at for one, at in self.differing.items() if one not in checksums}
         self.differing = known | differing
+        if own != usual:
+            await self._transfer_leadership({one for one in checksums if checksums[one] == usual})
+
+    async def _transfer_leadership(self, equal: set[ServerID]) -> None:
+        """Let one of some members with equal copies lead, if they are a quorum.
+
+        Reads and the snapshots for new members come from the leader's copy.
+        """
+        raft = self._raft
+        voters = raft.get_configuration().configuration.voters
+        candidates = [one for one in voters if one.id in equal]
+        if 2 * len(candidates) <= len(voters) or time.monotonic() < self._transfer_at:
+            return
+        self._transfer_at = time.monotonic() + _RETRY_SECONDS
+        target = random.choice(candidates)  # noqa: S311 - no secret
+        _log.warning(
+            "%s: transferring leadership to %s, which has the state of most members",
+            raft.id,
+            target.id,
+        )
+        await raft.leadership_transfer_to_server(target.id, target.address)
 
     async def _last_agreed(self, member: Server, index: Index) -> Index:
         """Return the last index at which a member had the checksum of this one."""
@@ -269,7 +375,7 @@ class Agreement:
             " command did not do the same on all members: it must not use clocks, random numbers,"
             " files or the order of a set. Or a query has changed the state, or a snapshot of an"
             " earlier release of raft-http has. Correct the cause. Then stop %s, delete its data"
-            " directory, and start it again: it gets the state of the others",
+            " directory, and start it again: it gets the state of the leader",
             self._raft.id,
             server_id,
             agreed + 1,
@@ -291,4 +397,6 @@ async def answer_state_request(
     running = agreement()
     if running is None:
         return ForwardResponse(503, b"the node is starting or stopping")
+    if request.body == CHECK:
+        running.repeat_check()
     return ForwardResponse(200, running.report(int(request.body) if request.body.isdigit() else 0))

@@ -1,6 +1,9 @@
 """`FormatChange`: what each member does before and after its cluster changes to format 2.
 
 Before, it checks that format 2 can keep its state: otherwise no snapshot could be taken afterwards.
+The check makes commands wait. So a member that has passed repeats it only when the leader requests
+that, just before the change.
+
 After, it takes a snapshot, so that no later release has to read format 1 for it.
 """
 
@@ -8,11 +11,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from contextlib import suppress
+import time
 from functools import partial
 from typing import Any, Final
 
-from rafthttp.raft.errors import RaftError
+from rafthttp.raft.errors import RaftError, SnapshotError
 from rafthttp.raft.raft import Raft
 from rafthttp.state.snapshots import trial
 from rafthttp.state.typed_fsm import TypedFSM
@@ -21,12 +24,15 @@ _log = logging.getLogger("rafthttp.node")
 
 UNCHECKED: Final = b"?"
 UNFIT: Final = b"!"
+OUTDATED: Final = b"~"
 """These follow the digest of a member that must not change to format 2."""
 
 _PAUSE_SECONDS: Final = 0.05
 _READ_SECONDS: Final = 1.0
 _UNFIT_SECONDS: Final = 60.0
 """Until a state that cannot be kept is checked again. Commands wait meanwhile."""
+_VALID_SECONDS: Final = 60.0
+"""Until a passed check is outdated, if the state has changed since."""
 
 
 class FormatChange:
@@ -36,23 +42,59 @@ class FormatChange:
         self._raft = raft
         self._fsm = fsm
         self._mark = UNCHECKED
+        self._passed_at = 0.0
+        self._passed_index = 0
 
     @property
     def digest(self) -> bytes:
         """The digest of this program, as the member offers it to the leader."""
-        return self._fsm.digest + self._mark if self._fsm.rules.is_format_1 else self._fsm.digest
+        if not self._fsm.rules.is_format_1:
+            return self._fsm.digest
+        return self._fsm.digest + (OUTDATED if self._is_outdated() else self._mark)
+
+    def repeat_check(self) -> None:
+        """Let `run` check the state again, if the last check is outdated."""
+        if self._is_outdated():
+            self._mark = UNCHECKED
+            self._fsm.cluster_waiters.wake()
+
+    def _is_outdated(self) -> bool:
+        return (
+            not self._mark
+            and self._fsm.changed_index != self._passed_index
+            and time.monotonic() - self._passed_at > _VALID_SECONDS
+        )
 
     async def run(self) -> None:
         """Do so whenever format 1 is active, also after an old backup, until this is cancelled."""
         fsm = self._fsm
         while True:
             await fsm.cluster_waiters.until(lambda: fsm.needs_format_1)
-            while fsm.rules.is_format_1 and self._mark:
-                await self._check()
-            await fsm.cluster_waiters.until(lambda: not fsm.rules.is_format_1)
+            while fsm.rules.is_format_1:
+                if self._mark:
+                    await self._check()
+                await fsm.cluster_waiters.until(lambda: self._mark or not fsm.rules.is_format_1)
             self._mark, fsm.needs_format_1 = UNCHECKED, False
-            with suppress(RaftError):  # it has no snapshot store, or has logged the error
-                await self._raft.snapshot()
+            _log.info(
+                "%s: the cluster has changed to format 2. No member can go back to a release of"
+                " raft-http that only knows format 1",
+                self._raft.id,
+            )
+            await self._take_snapshot()
+
+    async def _take_snapshot(self) -> None:
+        try:
+            await self._raft.snapshot()
+        except SnapshotError as error:
+            # Without a cause, there is no store or nothing new, or a hanging snapshot was logged.
+            if error.__cause__ is not None:
+                _log.error(
+                    "%s: after the change to format 2, %s. The member goes on, but its log grows"
+                    " until you remove the cause",
+                    self._raft.id,
+                    error,
+                    exc_info=error.__cause__,
+                )
 
     async def _check(self) -> None:
         fsm = self._fsm
@@ -63,6 +105,7 @@ class FormatChange:
             return
         if not fsm.rules.is_format_1:
             return
+        index = fsm.changed_index
         try:
             rules = fsm.rules.of[fsm.application._prefix]
             await asyncio.to_thread(await self._raft._read_state(partial(trial, rules)))
@@ -77,4 +120,4 @@ class FormatChange:
             )
             await asyncio.sleep(_UNFIT_SECONDS)
         else:
-            self._mark = b""
+            self._mark, self._passed_index, self._passed_at = b"", index, time.monotonic()

@@ -197,7 +197,7 @@ class Node(Generic[M]):
             StorageError: the data directory cannot be used.
             ConfigError: a setting is missing or malformed; or this is not the first start, and the
                 state machine cannot be restored.
-            ReplicaFailedError: the `StateMachine` has other types than the log on the disk.
+            ReplicaFailedError: the `StateMachine` has other types than the data on the disk.
             RuntimeError: the node is running.
         """
         await self._runner.lifetime.start()

@@ -258,6 +258,10 @@ class StorageError(RaftHttpError):
     """The local disk failed, or its content cannot be used."""
 
 
+class SnapshotRefusedError(ReplicaFailedError, StorageError):
+    """The state machine raised `ReplicaFailedError` for a stored snapshot, which is not damaged."""
+
+
 class DataDirectoryError(StorageError):
     """The data directory is in use, not writable, of another server, or of a newer version."""
 

@@ -14,7 +14,14 @@ import msgpack
 
 from rafthttp.raft.core.messages import HardState
 from rafthttp.raft.core.ready import InitialState
-from rafthttp.raft.errors import CantBootstrapError, CorruptLogError, ProtocolError, StorageError
+from rafthttp.raft.errors import (
+    CantBootstrapError,
+    CorruptLogError,
+    ProtocolError,
+    ReplicaFailedError,
+    SnapshotRefusedError,
+    StorageError,
+)
 from rafthttp.raft.storage.memory import MemoryStore
 from rafthttp.raft.storage.protocols import LogStore, SnapshotMeta, SnapshotStore
 from rafthttp.raft.types import (
@@ -196,7 +203,7 @@ def load(
             (S10).
         StorageError: there are snapshots, but none can be restored (S9).
     """
-    snapshot = restore_newest(snapshot_store, restore)
+    snapshot = restore_newest(snapshot_store, restore, log_store.first_index())
     if snapshot is not None:
         if _replaces_log(log_store, snapshot):
             _log.warning(
@@ -277,27 +284,38 @@ def _initial_state(log_store: LogStore, snapshot: SnapshotMeta | None) -> Initia
 
 
 def restore_newest(
-    store: SnapshotStore | None, restore: Callable[[SnapshotStore, SnapshotMeta], None] | None
+    store: SnapshotStore | None,
+    restore: Callable[[SnapshotStore, SnapshotMeta], None] | None,
+    first_index: Index = 0,
 ) -> SnapshotMeta | None:
     """Restore the newest snapshot that the state machine accepts, as hashicorp/raft does (S9).
 
     Args:
         store: None if no snapshots are kept.
         restore: lets the state machine read a snapshot; None if it need not.
+        first_index: of the log that must continue the snapshot.
 
     Returns:
         The snapshot, or None if there is none.
 
     Raises:
         StorageError: there are snapshots, but none can be restored.
+        SnapshotRefusedError: the state machine raised `ReplicaFailedError` for one of them, and
+            accepts no older one that the log continues.
     """
     if store is None:
         return None
     failures: list[str] = []
+    refusal: ReplicaFailedError | None = None
     for meta in store.list():
+        if refusal is not None and meta.index + 1 < first_index:
+            break
         try:
             if restore is not None:
                 restore(store, meta)
+        except ReplicaFailedError as error:
+            _log.warning("The state machine refuses snapshot %s: %s", meta.id, error)
+            refusal = refusal or error
         except Exception as error:  # noqa: BLE001 - raised by the application
             _log.error(
                 "Snapshot %s cannot be restored: %s. Trying an older one.",
@@ -308,6 +326,10 @@ def restore_newest(
             failures.append(f"{meta.id}: {error}")
         else:
             return meta
+    if refusal is not None:
+        raise SnapshotRefusedError(
+            f"{refusal}. Start a release that has it as before; the data are unchanged"
+        ) from None
     if failures:
         raise StorageError("none of the snapshots can be restored: " + "; ".join(failures))
     return None

@@ -64,8 +64,6 @@ RETURN: Final = "return"
 """Stands for the result among the arguments in a description."""
 
 _ARRAY_OF_TWO: Final = b"\x92"
-_FAST_CALLS_MAX: Final = 64
-"""How many combinations of scalar types a method remembers."""
 _encode_scalars: Final = msgspec.msgpack.Encoder().encode
 
 
@@ -173,8 +171,8 @@ class Method:
         self.with_old_values = self._by_position(self.function)
         self.head = head_of(self.name)
         self._plain_head = self.head + PLAIN
-        self._fast: set[tuple[type, ...]] = set()
-        """Types of all arguments with which a call needs neither a check nor the writer."""
+        self._free = [kind.free for kind in self._kinds.values()]
+        """For each argument, the types that need neither a check nor the writer."""
         self._reported: set[str] = set()
         self._old: list[OldMethod | None] = []
 
@@ -206,16 +204,16 @@ class Method:
             bound = self.bind(*args, **kwargs)
         except TypeError as error:
             self._raise_for(args, kwargs, error)
-        types = tuple(map(type, astuple(bound)))
-        if types in self._fast:
+        at = 0
+        for value in astuple(bound):
+            if type(value) not in self._free[at]:
+                break
+            at += 1  # noqa: SIM113 - `enumerate` is slower, and each call comes here
+        else:
             try:
                 return self._plain_head + _encode_scalars(bound)
             except (OverflowError, UnicodeEncodeError):
                 pass
-        elif len(self._fast) < _FAST_CALLS_MAX and all(
-            one in kind.free for one, kind in zip(types, self._kinds.values(), strict=True)
-        ):
-            self._fast.add(types)
         return self.head + self.write(asdict(bound), table)
 
     def bound(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:

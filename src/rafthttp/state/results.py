@@ -49,6 +49,16 @@ _TEXT_MAX: Final = 1000
 """Characters that are kept of an exception that is too large to keep."""
 
 
+class _ErrorReader(Reader):
+    """A `Reader` for an exception."""
+
+    def other(self, name: Any, tree: dict[str, Any]) -> Any:
+        """Return a value that is neither plain nor a record (`Reader.other`)."""
+        if name == exceptions.LOADED:
+            return exceptions.loaded(*tree["v"])
+        return super().other(name, tree)
+
+
 def encode_result(method: Method, table: Table, result: Any, losses: Sequence[str] = ()) -> bytes:
     """Encode what a method returned. If that cannot be sent, the caller gets an error."""
     if result is None:
@@ -63,7 +73,12 @@ def encode_result(method: Method, table: Table, result: Any, losses: Sequence[st
             conformed = method.result.conform(result, check)
             return _result(table, conformed, [*losses, *check.losses])
     except (TypeError, ValueError, RecursionError) as error:
-        return encode_unavailable(format1.unsendable(result, error))
+        if not method.is_query:
+            return encode_unavailable(format1.unsendable(result, error))
+        return encode_unavailable(
+            f"the query's result of type {type(result).__name__} cannot be sent:"
+            f" {describe_error(error)}"
+        )
 
 
 def encode_unavailable(text: str) -> bytes:
@@ -118,12 +133,17 @@ def encode_error(table: Table | None, error: Exception) -> bytes:
 
 def encode_noted_error(table: Table | None, error: Exception) -> bytes:
     """Do the same as `encode_error` for an exception that has its note."""
-    if table is not None:
-        writer = Writer(table)
-        writer.takes_exceptions = True
-        with suppress(TypeError, ValueError, RecursionError):
-            return pack([_ERROR, writer.tree(error)])
-    return format1.encode_error(error)
+    if table is None:
+        return format1.encode_error(error)
+    writer = Writer(table)
+    writer.takes_exceptions = True
+    try:
+        return pack([_ERROR, writer.tree(error)])
+    except (TypeError, ValueError, RecursionError) as refusal:
+        answer, text = format1.encode_error(error), describe_error(error)
+        if answer != format1.encode_text(text):
+            return answer
+        return format1.encode_text(f"{text} (it has lost its class, because {refusal})")
 
 
 def is_error(answer: bytes) -> bool:
@@ -195,8 +215,9 @@ def read_result(method: Method, table: Table, answer: bytes) -> tuple[Any, list[
             raise UnreadableError("it is of another release")
         return old.decode_result(answer), []
     except UNFIT as error:
+        applied = "" if method.is_query else " was applied, but"
         raise ResultUnavailableError(
-            f"{method.name}() was applied, but did not return what its annotation says: {error}"
+            f"{method.name}(){applied} did not return what its annotation says: {error}"
         ) from None
 
 
@@ -207,7 +228,7 @@ def decode_error(table: Table, answer: bytes) -> Exception:
         error = exceptions.blank(name, arguments)
         exceptions.fill(error, attributes)
         return error
-    reader = Reader(table)
+    reader = _ErrorReader(table)
     reader.takes_exceptions = True
     tree = unpack(answer)[1]
     name = str(tree.get("c")).rpartition(":")[2]

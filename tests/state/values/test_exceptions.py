@@ -1,5 +1,6 @@
 """An exception of a command reaches the caller as its own class, with all that it holds."""
 
+import enum
 import errno
 import json
 from dataclasses import dataclass
@@ -15,7 +16,7 @@ from pydantic_core import PydanticCustomError
 from harness.portraits import assert_same
 from harness.typed_members import Members
 from harness.value_classes import Point, RejectedError
-from rafthttp import CommandError, StateMachine, command
+from rafthttp import CommandError, ResultUnavailableError, StateMachine, command, query
 
 
 def caught(make):
@@ -152,3 +153,47 @@ def test_an_exception_whose_class_cannot_be_found_is_a_command_error():
     found = caught(lambda: LocalError(Decimal("1.50")))
     assert type(found) is CommandError
     assert str(found).endswith("LocalError: 1.50")
+
+
+class Code(enum.Enum):
+    TAKEN = (1, "taken")
+
+
+@pytest.mark.parametrize("member", [Code.TAKEN, HTTPStatus.CONFLICT])
+def test_an_exception_keeps_an_enum_that_no_annotation_names(member):
+    found = caught(lambda: SlotError(member))
+    assert type(found) is SlotError
+    assert found.code is member
+
+
+def test_an_enum_that_the_caller_cannot_find_arrives_as_its_value_or_is_named():
+    number, other = enum.IntEnum("Number", "ONE"), enum.Enum("Other", "ONE")
+    assert_same(caught(lambda: SlotError(number.ONE)).code, 1)
+    found = caught(lambda: SlotError(other.ONE))
+    assert type(found) is CommandError
+    assert "Other.ONE is not imported" in str(found)
+
+
+def test_an_error_of_decimal_arrives_as_its_own_class():
+    found, expected = caught(lambda: Decimal("x")), made(lambda: Decimal("x"))
+    assert (type(found), found.args) == (type(expected), expected.args)
+
+
+def test_a_lazy_message_of_django_arrives_as_text():
+    promise = type("Promise", (), {"__module__": "django.utils.functional"})
+    lazy = type("Lazy", (promise,), {"__str__": lambda _: "taken"})
+    assert_same(caught(lambda: SlotError(lazy())).code, "taken")
+
+
+def test_a_command_error_names_the_value_that_could_not_be_kept():
+    assert "because a value of type range cannot be" in str(caught(lambda: SlotError(range(1))))
+
+
+def test_a_query_whose_result_cannot_be_sent_does_not_claim_to_be_applied():
+    class Asking(StateMachine):
+        @query
+        def ask(self):
+            return object()
+
+    with pytest.raises(ResultUnavailableError, match=r"^the query's result of type object cannot"):
+        Members(Asking).call(Asking.ask)

@@ -9,11 +9,15 @@ from __future__ import annotations
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
+from enum import Enum
 from types import GetSetDescriptorType, MemberDescriptorType, ModuleType
 from typing import Any, Final
 
 from rafthttp.raft.errors import CommandError, RaftError
 from rafthttp.state.values.records import HEAP_TYPE
+
+LOADED: Final = ".loaded"
+"""Names the tree of an exception class, or of a member of an enum that no annotation names."""
 
 _NEVER_RAISED: Final = (RaftError, StopIteration, StopAsyncIteration)
 """A `RaftError` would say whether the command was applied; coroutines cannot raise the others."""
@@ -39,7 +43,7 @@ _VALIDATION_ERROR: Final = "pydantic_core._pydantic_core:ValidationError"
 def take_apart(error: Exception) -> tuple[str, Sequence[Any], dict[str, Any]]:
     """Return `module:Class`, the arguments and the attributes of an exception."""
     kind = type(error)
-    name = f"{kind.__module__}:{kind.__qualname__}"
+    name = _name_of(kind)
     attributes = dict(_ERROR_DICT.__get__(error))
     if name == _VALIDATION_ERROR:
         return name, _validation_parts(error), attributes
@@ -80,6 +84,41 @@ def fill(error: Exception, attributes: dict[str, Any]) -> None:
             _ERROR_DICT.__get__(error)[key] = value
 
 
+def plain_form(value: Any) -> Any | None:
+    """Return the tree of a value that only an exception may hold, or None for any other value."""
+    if isinstance(value, Enum):
+        plain = value._value_ if isinstance(value, int | str) else None
+        plain = plain if type(plain) in (int, str) else None
+        return {"": LOADED, "v": [_name_of(type(value)), value._name_ or "", plain]}
+    if isinstance(value, type) and issubclass(value, Exception):  # the errors of `decimal` have one
+        return {"": LOADED, "v": [_name_of(value)]}
+    is_lazy_text = "django.utils.functional:Promise" in map(_name_of, type(value).__mro__)
+    return str(value) if is_lazy_text else None
+
+
+def loaded(name: str, member: str | None = None, plain: int | str | None = None) -> Any:
+    """Return the value of a `LOADED` tree, or raise `LookupError`.
+
+    Args:
+        name: `module:Class`.
+        member: the name of a member, if the class is an enum.
+        plain: what takes the place of a member that is not found.
+    """
+    if member is None:
+        found = _loaded_class(name)
+    else:
+        kind = _loaded_subclass(name, Enum)
+        members = {} if kind is None else _CLASS_DICT.__get__(kind).get("_member_map_", {})
+        found = members.get(member, plain)
+    if found is None:
+        raise LookupError(f"{name}{f'.{member}' if member else ''} is not imported")
+    return found
+
+
+def _name_of(kind: type) -> str:
+    return f"{kind.__module__}:{kind.__qualname__}"
+
+
 def _slots(kind: type) -> dict[str, Any]:
     slots = {
         key: slot
@@ -92,6 +131,11 @@ def _slots(kind: type) -> dict[str, Any]:
 
 
 def _loaded_class(name: str) -> type[Exception] | None:
+    found = _loaded_subclass(name, Exception)
+    return None if found is None or issubclass(found, _NEVER_RAISED) else found
+
+
+def _loaded_subclass(name: str, base: type) -> Any:
     module_name, _, path = name.partition(":")
     found: Any = sys.modules.get(module_name)
     if not issubclass(type(found), ModuleType):
@@ -102,9 +146,7 @@ def _loaded_class(name: str) -> type[Exception] | None:
         if not issubclass(type(found), type):
             return None
         namespace = _CLASS_DICT.__get__(found)
-    if not issubclass(found, Exception) or issubclass(found, _NEVER_RAISED):
-        return None
-    return found  # type: ignore[no-any-return]  # checked above
+    return found if issubclass(found, base) else None
 
 
 def _validation_parts(error: Any) -> Sequence[Any]:

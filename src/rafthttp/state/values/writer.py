@@ -176,8 +176,9 @@ class Writer:
         if self.takes_exceptions and not table.has(kind):
             if isinstance(value, Exception):
                 return self.number(value) or self._exception(value, self.deeper(left))
-            if isinstance(value, Enum) and isinstance(value, int | str):  # such as `HTTPStatus`
-                return value.value
+            tree = exceptions.plain_form(value)
+            if tree is not None:
+                return tree
         try:
             row = table.row(kind)
             parts = list(self.settings(value, row) if isinstance(row, Box) else row.parts(value))

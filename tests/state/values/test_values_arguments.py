@@ -376,7 +376,6 @@ def with_attribute(value, name):
         (app.User, app.User(more={1}), "has a set"),
         (Any, Opaque(), "Opaque cannot be sent"),
         (Any, Name("a"), "Name cannot be sent"),
-        (str, Name("a"), "Name"),
         (Any, len, "builtin_function_or_method cannot be sent"),
         (Any, ValueError(), "ValueError cannot be sent"),
         (datetime, PAST.replace(tzinfo=Nowhere()), "time zone of the class Nowhere"),

@@ -50,7 +50,9 @@ def _is_same(one: Any, other: Any) -> bool:
         return len(one) == len(other) and all(map(_is_same, one, other))
     if isinstance(one, datetime):  # equal ones may be in different zones
         return one == other and (one.tzname() in ("UTC", other.tzname()))
-    if kind.__eq__ is object.__eq__ and one is not other:
+    if kind.__eq__ is vars(object)["__eq__"] and one is not other:
         return str(one) == str(other)
+    if any(getattr(one, name, None) != getattr(other, name, None) for name in ("dtype", "shape")):
+        return False  # numpy's comparison ignores both
     equal = one == other
     return bool(equal.all() if hasattr(equal, "all") else equal)

@@ -7,10 +7,23 @@ import sys
 from collections import Counter, OrderedDict, deque
 from contextlib import suppress
 from enum import Enum
-from typing import Any, Final, Literal, NamedTuple, TypeAlias, get_origin, get_type_hints
+from types import NoneType, UnionType
+from typing import (
+    Annotated,
+    Any,
+    Final,
+    Literal,
+    NamedTuple,
+    TypeAlias,
+    Union,
+    get_args,
+    get_origin,
+    get_type_hints,
+)
 
 import msgspec
 
+from rafthttp.state.values.limits import type_of_rule
 from rafthttp.state.values.records import has_only_attributes, is_model
 
 NO_DEFAULT: Final[Any] = msgspec.NODEFAULT
@@ -70,7 +83,8 @@ def fields_of(kind: Any) -> dict[str, Declared]:
     if dataclasses.is_dataclass(kind):
         given = getattr(kind, "__pydantic_fields__", {})
         fields = [(one.name, given.get(one.name, one)) for one in dataclasses.fields(kind)]
-        rows = [(name, one.default, one.default_factory) for name, one in fields]
+        config = getattr(kind, "__pydantic_config__", {})
+        rows = [(name, _constant(one, config), None) for name, one in fields]
     elif hasattr(kind, "__attrs_attrs__"):
         factory = sys.modules["attr"].Factory
         hints = {one.name: one.type for one in kind.__attrs_attrs__ if one.type} | hints
@@ -108,7 +122,7 @@ def _model_fields(kind: Any) -> dict[str, Declared]:
     if not kind.__pydantic_complete__:  # it was defined before a class that it names
         kind.model_rebuild(raise_errors=False)
     fields = {
-        name: Declared(one.annotation, _default(one.default, one.default_factory))
+        name: Declared(one.annotation, _constant(one, kind.model_config))
         for name, one in kind.model_fields.items()
     }
     hints: dict[str, Any] = {}
@@ -118,6 +132,33 @@ def _model_fields(kind: Any) -> dict[str, Declared]:
     for name, one in kind.__private_attributes__.items():
         fields[name] = Declared(hints.get(name, Any), _default(one.default, one.default_factory))
     return fields
+
+
+def _constant(field: Any, config: Any) -> Any:
+    """Return the default of a field, unless pydantic would convert it for each new object."""
+    default = _default(field.default, field.default_factory)
+    validates = getattr(field, "validate_default", False)
+    if validates is None:
+        validates = config.get("validate_default")
+    return NO_DEFAULT if validates and not _has_type(default, field.annotation) else default
+
+
+def _has_type(value: Any, annotation: Any) -> bool:
+    annotation = type_of_rule(annotation) or getattr(annotation, "__supertype__", annotation)
+    origin, args = get_origin(annotation) or annotation or NoneType, get_args(annotation)
+    if origin in (Annotated, Union, UnionType):
+        return any(_has_type(value, one) for one in (args[:1] if origin is Annotated else args))
+    if origin is Literal:
+        return any(type(value) is type(one) and value == one for one in args)
+    if type(value) is not origin or not args:
+        return origin is Any or type(value) is origin
+    if isinstance(value, dict):
+        return all(all(map(_has_type, pair, args)) for pair in value.items())
+    if isinstance(value, tuple) and ... not in args:
+        return len(value) == len(args) and all(map(_has_type, value, args))
+    return not isinstance(value, list | tuple | deque) or all(
+        _has_type(item, args[0]) for item in value
+    )
 
 
 def _default(default: Any, factory: Any) -> Any:

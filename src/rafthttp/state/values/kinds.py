@@ -59,6 +59,7 @@ class Check:
         has_limits: whether limits are checked.
         converts: whether a part that does not fit may be converted.
         losses: for each object that lost its class, a sentence for a warning.
+        tried: the outcome for each value that a union has tried several alternatives for.
     """
 
     def __init__(self, table: Table, *, is_argument: bool, is_deep: bool = False) -> None:
@@ -71,6 +72,7 @@ class Check:
         self.in_object = False
         self.in_converted = False
         self.seen: dict[tuple[int, int], tuple[Any, Any]] = {}
+        self.tried: dict[tuple[int, int, bool, bool], tuple[Any, Any, str | None]] = {}
 
     def stand_in(self, value: Any) -> Any | None:
         """Return an equal value that can be kept, for an attribute of an object; or None."""
@@ -196,6 +198,8 @@ class LeafKind(Kind):
         if self.accepts(value) and check.table.has(kind):
             return with_known_zone(value) if check.is_deep else value
         equal = check.stand_in(value) if self.accepts(value) else None
+        if check.converts and self.annotation is str and self.accepts(value):
+            equal = stand_in(value)  # format 1 takes a subclass only as the key of a dictionary
         converted = self.convert(value, check) if equal is None else equal
         if self.accepts(value):
             check.losses.append(loss(kind, type(converted)))
@@ -257,6 +261,20 @@ class UnionKind(Kind):
         parts = [part for part in self.parts if part.accepts(value)]
         if len(parts) == 1:
             return parts[0].conform(value, check)
+        # Each alternative checks the parts of the value again, and so does each union inside.
+        key = (id(value), id(self), check.converts, check.in_object)
+        if key not in check.tried:
+            try:
+                check.tried[key] = (value, self._first_fit(parts, value, check), None)
+            except MisfitError as error:
+                check.tried[key] = (value, None, f"{error} - at `${error.path}`")
+                raise
+        _, conformed, refusal = check.tried[key]
+        if refusal is not None:
+            raise MisfitError(refusal)
+        return conformed
+
+    def _first_fit(self, parts: list[Kind], value: Any, check: Check) -> Any:
         # Of a class and its base, the class itself is tried first.
         parts.sort(key=lambda part: getattr(part, "kind", None) is not type(value))
         converts, check.converts = check.converts, False
@@ -266,6 +284,9 @@ class UnionKind(Kind):
                     return part.conform(value, check)
         finally:
             check.converts = converts
+        if not parts and isinstance(value, int | Enum):  # several parts may convert a number
+            with suppress(MisfitError):
+                return self.convert(value, check)
         for part in parts or self.parts:
             with suppress(MisfitError):
                 return part.conform(value, check)

@@ -178,10 +178,13 @@ class MapKind(_ContainerKind):
 
     def inside(self, value: Any, check: Check) -> Any:
         """Check the keys and the items (`Kind.inside`)."""
-        keys = _conform_all(self.parts[0], value, check)
-        if keys is not None:
-            value = self._copy(value, zip(keys, value.values(), strict=True), check)
-        return super().inside(value, check)
+        key = (id(value), -id(self.parts[0]))  # the items may have the same kind
+        if key not in check.seen:
+            keys, keyed = _conform_all(self.parts[0], value, check), value
+            if keys is not None:
+                keyed = self._copy(value, zip(keys, value.values(), strict=True), check)
+            check.seen[key] = (value, keyed)
+        return super().inside(check.seen[key][1], check)
 
     def items(self, value: Any, check: Check) -> Any:
         """Check the items."""

@@ -101,6 +101,11 @@ class Types:
             return self._kind(annotation, _Place())
         except RefusedError as error:
             raise TypeError(f"{where}{error}") from None
+        except RecursionError:
+            raise TypeError(
+                f"{where} has too long a chain of classes that name each other. Let some of them"
+                " hold an id in place of an object"
+            ) from None
 
     def table(self, defaults: Iterable[Any] = ()) -> Table:
         """Return the table of all classes so far, under their own names.

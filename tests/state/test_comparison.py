@@ -1,5 +1,6 @@
 """The comparison of whole copies finds a difference anywhere, in entries of a bounded size."""
 
+import copy
 import random
 from collections import OrderedDict, deque
 from dataclasses import dataclass, field
@@ -14,8 +15,8 @@ from harness.typed_members import Members
 from rafthttp import StateMachine, command
 from rafthttp.state import comparison
 from rafthttp.state.cluster import ClusterState
-from rafthttp.state.comparison import Sweep
-from rafthttp.state.values.checksums import Checksums
+from rafthttp.state.comparison import Sweep, checksum_of, whole_checksum
+from rafthttp.state.values import checksums
 
 
 @dataclass(eq=False)
@@ -39,7 +40,7 @@ class Store(StateMachine):
 
 @pytest.fixture(autouse=True)
 def small_parts(monkeypatch):
-    monkeypatch.setattr(comparison, "WORK_MAX", 20)
+    monkeypatch.setattr(comparison, "WORK_MAX", 200)
 
 
 def sweep(members, between=lambda: None):
@@ -144,23 +145,164 @@ def with_parents(size):
     return root
 
 
-@pytest.mark.parametrize("make", [tenants, with_one_large_table, with_parents])
-def test_the_work_grows_as_the_state_does(make, monkeypatch):
-    made = []
+def with_customers(size):
+    customers = [Item(number) for number in range(10)]
+    orders = {key: Item(key, [customers[key % 10]]) for key in range(size)}
+    for order in orders.values():
+        order.parts[0].parts.append(order)
+    return customers, orders
+
+
+def with_price_lists(size):
+    lists = [tuple(Item(price) for price in range(size // 10)) for _ in range(5)]
+    return {key: Item(key, [lists[key % 5]]) for key in range(size // 2)}
+
+
+def linked(size):
+    items = {key: Item(key) for key in range(size)}
+    for key, item in items.items():
+        item.parts += [items.get(key - 1), items.get(key + 1)]
+    return items
+
+
+def chain(size):
+    return linked(size)[0]
+
+
+def graph(size, seed=0):
+    rng, items = random.Random(seed), [Item(key) for key in range(size)]
+    for at, item in enumerate(items[1:], 1):
+        rng.choice(items[:at]).parts.append(item)
+    for item in items:
+        item.parts.append(rng.choice(items))
+    return items[0]
+
+
+def doubling(size):
+    value = []
+    for _ in range(size // 20):
+        value = [value, value]
+    return value
+
+
+def long_text(size):
+    return ["x" * 500 * size, bytearray(500 * size)] * 50
+
+
+SHAPES = [tenants, with_one_large_table, with_parents, with_customers, with_price_lists]
+SHAPES += [linked, chain, graph, doubling, long_text]
+
+
+@pytest.fixture
+def readers(monkeypatch):
+    """Collect the readers, of which each plans or applies one entry."""
+    made, reader = [], comparison._Reader
     monkeypatch.setattr(
-        comparison, "Checksums", lambda table: made.append(Checksums(table)) or made[-1]
+        comparison, "_Reader", lambda *given: made.append(reader(*given)) or made[-1]
     )
+    return made
+
+
+@pytest.mark.parametrize("make", SHAPES)
+def test_each_entry_is_bounded_and_the_work_grows_as_the_state_does(make, readers, monkeypatch):
+    monkeypatch.setattr(comparison, "WORK_MAX", 4000)
 
     def work(size):
-        made.clear()
+        readers.clear()
         members = Members(Store)
         members.first.state.content = make(size)
-        sweep(members)
-        return sum(one.work for one in made), max(one.work for one in made)
+        rules = members.first.fsm.rules
+        plan = Sweep(rules)
+        while parts := plan.next_parts(rules):
+            checksum_of(rules, parts)
+            assert readers[-1].found == readers[-2].found[: len(readers[-1].found)]
+            assert len(readers[-2].found) - len(readers[-1].found) <= 2  # a path without a part
+        assert max(one.work for one in readers) < 4 * comparison.WORK_MAX
+        return sum(one.work for one in readers)
 
-    (small, _), (large, largest_entry) = work(200), work(2000)
-    assert large < 12 * small
-    assert make is not tenants or largest_entry < 4 * comparison.WORK_MAX
+    assert work(900) < 4.5 * work(300)
+
+
+def test_an_entry_is_bounded_when_the_state_has_grown_since_it_was_planned(readers):
+    members = Members(Store)
+    members.first.state.content = [list(range(30)) for _ in range(1000)]
+    rules = members.first.fsm.rules
+    checksum_of(rules, [[0, 0, 1000, field] for field in (0, 1, 2)] * 50)
+    assert comparison.WORK_MAX < readers[-1].work < 3 * comparison.WORK_MAX
+
+
+@pytest.mark.parametrize("make", SHAPES)
+def test_the_whole_checksum_reads_each_object_once(make, monkeypatch):
+    members, read, opened = Members(Store), [], checksums.opened
+    members.first.state.content = make(600)
+    monkeypatch.setattr(checksums, "opened", lambda *given: read.append(given[1]) or opened(*given))
+    whole(members.first)
+    assert len(read) == len(set(map(id, read)))
+
+
+def whole(member):
+    return [whole_checksum(rules) for rules in member.fsm.rules.of.values()]
+
+
+def reachable(root):
+    found = {root: None}
+    waiting = [root]
+    for item in waiting:
+        new = [one for one in dict.fromkeys(item.parts) if one not in found]
+        found.update(dict.fromkeys(new))
+        waiting += new
+    return waiting
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_graphs_are_equal_whatever_they_share_and_differ_by_one_scalar(seed):
+    rng, members = random.Random(seed), Members(Store)
+    members.call(Store.add_guest)
+    live = members.first
+    live.state.content = graph(rng.choice((3, 20, 60)), seed)
+    members.members.append(restored := live.restarted())
+    for member in members.members:
+        member.fsm.history.next_sample_ns = 1 << 63  # only the sweep can find it
+    items = reachable(restored.state.content)
+    changed = rng.choice(items)
+    twins = dict(zip(items, copy.deepcopy(items), strict=True))
+    for item in rng.sample(items, 2):
+        item.parts[-1] = twins[item.parts[-1]]  # the last part is not the only path to its object
+    assert whole(live) == whole(restored)
+
+    def change_both():
+        for member in members.members:
+            member.state.items.insert(0, Item(len(member.state.items) % 3))
+
+    assert sweep(members, change_both)[0]
+    changed.count = twins[changed].count = -1
+    assert whole(live) != whole(restored)
+    assert not sweep(members)[0]
+
+
+@pytest.mark.parametrize(
+    "make",
+    [
+        lambda last: {(*range(100), last): 0},
+        lambda last: "x" * 300_000 + str(last) + "x" * 999,
+        lambda last: bytearray([last]) + bytes(300_000),
+        lambda last: {key: [last * (key == 7), *range(40)] for key in range(100)},
+    ],
+)
+def test_a_difference_is_found_in_large_keys_texts_and_items(make):
+    members = Members(Store, Store)
+    for last, member in enumerate(members.members):
+        member.state.content = make(last)
+        member.fsm.history.next_sample_ns = 1 << 63
+    assert not sweep(members)[0]
+
+
+def test_a_difference_is_found_in_an_object_that_only_the_leader_shares():
+    members = Members(Store, Store)
+    for member, first in zip(members.members, (GUEST, Item(8)), strict=True):
+        member.state.content = [first, *[GUEST] * 100]
+        member.fsm.history.next_sample_ns = 1 << 63
+    assert not sweep(members)[0]
 
 
 class Review(BaseModel):

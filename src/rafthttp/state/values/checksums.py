@@ -6,24 +6,23 @@ copy, but two on a copy that was restored and has used the constant again.
 
 from __future__ import annotations
 
-import sys
 from collections import defaultdict
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from datetime import tzinfo
 from itertools import islice
 from typing import Any, Final
 from zlib import crc32
 
 from rafthttp.state.values.library import Box, keys_and_items
-from rafthttp.state.values.packing import DEPTH_MAX, SCALARS, pack
+from rafthttp.state.values.packing import SCALARS, pack
 from rafthttp.state.values.reader import load
 from rafthttp.state.values.records import ABSENT, GIVEN
 from rafthttp.state.values.stand_ins import stand_in
 from rafthttp.state.values.table import Table
 from rafthttp.state.values.writer import leave_out_new, leave_out_new_items
 
-_BYTES_PER_WORK: Final = 512
-"""So many bytes of text count as much work as one value."""
+_ROUNDS_MAX: Final = 8
+"""In a value with cycles, the checksum of an object depends on objects so many references away."""
 
 _NEWEST_ITEMS: Final = 8
 _NEWEST_SIZE_MAX: Final = 4 << 10
@@ -31,13 +30,19 @@ _NEWEST_WORK_MAX: Final = 400
 """Values in the sample of one field: a fraction of a millisecond."""
 
 
-class TooLargeError(Exception):
-    """A value needs more work than `Checksums.work_max`."""
-
-
 def whole_as_int(value: Any) -> Any:
     """Return 5 for 5.0, and any other value as it is."""
     return int(value) if type(value) is float and value.is_integer() else value
+
+
+def as_compared(table: Table, value: Any) -> Any:
+    """Return the scalar that counts for a value in a comparison, or else the value."""
+    if not table.is_tolerant:
+        return value
+    kind = type(value)
+    if kind not in SCALARS and isinstance(value, str | bytes | int | float) and not table.has(kind):
+        value = stand_in(value)
+    return whole_as_int(value)
 
 
 def opened(table: Table, value: Any) -> tuple[Any, Collection[Any] | None, Collection[Any]]:
@@ -69,6 +74,8 @@ def opened(table: Table, value: Any) -> tuple[Any, Collection[Any] | None, Colle
         row = table.row(kind)
         if isinstance(row, Box):
             return [row.name, row.settings(value)], *keys_and_items(value)
+        if kind is tuple:  # it may be too large to copy
+            return row.name, None, value
         parts = list(row.parts(value))
         leave_out_new_items(table, value, parts)
     except MemoryError:
@@ -81,64 +88,96 @@ def opened(table: Table, value: Any) -> tuple[Any, Collection[Any] | None, Colle
     return row.name, None, parts
 
 
-class Checksums:
-    """Takes checksums of values that do not change meanwhile. It reads each object once.
+class _Object:
+    """An object whose checksum is being taken.
 
     Attributes:
-        work: about how many values were read.
-        work_max: `TooLargeError` is raised beyond this work, unless `is_tangled`.
-        is_tangled: whether a cycle or one of `large` was met. The parts of such a value lead to
-            the whole again, so it is no use to take their checksums one by one.
-        large: ids of objects that are known to be too large.
+        tree: its label, keys and items. A list with a checksum stands for each object in them.
+        references: each of these lists whose checksum is missing, and its object.
+        unread: the references that were not followed yet.
     """
 
+    __slots__ = ("references", "tree", "unread", "value")
+
+    def __init__(self, table: Table, value: Any) -> None:
+        label, keys, items = opened(table, value)
+        self.value = value  # so that no other object gets its id
+        self.references: list[tuple[list[int | None], Any]] = []
+        self.tree = [
+            label,
+            None if keys is None else self._row(table, keys),
+            self._row(table, items),
+        ]
+        self.unread: Iterator[tuple[list[int | None], Any]] = iter(self.references)
+
+    def _row(self, table: Table, values: Collection[Any]) -> list[Any]:
+        row = [as_compared(table, one) for one in values] if table.is_tolerant else list(values)
+        for at, value in enumerate(row):
+            if type(value) not in SCALARS:
+                row[at] = [None]
+                self.references.append((row[at], value))
+        return row
+
+
+class Checksums:
+    """Takes checksums of values that do not change meanwhile. It reads each object once."""
+
     def __init__(self, table: Table) -> None:
-        self.work = 0
-        self.work_max = sys.maxsize
-        self.is_tangled = False
-        self.large: Collection[int] = ()
         self._table = table
-        self._known: dict[int, tuple[Any, int | None]] = {}
+        self._known: dict[int, tuple[Any, int]] = {}
 
     def of(self, value: Any) -> int:
         """Return the checksum of a value."""
-        return crc32(pack(self.parts([value], DEPTH_MAX)))
+        value = as_compared(self._table, value)
+        if type(value) in SCALARS:
+            return crc32(pack([value]))
+        cyclic = {} if id(value) in self._known else self._read(value)
+        if cyclic:
+            return _checksum_with_cycles(cyclic, id(value))
+        return crc32(pack([[self._known[id(value)][1]]]))
 
-    def parts(self, values: list[Any], left: int = DEPTH_MAX) -> list[Any]:
-        """Replace each value in a list, unless it is a scalar, by its checksum in a list."""
-        self.work += len(values)
-        for at, value in enumerate(values):
-            kind = type(value)
-            if kind is str or kind is bytes:
-                self.work += len(value) // _BYTES_PER_WORK
-            elif kind not in SCALARS:
-                is_scalar = self._table.is_tolerant and isinstance(value, str | bytes | int | float)
-                if is_scalar and not self._table.has(kind):
-                    values[at] = whole_as_int(stand_in(value))
-                else:
-                    values[at] = [self._checksum(value, left)]
-            elif kind is float and self._table.is_tolerant:
-                values[at] = whole_as_int(value)
-        if self.work > self.work_max and not self.is_tangled:
-            raise TooLargeError
-        return values
+    def _read(self, value: Any) -> dict[int, _Object]:
+        """Take the checksums of the objects in a value. Return those that lead to a cycle."""
+        known, stack = self._known, [_Object(self._table, value)]
+        unfinished = {id(value): stack[0]}
+        while stack:
+            top = stack[-1]
+            for _, inner in top.unread:
+                if id(inner) not in known and id(inner) not in unfinished:
+                    stack.append(_Object(self._table, inner))
+                    unfinished[id(inner)] = stack[-1]
+                    break
+            else:
+                stack.pop()
+                references, top.references = top.references, []
+                for place, inner in references:
+                    if id(inner) in known:
+                        place[0] = known[id(inner)][1]
+                    else:
+                        top.references.append((place, inner))
+                if not top.references:
+                    known[id(top.value)] = (top.value, crc32(pack(top.tree)))
+                    del unfinished[id(top.value)]
+        return unfinished
 
-    def _checksum(self, value: Any, left: int) -> int | None:
-        known = self._known.get(id(value))
-        if known is not None:
-            self.is_tangled = self.is_tangled or known[1] is None
-            return known[1]
-        if left < 0:
-            return None
-        label, keys, items = opened(self._table, value)
-        self.is_tangled = self.is_tangled or id(value) in self.large
-        if self.work + len(items) > self.work_max and not self.is_tangled:
-            raise TooLargeError
-        self._known[id(value)] = (value, None)
-        keys = None if keys is None else self.parts(list(keys), left - 1)
-        checksum = crc32(pack([label, keys, self.parts(list(items), left - 1)]))
-        self._known[id(value)] = (value, checksum)
-        return checksum
+
+def _checksum_with_cycles(objects: dict[int, _Object], root: int) -> int:
+    """Return the checksum of objects that lead to cycles, whichever of them are shared.
+
+    In each round, an object's checksum includes those of its neighbours from the round before. The
+    result covers the set of all checksums, in which two equal objects count as one.
+    """
+    checksums: dict[int, int] = {}
+    distinct: set[int] = set()
+    for _ in range(_ROUNDS_MAX + 1):
+        for one in objects.values():
+            for place, inner in one.references:
+                place[0] = checksums.get(id(inner))
+        checksums = {key: crc32(pack(one.tree)) for key, one in objects.items()}
+        count, distinct = len(distinct), set(checksums.values())
+        if len(distinct) <= count:  # further rounds would tell no more objects apart
+            break
+    return crc32(pack([checksums[root], sorted(distinct)]))
 
 
 def newest_items(table: Table, value: Any) -> bytes:

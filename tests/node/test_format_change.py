@@ -122,5 +122,6 @@ async def test_a_state_that_format_2_cannot_keep_is_named_and_a_release_can_mend
             "format 2 cannot keep the field notes of MendedNotes: a value is or has a set"
             in caplog.text
         )
+        assert "still stored in format 1" in (await node._runner.running.overview()).detail
         await node.call(MendedNotes.untag)
         await until(lambda: fsm.rules.is_format_2, "format 2")

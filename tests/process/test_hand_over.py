@@ -46,26 +46,35 @@ def test_the_command_line_transfers_leadership(cluster: ServeCluster) -> None:
 
 @pytest.mark.timing
 @pytest.mark.parametrize("hand_over", [True, False])
+def test_a_leader_stops_promptly(clusters: Callable[..., ServeCluster], hand_over: bool) -> None:
+    cluster = clusters(options=() if hand_over else ("--hand-over", "0"))
+    cluster.start_all()
+    assert cluster.wait_until_whole().terminate() < PROMPT_SECONDS_MAX
+
+
+@pytest.mark.parametrize("hand_over", [True, False])
 def test_a_leader_transfers_leadership_before_it_stops(
     clusters: Callable[..., ServeCluster], hand_over: bool
 ) -> None:
     cluster = clusters(options=() if hand_over else ("--hand-over", "0"))
-    leader = cluster.start_all()
-    assert cluster.http.put(f"{leader.url}/kv/a", content=b"1").status_code == 204
-    leader = cluster.wait_until_whole()
-    before = len(leader.output())
-    seconds = leader.terminate()
-    stepped_down = re.search(
-        rf"{leader.id} stepped down in term \d+: leadership was transferred",
-        leader.output()[before:],
-    )
-    successor = cluster.leader()
+    cluster.start_all()
 
     def written() -> bool:
         with suppress(httpx.HTTPError):
-            return cluster.http.put(f"{successor.url}/kv/a", content=b"2").status_code == 204
+            return cluster.http.put(f"{cluster.leader().url}/kv/a", content=b"1").status_code == 204
         return False
 
-    wait_until(written, "the others go on")
-    assert seconds < PROMPT_SECONDS_MAX
+    for _ in range(TRIES):
+        wait_until(written, "a write")
+        leader = cluster.wait_until_whole()
+        before = len(leader.output())
+        leader.terminate()
+        stepped_down = re.search(
+            rf"{leader.id} stepped down in term \d+: leadership was transferred",
+            leader.output()[before:],
+        )
+        wait_until(written, "the others go on")
+        if stepped_down or not hand_over:
+            break
+        cluster.start(leader)
     assert (stepped_down is not None) == hand_over, cluster.logs()

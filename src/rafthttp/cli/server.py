@@ -96,6 +96,7 @@ async def _serve(options: ServeOptions) -> None:
                 min_quorum=options.min_quorum,
             ),
         )
+        node._runner.hands_over = options.hand_over > 0
         await node.start()
         try:
             collect_rarely()

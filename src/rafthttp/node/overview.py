@@ -171,7 +171,10 @@ def make_overview(
         healthy = all(server.healthy is not False for server in servers)
         count = f"{len(working)} of {len(voters)} voters healthy"
         more = f"{spare} may fail" if spare else "no more may fail"
-        words = _headline(servers), f"{leader} leads term {term}. {count}; {more}."
+        detail = f"{leader} leads term {term}. {count}; {more}."
+        if any(report.is_format_1 for report in reports.values()):
+            detail += " The state is still stored in format 1."
+        words = _headline(servers), detail
     changes = _changes(terms, None if leader is None else term, unix_now - now)
     return Overview(
         asked, unix_now, cluster_id, healthy, *words, leader, term, spare, servers, changes

@@ -44,6 +44,7 @@ class Report(Struct, frozen=True):
         commits_per_second: the entries that it committed as the leader.
         commit_time: None without recent commits.
         store_logs: the time of a flush to its disk; None without recent writes.
+        is_format_1: whether its `StateMachine` is still stored in format 1.
     """
 
     id: str
@@ -64,6 +65,7 @@ class Report(Struct, frozen=True):
     commits_per_second: float = 0.0
     commit_time: Times | None = None
     store_logs: Times | None = None
+    is_format_1: bool = False
 
 
 class _Sample(NamedTuple):
@@ -87,12 +89,14 @@ class Reporter:
         health: Callable[[], ClusterHealth | None],
         conflict: Conflict,
         data_dir: Path | None,
+        is_format_1: Callable[[], bool],
     ) -> None:
         self.health = health
         self.version = installed_version()
         self._raft = raft
         self._conflict = conflict
         self._data_dir = data_dir
+        self._is_format_1 = is_format_1
         self._samples = deque([self._counts()], _SAMPLES)
 
     def sample(self) -> None:
@@ -119,6 +123,7 @@ class Reporter:
             "commits_per_second": sum(commits) / max(new.time - old.time, SAMPLE_SECONDS),
             "commit_time": times(commits),
             "store_logs": times(flushes),
+            "is_format_1": self._is_format_1(),
         }
         return convert(fields, Report)
 

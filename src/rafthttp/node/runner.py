@@ -105,6 +105,8 @@ class Runner:
         self.settings = arguments.settings
         self.running: RunningNode | None = None
         self.is_mounted = False
+        self.hands_over = True
+        """See `RunningNode`. It is false for `rafthttp serve --hand-over 0`."""
         self.lifetime = Lifetime(self._name, self._start, self._hand_over)
 
     @property
@@ -285,13 +287,20 @@ class Runner:
                 raft,
                 layer,
                 transport.address_of,
-                Reporter(raft, self.health, handler.conflict, self.settings.data_dir),
+                Reporter(
+                    raft,
+                    self.health,
+                    handler.conflict,
+                    self.settings.data_dir,
+                    lambda: typed is not None and typed.fsm.rules.is_format_1,
+                ),
             ),
             end_streams=self._end_changes,
             locks=None if typed is None else LockKeeper(typed.cluster, raft.id, self._node.timeout),
             agreement=None
             if typed is None
             else Agreement(raft, layer, transport.address_of, typed.fsm),
+            hands_over=self.hands_over,
         )
 
     async def _prepared_fsm(self, stores: Stores) -> SessionFSM:

@@ -56,6 +56,8 @@ class RunningNode:
     """None with an `FSM`, whose log has no place for them."""
     agreement: Agreement | None
     """Compares the members' copies of a `StateMachine`; None with an `FSM`."""
+    hands_over: bool
+    """Whether a leader transfers leadership when its web server stops."""
 
     @property
     def is_member(self) -> bool:
@@ -89,6 +91,7 @@ class RunningNode:
             lambda: self.handler.port or advertised_port,
             HAND_OVER_SECONDS,
             self.end_streams,
+            hands_over=self.hands_over,
         )
         works = [
             self.requests.watch_leader(),

@@ -45,6 +45,8 @@ async def hand_over_when_web_server_stops(
     port: Callable[[], int | None],
     seconds: float,
     end_streams: Callable[[], None],
+    *,
+    hands_over: bool = True,
 ) -> None:
     """Watch the web server, and hand over leadership when it stops accepting connections.
 
@@ -63,6 +65,7 @@ async def hand_over_when_web_server_stops(
             any listening socket of this process counts.
         seconds: for one attempt to hand over. It is repeated as long as this server leads.
         end_streams: ends the responses that the web server would wait for.
+        hands_over: if false, a leader leads on until it is shut down.
     """
     listening = Listening()
 
@@ -84,7 +87,7 @@ async def hand_over_when_web_server_stops(
             await asyncio.sleep(_CHECK_SECONDS)
             continue
         end_streams()
-        if raft.state is State.LEADER:
+        if hands_over and raft.state is State.LEADER:
             if not await settle_and_hand_over(raft, call_streams, seconds):
                 await asyncio.sleep(seconds)  # there is no other voter, or none answers
                 continue

@@ -91,7 +91,7 @@ def test_after_the_switch_a_member_with_the_release_stops(release, today, tmp_pa
 
         # It has only snapshots in format 2.
         cluster.snapshot(third)
-        refuses_the_release("of a newer release")
+        refuses_the_release("the table of sessions has version 2")
 
 
 @pytest.mark.parametrize("cause", ["sell_seats", "issue_tickets"], ids=["hook", "shared object"])

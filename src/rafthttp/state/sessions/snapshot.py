@@ -9,14 +9,17 @@ from __future__ import annotations
 import io
 import struct
 import zlib
+from itertools import chain
 from typing import Any, BinaryIO, Final
 
 from rafthttp.raft.errors import SessionFormatError
 from rafthttp.raft.fsm import FSMSnapshot
-from rafthttp.state.sessions.answers import ANSWER_SIZE_BYTES_MAX, SUCCESS
+from rafthttp.state.sessions.answers import ANSWER_SIZE_BYTES_MAX, REFUSAL, SUCCESS
 from rafthttp.state.sessions.envelope import MAGIC, VERSION
 from rafthttp.state.sessions.table import Key, Session, SessionTable
 
+_WITH_OUTCOMES: Final = 2
+"""The version of a table that has answers of the kinds `REFUSAL` or `SUCCESS`."""
 _MARK: Final = 0xFF
 _HEAD: Final = struct.Struct(">6sBBQQQQ")
 _SESSION: Final = struct.Struct(">16sQQQ")
@@ -48,12 +51,20 @@ class TableSnapshot:
         ]
         self._keys = list(table.keys.items())
 
+    def _version(self) -> int:
+        """Return the lowest version, so that an earlier release reads the table or says why not."""
+        answers = chain(
+            chain.from_iterable(session[3].values() for session in self._sessions),
+            (entry.answer for _, entry in self._keys),
+        )
+        return _WITH_OUTCOMES if any(answer[0] >= REFUSAL for answer in answers) else VERSION
+
     def persist(self, sink: BinaryIO) -> None:
         """Write the table, then the inner snapshot (`FSMSnapshot`)."""
         if not self._is_pristine:
             out = _Writer(sink)
             counts = (len(self._sessions), len(self._keys))
-            out.write(_HEAD.pack(MAGIC, VERSION, _MARK, *self._times, *counts))
+            out.write(_HEAD.pack(MAGIC, self._version(), _MARK, *self._times, *counts))
             for key, used_ns, lowest, answers, fingerprints in self._sessions:
                 out.write(_SESSION.pack(key, used_ns, lowest, len(answers)))
                 for sequence in sorted(answers):
@@ -85,9 +96,9 @@ def split(source: BinaryIO) -> tuple[SessionTable, BinaryIO]:
     begin = read_up_to(source, _PREFIX_SIZE_BYTES)
     if not begin.startswith(MAGIC) or len(begin) < _PREFIX_SIZE_BYTES:
         return SessionTable(), _rejoined(begin, source)
-    if begin[len(MAGIC) :] != bytes((VERSION, _MARK)):
+    if begin[-2] not in (VERSION, _WITH_OUTCOMES) or begin[-1] != _MARK:
         raise SessionFormatError(
-            f"the table of sessions has version {begin[-2]}; this release only reads {VERSION}"
+            f"the table of sessions has version {begin[-2]}; this release only reads 1 and 2"
         )
     buffered = _rejoined(begin, source)
     return _read_table(_Reader(buffered)), buffered

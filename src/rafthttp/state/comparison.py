@@ -188,6 +188,16 @@ class _Reader:
             self._skip_work += work
         return keys[position - first] if keys else None, items[position - first]
 
+    def _content(self, table: Table, value: Any) -> _Opened:
+        """Open an object. A large one is opened once for each entry, as that may copy its items."""
+        key = id(table), id(value)
+        if key in self._opened:
+            return self._opened[key][1]
+        content = _open(table, value)
+        if len(content[2]) > _ITEM_VALUES_MAX:
+            self._opened[key] = value, content
+        return content
+
     def _read_tree(self, container: _Container, step: int, root: Any) -> None:
         """Read a value breadth first, up to `_ITEM_VALUES_MAX` values in it."""
         if type(root) is int or (type(root) is str and len(root) <= _TEXT_PIECE):  # saves time only
@@ -210,11 +220,9 @@ class _Reader:
                     found.append(value)
                     continue
                 self.work += _OBJECT_WORK
-                key = id(table), id(value)
-                if key not in self._opened:
-                    self._opened[key] = value, _open(table, value)
-                label, keys, items = self._opened[key][1]
-                found.append((label, len(items)))
+                label, keys, items = self._content(table, value)
+                # Packed at once: lists that pile up would start the garbage collector.
+                found.append(pack((label, len(items))))
                 count = len(items) if keys is None else 2 * len(items)
                 if not count:
                     continue

@@ -128,6 +128,7 @@ def search(name: str, examples: int, endpoint: Endpoint) -> None:
     try_one()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", TARGETS)
 def test_damaged_inputs(name: str, endpoint: Endpoint) -> None:
     search(name, EXAMPLES, endpoint)

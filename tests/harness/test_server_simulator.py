@@ -27,7 +27,7 @@ EXPECTED_EVENTS = set(
 @pytest.mark.parametrize(
     "seeds",
     [
-        range(17),
+        pytest.param(range(17), marks=pytest.mark.slow),
         *(pytest.param(range(at, at + 15), marks=pytest.mark.soak) for at in range(15, 105, 15)),
     ],
 )

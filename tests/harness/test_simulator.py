@@ -27,7 +27,11 @@ KINDS = set(
 
 
 @pytest.mark.parametrize(
-    "seeds", [range(100), pytest.param(range(100, 400), marks=pytest.mark.soak)]
+    "seeds",
+    [
+        pytest.param(range(100), marks=pytest.mark.slow),
+        pytest.param(range(100, 400), marks=pytest.mark.soak),
+    ],
 )
 def test_seeds_keep_every_property(seeds: range) -> None:
     """Harm, then healing; a failure prints its seed, and `simulate_core(seed)` repeats it."""

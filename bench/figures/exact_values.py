@@ -2,13 +2,15 @@
 
     python -m bench.figures.exact_values
 
-One process runs each release, and they take turns. Each value is processor time, from the best run.
-Objects have four fields. If the compiled package is built, the release is compiled too, once.
+One process runs each release, and they take turns. Each value is processor time, and a ratio is the
+median of those of neighbouring runs. Objects have four fields. If the compiled package is built,
+the release is compiled too, once.
 """
 
 from __future__ import annotations
 
 import os
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -68,10 +70,11 @@ def _compare(libraries: tuple[Library, Library], how: str, runs: int) -> Iterato
             old, new = (
                 min(column) * (1e6 if is_call else 1e3) for column in zip(*samples, strict=True)
             )
+            ratio = statistics.median(after / before for before, after in samples)
             unit = "µs" if is_call else "ms"
             goal = f"≤ {ratio_max:g} x" if ratio_max else f"≤ {us_max:g} µs" if us_max else ""
-            met = (new <= us_max or new <= ratio_max * old) if goal else None
-            measured = f"{new / old:.2f} x ({new:.3g} against {old:.3g} {unit})"
+            met = (new <= us_max or ratio <= ratio_max) if goal else None
+            measured = f"{ratio:.2f} x (best: {new:.3g} against {old:.3g} {unit})"
             return Line(
                 f"{what}, {how}", measured, goal, met, {"unit": unit, "old": old, "new": new}
             )
@@ -95,7 +98,7 @@ def _ask(worker: subprocess.Popen[str], request: str) -> float:
 
 def measure(quick: bool, _: Path | None) -> Figure:
     """Compare plain Python, and the compiled packages if today's is built."""
-    runs = 2 if quick else 7
+    runs = 2 if quick else 9
     today = Library("today", ROOT / "src")
     lines = list(_compare((build(LAST_WITH_FORMAT_1), today), "interpreted", runs))
     if ours.is_built():

@@ -203,7 +203,11 @@ async def test_observers_get_changes_of_the_leader() -> None:
         await until(lambda: agreed(cluster.rafts[i] for i in others) is not None)
         await until(lambda: old.leader_with_id() is None)
         cluster.reconnect(old.id)
-        await until(lambda: agreed(observers) is not None)
+
+        def are_told() -> bool:  # a server knows its leader one iteration before its observers do
+            return all(one._driver.notifier._leader == one.leader_with_id() for one in observers)
+
+        await until(lambda: agreed(observers) is not None and are_told())
         new = agreed(observers)
         assert new is not None
         for raft, observer in observers.items():

@@ -13,7 +13,7 @@ from itertools import islice
 from typing import Any, Final
 from zlib import crc32
 
-from rafthttp.state.values.library import Box, keys_and_items
+from rafthttp.state.values.library import Box, factory_of, keys_and_items
 from rafthttp.state.values.packing import SCALARS, pack
 from rafthttp.state.values.reader import load
 from rafthttp.state.values.records import ABSENT, GIVEN
@@ -66,7 +66,7 @@ def opened(table: Table, value: Any) -> tuple[Any, Collection[Any] | None, Colle
             names = sorted(attributes)
             return [table.names[kind], names, given], None, [attributes[name] for name in names]
         if kind is defaultdict:
-            factory = getattr(value.default_factory, "__origin__", value.default_factory)
+            factory = factory_of(value)
             is_named = isinstance(factory, type) and table.has(factory)
             if table.is_tolerant and factory is not None and not is_named:
                 return opened(table, stand_in(value))

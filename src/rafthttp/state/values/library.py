@@ -74,6 +74,14 @@ class Box:
 
 Row: TypeAlias = Value | Box
 
+SCALAR_COPIES: Final[dict[Any, Callable[[Any], Any]]] = {
+    str: str.__str__,
+    bytes: bytes.__bytes__,
+    int: int.__int__,
+    float: float.__float__,
+}
+"""What returns the plain value of an instance of a subclass, without code of that subclass."""
+
 
 def keys_and_items(container: Any) -> tuple[Collection[Any] | None, Collection[Any]]:
     """Return the keys of a container, if it has any, and its items."""
@@ -98,9 +106,10 @@ def _no_settings(container: Any) -> Sequence[Any]:
     return ()
 
 
-def _factory(container: defaultdict[Any, Any]) -> Sequence[Any]:
+def factory_of(container: defaultdict[Any, Any]) -> Any:
+    """Return the factory of a `defaultdict`. `list[int]` counts as `list`."""
     factory = container.default_factory
-    return (getattr(factory, "__origin__", factory),)  # `list[int]` makes what `list` makes
+    return getattr(factory, "__origin__", factory)
 
 
 def _clock_parts(value: Any) -> Sequence[Any]:
@@ -196,7 +205,7 @@ _ROWS: Final[dict[type, Row]] = {
     dict: Box(".dict", _no_settings, lambda: {}, True),  # noqa: PIE807 - as above
     OrderedDict: Box(".OrderedDict", _no_settings, partial(OrderedDict, ()), True),
     Counter: Box(".Counter", _no_settings, partial(Counter, ()), True),
-    defaultdict: Box(".defaultdict", _factory, defaultdict, True),
+    defaultdict: Box(".defaultdict", lambda one: (factory_of(one),), defaultdict, True),
     deque: Box(".deque", lambda one: (one.maxlen,), partial(deque, ()), False),
     bytearray: Box(".bytearray", lambda one: (bytes(one),), bytearray().__add__, False),
     tuple: Value(".tuple", tuple, lambda *items: items, False),

@@ -204,7 +204,7 @@ class MapKind(_ContainerKind):
 
 def _can_keep(value: Any, table: Table) -> bool:
     if type(value) is defaultdict and value.default_factory is not None:
-        factory = getattr(value.default_factory, "__origin__", value.default_factory)
+        factory = library.factory_of(value)
         return isinstance(factory, type) and table.has(factory)
     return table.has(type(value))
 

@@ -17,10 +17,7 @@ _PARTS: Final[dict[Any, tuple[str, ...]]] = {
     timedelta: ("days", "seconds", "microseconds"),
 }
 _PLAIN: Final[dict[Any, Any]] = {
-    str: str.__str__,
-    bytes: bytes.__bytes__,
-    int: int.__int__,
-    float: float.__float__,
+    **library.SCALAR_COPIES,
     list: list.copy,
     tuple: lambda value: tuple(tuple.__iter__(value)),
     dict: lambda value: dict(value.items()),

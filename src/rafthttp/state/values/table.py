@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from enum import Enum, Flag
 from functools import partial
 from typing import Any, TypeAlias
@@ -183,12 +183,7 @@ def tuple_layout(kind: Any) -> Value:
 
 def scalar_layout(kind: type) -> Value | None:
     """Return the layout of a subclass of text, bytes or a number; None for any other class."""
-    bases: dict[Any, Callable[[Any], Any]] = {
-        str: str.__str__,
-        bytes: bytes.__bytes__,
-        int: int.__int__,
-        float: float.__float__,
-    }
+    bases = library.SCALAR_COPIES
     base: Any = next((base for base in bases if issubclass(kind, base)), None)
     if base is None:
         return None

@@ -14,7 +14,7 @@ import pytest
 
 from harness.memory_cluster import MemoryCluster, Recorder
 from harness.waiting import until
-from rafthttp.raft.errors import CommandError, RaftError
+from rafthttp.raft.errors import CommandError, RaftError, ShutdownError
 from rafthttp.raft.fsm import FSMSnapshot
 from rafthttp.raft.runtime.applier import Applier
 from rafthttp.raft.runtime.cache import LogCache
@@ -333,3 +333,12 @@ async def test_a_follower_writes_before_it_applies_but_does_not_wait_for_a_disk_
         disk_works.set()
         await waiting
         assert applied[-1] < index
+
+
+async def test_a_wait_that_begins_after_the_shutdown_ends_with_its_error() -> None:
+    """A read gets its index in the same event-loop iteration in which the state machine fails."""
+    async with MemoryCluster(1) as cluster:
+        leader = await cluster.leader()
+        await leader.shutdown()
+        with pytest.raises(ShutdownError, match="was shut down"):
+            await asyncio.wait_for(leader._driver.applier.wait(leader.last_index + 1), 5)

@@ -75,6 +75,7 @@ class Applier:
         # The cache has no decoded entries up to here, because they were taken before.
         self._taken: Index = 0
         self._holder = asyncio.Lock()
+        self._closed_with: RaftHttpError | None = None
         self.ended = False
         self.batch_time = Histogram()
         self.on_applied: Callable[[Index, int], None] | None = None
@@ -136,17 +137,20 @@ class Applier:
         self.release()
 
     async def wait(self, index: Index) -> None:
-        """Wait until `index` is applied."""
+        """Wait until `index` is applied, or raise the error of `close`."""
         if self.applied >= index:
             return
+        if self._closed_with is not None:
+            raise self._closed_with.with_traceback(None)
         future = self._loop.create_future()
         heapq.heappush(self._waiters, (index, next(self._count), future))
         self._loop.call_soon(self.resume)
         await future
 
     def close(self, error: RaftHttpError) -> None:
-        """Stop applying. Calls that wait get `error`."""
+        """Stop applying. Calls that wait get `error`, and so do later ones."""
         self.ended = True
+        self._closed_with = error
         if self._slice is not None:
             self._slice.cancel()
         if self._task is not None:

@@ -9,18 +9,22 @@ from typing import Any
 from rafthttp import Log, StateMachine
 from rafthttp.raft.types import LogType
 from rafthttp.state.active_rules import ACTIVATION_HEAD
-from rafthttp.state.comparison import COMPARE
 from rafthttp.state.format1.values import ENCODER
 from rafthttp.state.typed_fsm import TypedFSM
 
 _EPOCH_NS = 1_700_000_000_000_000_000
+
+_FORMAT_1_COMMANDS = [
+    f"raft.{name}"
+    for name in ("acquire", "activate", "begin", "end", "expire", "release", "renew", "withdraw")
+]
 
 
 def format_1_activation(machine: type[StateMachine]) -> bytes:
     """Return the first entry of a cluster as a release writes it that only has format 1."""
     fsm = TypedFSM(machine)
     cluster = fsm.cluster._definition.old_schema(1)
-    del cluster.commands[COMPARE]
+    cluster.commands = {name: cluster.commands[name] for name in _FORMAT_1_COMMANDS}
     schemas = {"": fsm.application._definition.old_schema(machine.version), "raft.": cluster}
     return ACTIVATION_HEAD + ENCODER.encode({"schemas": schemas})
 

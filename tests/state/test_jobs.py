@@ -14,7 +14,7 @@ from harness.servers.typed_nodes import Empty, EmptyFSM, TypedNodes
 from harness.waiting import until
 from rafthttp import ConfigError, Lock, Node
 from rafthttp.state import jobs, schedules
-from rafthttp.state.locks import Run
+from rafthttp.state.runs import Run
 
 
 @pytest.fixture(autouse=True)

@@ -89,9 +89,9 @@ async def test_the_block_is_cancelled_when_its_node_is_cut_off(tmp_path: Path) -
         assert held[0].lost
         assert lost.value.outcome is Outcome.UNKNOWN
         assert not holder.cancelling()
-        running = node._runner.check_running().locks
+        running = node._runner.check_running().coordination
         assert running is not None
-        running._timeout = 0.1
+        running.locks._timeout = 0.1
         with pytest.raises(RaftError, match="the lock x was not taken: ") as refused:
             await node.lock("x").__aenter__()
         assert refused.value.outcome is Outcome.DEFINITE

@@ -17,6 +17,7 @@ import msgspec
 
 from rafthttp.http.handler import ForwardResponse
 from rafthttp.http.layer import Layer
+from rafthttp.node.coordination import Coordination
 from rafthttp.node.health import ClusterHealth
 from rafthttp.node.lifetime import cancel
 from rafthttp.node.overview import Heard, Overview, make_overview
@@ -101,7 +102,7 @@ class Monitor:
         # msgspec's own encoders refuse the surrogates that the id of a member in Go may have.
         return ForwardResponse(200, json.dumps(msgspec.to_builtins(answer)).encode())
 
-    async def overview(self, obstacle: str | None) -> Overview:
+    async def overview(self, obstacle: str | None, coordination: Coordination | None) -> Overview:
         """Ask all members. `obstacle` says why this node is no member, if it is none."""
         async with self._making:
             if self._closed:

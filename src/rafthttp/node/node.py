@@ -343,10 +343,10 @@ class Node(Generic[M]):
             ConfigError: `ttl` or `timeout` is too small.
             TypeError: the node has no `StateMachine`.
         """
-        locks = self._runner.check_running().locks
-        if locks is None:
+        coordination = self._runner.check_running().coordination
+        if coordination is None:
             raise TypeError("locks need a StateMachine; an FSM has no place for them in its log")
-        return LockBlock(locks, name, ttl, timeout)
+        return LockBlock(coordination.locks, name, ttl, timeout)
 
     async def apply(
         self,

@@ -25,6 +25,7 @@ from rafthttp.node.autopilot import Autopilot, AutopilotConfig
 from rafthttp.node.backups import Backups
 from rafthttp.node.client_endpoint import CalledNode, ClientEndpoint
 from rafthttp.node.connections import Connections
+from rafthttp.node.coordination import Coordination
 from rafthttp.node.formation import Introduction
 from rafthttp.node.forwarder import BATCH_SIZE_BYTES_MAX
 from rafthttp.node.given_state import GivenState, TypedState
@@ -45,10 +46,10 @@ from rafthttp.node.web_server_stop import settle_and_hand_over
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ReplicaFailedError, ShutdownError, StorageError
 from rafthttp.raft.raft import Raft
+from rafthttp.raft.supervisor import Supervisor
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import ServerID
 from rafthttp.state.jobs import Jobs
-from rafthttp.state.lock_keeper import LockKeeper
 from rafthttp.state.sessions.fsm import SessionFSM
 from rafthttp.state.stored_log import Mark, check_marks, find_marks
 
@@ -296,7 +297,10 @@ class Runner:
                 ),
             ),
             end_streams=self._end_changes,
-            locks=None if typed is None else LockKeeper(typed.cluster, raft.id, self._node.timeout),
+            tasks=Supervisor(raft.id),
+            coordination=None
+            if typed is None
+            else Coordination(raft, typed.cluster, self._jobs, self._node.timeout),
             agreement=None
             if typed is None
             else Agreement(raft, layer, transport.address_of, typed.fsm),
@@ -326,8 +330,8 @@ class Runner:
     async def _hand_over(self, seconds: float) -> None:
         await self._jobs.stop()
         running = self.running
-        if running is not None and running.locks is not None:
-            await running.locks.close(seconds)
+        if running is not None and running.coordination is not None:
+            await running.coordination.close(seconds)
         if seconds > 0 and running is not None:
             await settle_and_hand_over(running.raft, running.handler.call_streams, seconds)
 

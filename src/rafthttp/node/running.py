@@ -14,6 +14,7 @@ from rafthttp.http.layer import Layer
 from rafthttp.http.membership import handle_change_requests
 from rafthttp.node.agreement import Agreement
 from rafthttp.node.autopilot import Autopilot
+from rafthttp.node.coordination import Coordination
 from rafthttp.node.leader_client import LeaderClient
 from rafthttp.node.lifetime import cancel
 from rafthttp.node.membership import Membership
@@ -23,9 +24,7 @@ from rafthttp.node.requests import Requests
 from rafthttp.node.settings import NO_ADDRESS
 from rafthttp.node.web_server_stop import hand_over_when_web_server_stops
 from rafthttp.raft.raft import Raft
-from rafthttp.raft.types import State
-from rafthttp.state.abandoned_claims import remove_abandoned_claims
-from rafthttp.state.lock_keeper import LockKeeper
+from rafthttp.raft.supervisor import Supervisor
 
 _log = logging.getLogger("rafthttp.node")
 
@@ -52,8 +51,9 @@ class RunningNode:
     requests: Requests
     monitor: Monitor
     end_streams: Callable[[], None]
-    locks: LockKeeper | None
-    """None with an `FSM`, whose log has no place for them."""
+    tasks: Supervisor
+    coordination: Coordination | None
+    """None with an `FSM`, whose log has no place for locks and jobs."""
     agreement: Agreement | None
     """Compares the members' copies of a `StateMachine`; None with an `FSM`."""
     hands_over: bool
@@ -67,7 +67,8 @@ class RunningNode:
     async def overview(self) -> Overview:
         """Ask all members for their reports, and add what keeps this node from joining."""
         has_joined = self.is_member and not self.membership.is_joining
-        return await self.monitor.overview(None if has_joined else self.membership.obstacle)
+        obstacle = None if has_joined else self.membership.obstacle
+        return await self.monitor.overview(obstacle, self.coordination)
 
     def start_tasks(self, stack: AsyncExitStack) -> None:
         """Start the background tasks. `stack` ends them, and shuts the server down between them."""
@@ -99,11 +100,9 @@ class RunningNode:
             self.monitor.run(),
             watching_web_server,
         ]
-        if self.locks is not None:
-            works.append(self.locks.run())
-            works.append(
-                remove_abandoned_claims(self.locks.cluster, lambda: self.raft.state is State.LEADER)
-            )
+        stack.push_async_callback(self.tasks.close)
+        if self.coordination is not None:
+            self.coordination.start(self.tasks)
         if self.agreement is not None:
             works.append(self.agreement.run())
         for work in works:

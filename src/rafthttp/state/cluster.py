@@ -19,12 +19,13 @@ and versions are parts of it. To add a part:
 
 from __future__ import annotations
 
-from rafthttp.state.locks import Locks
+from rafthttp.state.runs import Runs
 from rafthttp.state.versions import Versions
 
 
-class ClusterState(Locks, Versions, prefix="raft."):
+class ClusterState(Runs, Versions, prefix="raft."):
     """State of the library, beside the application's."""
 
-    version = 2
-    """Format 2. A release that only has format 1 stops when this version becomes active."""
+    version = 3
+    """A release that only has format 1 has version 1, and stops when a later one becomes active.
+    From version 3 on, a claim has its time."""

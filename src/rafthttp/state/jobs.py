@@ -21,7 +21,7 @@ from rafthttp.raft.errors import ConfigError, RaftError
 from rafthttp.state.cluster import ClusterState
 from rafthttp.state.cluster_client import ClusterClient
 from rafthttp.state.lock_keeper import Lock, check_ttl
-from rafthttp.state.locks import CLOCK_SECONDS_MAX
+from rafthttp.state.runs import CLOCK_SECONDS_MAX
 from rafthttp.state.schedules import Cron, Every, Once, Schedule
 
 _log: Final = logging.getLogger("rafthttp.jobs")

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import logging
+import math
 import time
 from collections.abc import Callable, Coroutine
 from contextlib import AbstractAsyncContextManager
@@ -20,6 +21,7 @@ from typing import Any, Final, NoReturn, Protocol, Self, TypeAlias, TypeVar, ove
 from rafthttp.raft.errors import ConfigError, RaftError
 from rafthttp.state.cluster import ClusterState
 from rafthttp.state.cluster_client import ClusterClient
+from rafthttp.state.job_status import JobStatus
 from rafthttp.state.lock_keeper import Lock, check_ttl
 from rafthttp.state.runs import CLOCK_SECONDS_MAX
 from rafthttp.state.schedules import Cron, Every, Once, Schedule
@@ -195,6 +197,24 @@ class Jobs:
             return function
 
         return declare if function is None else declare(function)
+
+    def status(self) -> list[JobStatus]:
+        """Return the status of each job that this process has declared, by its own copy."""
+        if self._cluster is None:
+            return []
+        state, now, found = self._cluster.state, time.time(), []
+        for job in self._jobs.values():
+            holder = state.claims.get(next(iter(state.queues.get(job.lock_name, ())), 0))
+            following = math.inf if job.schedule is None else job.schedule.following(now)
+            found.append(
+                JobStatus(
+                    job.name,
+                    str(job.schedule or "always"),
+                    runs_on=None if holder is None else holder.owner,
+                    next_run=None if following == math.inf else following,
+                )
+            )
+        return found
 
     def start(self) -> None:
         """Run all jobs in the background."""

@@ -29,6 +29,9 @@ class Schedule(Protocol):
 class Once:
     """One run in the life of the cluster, which is due from the beginning."""
 
+    def __str__(self) -> str:
+        return "once"
+
     def latest(self, now: float) -> int:
         """See `Schedule`."""
         del now
@@ -51,6 +54,9 @@ class Every:
         if not EVERY_SECONDS_MIN <= seconds < math.inf:
             raise ConfigError(f"every is {seconds}; it must be at least {EVERY_SECONDS_MIN:g}")
         self._interval = round(seconds * 1000)
+
+    def __str__(self) -> str:
+        return f"every {self._interval / 1000:.15g} s"
 
     def latest(self, now: float) -> int:
         """See `Schedule`."""
@@ -76,6 +82,9 @@ class Cron:
         except (CronSimError, StopIteration) as error:
             reason = str(error) or "no time matches it"
             raise ConfigError(f"cron is {expression!r}, which is no schedule: {reason}") from None
+
+    def __str__(self) -> str:
+        return self._expression
 
     def latest(self, now: float) -> int:
         """See `Schedule`."""

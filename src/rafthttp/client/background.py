@@ -88,13 +88,13 @@ class Background:
             runner.run(self._serve())
 
     async def _serve(self) -> None:
-        sending = asyncio.create_task(self._sender.run())
+        self._sender.start()
         await asyncio.sleep(0)  # tasks that have not begun would not clean up
         await self._stop.wait()
-        tasks = {sending, *asyncio.all_tasks()}
-        others = [task for task in tasks if task is not asyncio.current_task()]
+        others = asyncio.all_tasks() - {asyncio.current_task()}
         for task in others:
             task.cancel()
+        await self._sender.close()
         await asyncio.gather(*others, return_exceptions=True)
 
 

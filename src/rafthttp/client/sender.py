@@ -36,6 +36,7 @@ from rafthttp.raft.errors import (
     TimedOutError,
     VersionError,
 )
+from rafthttp.raft.supervisor import Supervisor
 from rafthttp.raft.types import ServerAddress
 from rafthttp.state.sessions.client import ClientSession
 
@@ -66,6 +67,7 @@ class Sender:
     Attributes:
         timeout: seconds for one call.
         waiting: how many requests wait at a member for a lock.
+        tasks: owns the background tasks of the client.
 
     Raises:
         ConfigError: a setting is missing or malformed.
@@ -78,7 +80,9 @@ class Sender:
         self._key_file = settings.find_key_file()
         self._lines = read_lines(self._key_file.path)
         host = re.sub(r"[^A-Za-z0-9.-]", "-", socket.gethostname())[:64]
-        self._identity = Identity(f"client-{os.getpid()}@{host}", self._key_file.keys(self._lines))
+        name = f"client-{os.getpid()}@{host}"
+        self.tasks = Supervisor(name)
+        self._identity = Identity(name, self._key_file.keys(self._lines))
         dial = dial_tcp() if self._tls is None else dial_tls(self._tls)
         self._http = MemberClient(settings.path, dial, settings.headers, identity=self._identity)
         self._preferred = 0
@@ -86,17 +90,23 @@ class Sender:
         self._session: ClientSession | None = None
         self._opening = asyncio.Lock()
 
-    async def run(self) -> None:
-        """Use changed keys and certificates until this is cancelled; then close the connections."""
+    def start(self) -> None:
+        """Begin to use changed keys and certificates."""
 
         def change(lines: tuple[str, ...]) -> None:
             self._identity.secrets = self._key_file.keys(lines)
+            self._lines = lines
 
+        self.tasks.keep(
+            "follows the key file", lambda: follow(self._key_file.path, self._lines, change)
+        )
+        if self._tls is not None:
+            self.tasks.keep("follows the certificate files", self._tls.follow)
+
+    async def close(self) -> None:
+        """End the background tasks, and close the connections."""
         try:
-            async with asyncio.TaskGroup() as tasks:
-                tasks.create_task(follow(self._key_file.path, self._lines, change))
-                if self._tls is not None:
-                    tasks.create_task(self._tls.follow())
+            await self.tasks.close()
         finally:
             await self._http.close()
 

@@ -1,9 +1,20 @@
 """A user's program for `check_types.py`. Type checkers must report exactly the marked lines."""
 
-from datetime import datetime
+from dataclasses import replace
+from datetime import datetime, timedelta
 from typing import assert_type
 
-from rafthttp import AsyncClient, Client, Node, StateMachine, command, query
+from rafthttp import (
+    AsyncClient,
+    AutopilotConfig,
+    Client,
+    Config,
+    Node,
+    StateMachine,
+    command,
+    query,
+)
+from rafthttp.raft import ReloadableConfig
 
 
 class Seats(StateMachine):
@@ -31,6 +42,15 @@ class Counter(StateMachine):
 def as_a_plain_class() -> None:
     assert_type(Seats().book(1, by="ada"), int)
     Seats().book("1", by="ada")  # mistake: the type of an argument
+
+
+def with_durations(span: timedelta) -> None:
+    config = replace(Config(snapshot_interval=span, disk_timeout=5), election_timeout=span)
+    assert_type(config.snapshot_interval, float)
+    assert_type(AutopilotConfig(last_contact_threshold=span).last_contact_threshold, float | None)
+    reloadable = replace(ReloadableConfig.of(config), heartbeat_timeout=span)
+    assert_type(reloadable.heartbeat_timeout, float)
+    Config(snapshot_interval="10s")  # mistake: no duration
 
 
 async def on_a_member() -> str:

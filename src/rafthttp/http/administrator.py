@@ -19,6 +19,7 @@ from rafthttp.http.membership import ChangeKind
 from rafthttp.http.membership_client import request_change
 from rafthttp.http.validation import parse_address, parse_path
 from rafthttp.raft.backup_file import BackupInfo, write_backup
+from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import ForwardError, MembershipError, Outcome, PeerUnreachableError
 from rafthttp.raft.types import ServerAddress
 
@@ -57,7 +58,7 @@ class Administrator:
         """Close all connections."""
         await self._client.close()
 
-    async def leave(self, member: str, timeout: float) -> str:
+    async def leave(self, member: str, timeout: Duration) -> str:
         """Have the member at an address leave its cluster; return its id.
 
         Raises:
@@ -68,7 +69,7 @@ class Administrator:
         response = await self._change(parse_address(member), "leave", "", timeout)
         return printable(_body(response, member))
 
-    async def transfer(self, member: str, to: str | None, timeout: float) -> str:
+    async def transfer(self, member: str, to: str | None, timeout: Duration) -> str:
         """Have the leader let another voter lead; return the id of the new leader.
 
         Args:
@@ -81,6 +82,7 @@ class Administrator:
             PeerUnreachableError: The request was not sent.
             ForwardError: Unknown outcome: the leader may still change.
         """
+        timeout = seconds_of(timeout, "timeout")
         asked = parse_address(member)
         clock = asyncio.get_running_loop().time
         deadline = clock() + timeout
@@ -92,7 +94,7 @@ class Administrator:
             response = await self._change(asked, "transfer", to or "", deadline - clock())
         return printable(_body(response, asked))
 
-    async def remove(self, member: str, server_id: str, timeout: float) -> None:
+    async def remove(self, member: str, server_id: str, timeout: Duration) -> None:
         """Have a cluster remove a server, such as one that is lost for good.
 
         Args:
@@ -113,12 +115,12 @@ class Administrator:
                 raise
             raise ForwardError(str(error), outcome=Outcome.UNKNOWN) from error
 
-    async def overview(self, member: str, timeout: float) -> dict[str, Any]:
+    async def overview(self, member: str, timeout: Duration) -> dict[str, Any]:
         """Return `Node.overview()` of a member, as plain values."""
         answer = await self._ask(member, "overview", "", timeout)
         return msgspec.json.decode(answer, type=dict[str, Any])
 
-    async def snapshot(self, member: str, timeout: float) -> tuple[str, int, int]:
+    async def snapshot(self, member: str, timeout: Duration) -> tuple[str, int, int]:
         """Have a member take a snapshot; return its id, and the snapshot's index and size."""
         answer = await self._ask(member, "snapshot", "", timeout)
         return msgspec.json.decode(answer, type=tuple[str, int, int])
@@ -127,7 +129,7 @@ class Administrator:
         self,
         member: str,
         file: BinaryIO,
-        timeout: float,
+        timeout: Duration,
         *,
         stale: bool = False,
         on_progress: Callable[[int, int], object] = lambda _, __: None,
@@ -159,11 +161,11 @@ class Administrator:
         await write_backup(file, info, pieces())
         return info
 
-    async def _ask(self, member: str, op: str, body: str, timeout: float) -> bytes:
+    async def _ask(self, member: str, op: str, body: str, timeout: Duration) -> bytes:
         return _body(await self._call(parse_address(member), op, body, timeout), member)
 
     async def _change(
-        self, member: ServerAddress, op: str, body: str, timeout: float
+        self, member: ServerAddress, op: str, body: str, timeout: Duration
     ) -> ClientResponse:
         try:
             response = await self._call(member, op, body, timeout)
@@ -176,8 +178,9 @@ class Administrator:
         return response
 
     async def _call(
-        self, member: ServerAddress, op: str, body: str, timeout: float
+        self, member: ServerAddress, op: str, body: str, timeout: Duration
     ) -> ClientResponse:
+        timeout = seconds_of(timeout, "timeout")
         return await self._client.call(
             member,
             "PUT",

@@ -58,6 +58,7 @@ from rafthttp.http.roles import Role
 from rafthttp.http.servers import asgi
 from rafthttp.http.signatures import DIGEST_HEADER, Signature, digest
 from rafthttp.http.websocket import PING_SECONDS
+from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import (
     ConfigError,
     PeerUnreachableError,
@@ -138,7 +139,7 @@ class Handler:
 
     def __init__(
         self,
-        timeout: float = 10.0,
+        timeout: Duration = 10.0,
         authorize: Authorize | None = None,
         *,
         forward: ForwardHandler | None = None,
@@ -149,8 +150,10 @@ class Handler:
         forward_size_bytes_max: int = FORWARD_SIZE_BYTES_MAX,
         identity: Identity | None = None,
         introduction: Callable[[], bytes] = bytes,
-        ping_seconds: float = PING_SECONDS,
+        ping_seconds: Duration = PING_SECONDS,
     ) -> None:
+        timeout = seconds_of(timeout, "timeout")
+        ping_seconds = seconds_of(ping_seconds, "ping_seconds")
         if not timeout > 0:
             raise ConfigError(f"timeout is {timeout}; it must be more than 0")
         if not ping_seconds > 0:

@@ -23,6 +23,7 @@ from rafthttp.http.messages import ForwardResponse
 from rafthttp.http.validation import parse_address, parse_operation, parse_path
 from rafthttp.http.websocket import PING_SECONDS, WEBSOCKET, WebSocketHandshake
 from rafthttp.http.websocket_stream import WebSocketStream
+from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import (
     ConfigError,
     ForwardError,
@@ -67,8 +68,9 @@ class Layer:
         headers: HeadersFactory | None = None,
         scheme: str = "http",
         *,
-        ping_seconds: float = PING_SECONDS,
+        ping_seconds: Duration = PING_SECONDS,
     ) -> None:
+        ping_seconds = seconds_of(ping_seconds, "ping_seconds")
         if carrier not in CARRIERS:
             raise ConfigError(f"carrier is {carrier!r}; it must be one of {', '.join(CARRIERS)}")
         if scheme not in ("http", "https"):
@@ -132,13 +134,14 @@ class Layer:
         return await self._dial(address, "", timeout, peer_id)
 
     async def dial_calls(
-        self, address: ServerAddress, timeout: float, peer_id: ServerID | None = None
+        self, address: ServerAddress, timeout: Duration, peer_id: ServerID | None = None
     ) -> OwnStream:
         """Open a stream for forwarded commands and reads. Otherwise like `dial`.
 
         Raises:
             NoCallStreamError: The member runs Go or an earlier version; use `forward`.
         """
+        timeout = seconds_of(timeout, "timeout")
         return await self._dial(address, QUERY, timeout, peer_id)
 
     async def _dial(
@@ -200,20 +203,22 @@ class Layer:
         await self._client.close()
         await self._handler.close()
 
-    async def introduce(self, address: ServerAddress, timeout: float) -> bytes:
+    async def introduce(self, address: ServerAddress, timeout: Duration) -> bytes:
         """Ask a member who it is; see `Handler`. Returns nothing for a trusted host.
 
         Raises:
             PeerUnreachableError: It did not prove that it is a member.
         """
+        timeout = seconds_of(timeout, "timeout")
         return await self._client.introduce(address, timeout)
 
-    async def run_id_of(self, address: ServerAddress, peer_id: ServerID, timeout: float) -> str:
+    async def run_id_of(self, address: ServerAddress, peer_id: ServerID, timeout: Duration) -> str:
         """Ask which process proves this id at an address now; return "" if none does."""
+        timeout = seconds_of(timeout, "timeout")
         return await self._client.run_id_of(address, peer_id, timeout)
 
     async def join(
-        self, server_id: ServerID, members: str | Sequence[str], timeout: float
+        self, server_id: ServerID, members: str | Sequence[str], timeout: Duration
     ) -> str | None:
         """Ask members to add this server at this layer's address; return the cluster's id.
 
@@ -227,13 +232,13 @@ class Layer:
         return (await self._change(ChangeKind.JOIN, server_id, members, timeout)).cluster_id
 
     async def leave(
-        self, server_id: ServerID, members: str | Sequence[str], timeout: float
+        self, server_id: ServerID, members: str | Sequence[str], timeout: Duration
     ) -> str | None:
         """Ask members to remove a server; return the cluster's id. Raises as `join`."""
         return (await self._change(ChangeKind.LEAVE, server_id, members, timeout)).cluster_id
 
     async def readmit(
-        self, server_id: ServerID, members: str | Sequence[str], timeout: float
+        self, server_id: ServerID, members: str | Sequence[str], timeout: Duration
     ) -> Changed:
         """Prepare the join of a server without state: remove what it may have been before.
 
@@ -248,7 +253,7 @@ class Layer:
         address: ServerAddress,
         op: str,
         body: bytes,
-        timeout: float,
+        timeout: Duration,
         *,
         response_size_bytes_max: int = FORWARD_RESPONSE_SIZE_BYTES_MAX,
     ) -> ForwardResponse:
@@ -259,6 +264,7 @@ class Layer:
                 received any of the request.
             ConfigError: `op` is not valid, or the timeout is not positive.
         """
+        timeout = seconds_of(timeout, "timeout")
         if not timeout > 0:
             raise ConfigError(f"timeout is {timeout}; it must be more than 0")
         try:
@@ -280,7 +286,7 @@ class Layer:
         return ForwardResponse(response.status, response.body, tuple(response.headers))
 
     async def _change(
-        self, kind: ChangeKind, server_id: ServerID, members: str | Sequence[str], timeout: float
+        self, kind: ChangeKind, server_id: ServerID, members: str | Sequence[str], timeout: Duration
     ) -> Changed:
         changed = await request_change(
             self._client, kind, server_id, self._address, members, timeout, scheme=self._scheme

@@ -15,6 +15,7 @@ from typing import Final, Protocol, TypeAlias
 
 from rafthttp.http.messages import Request
 from rafthttp.http.removal import check_quorum_without, check_state_lost
+from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import (
     ConfigError,
     ConfigurationChangeError,
@@ -234,7 +235,7 @@ async def handle_change_requests(
     raft: MembershipRaft,
     requests: AsyncIterator[ChangeRequest],
     *,
-    timeout: float = 10.0,
+    timeout: Duration = 10.0,
     changes_max: int = CHANGES_MAX,
     wait_stable: WaitStable | None = None,
     check_sender: CheckSender | None = None,
@@ -255,6 +256,7 @@ async def handle_change_requests(
     Raises:
         ConfigError: The timeout is not positive.
     """
+    timeout = seconds_of(timeout, "timeout")
     if not timeout > 0:
         raise ConfigError(f"timeout is {timeout}; it must be more than 0")
     loop = asyncio.get_running_loop()

@@ -33,6 +33,7 @@ from rafthttp.http.validation import (
     parse_path,
     parse_position,
 )
+from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import ConfigError, MembershipError, PeerUnreachableError
 from rafthttp.raft.types import LogPosition, ServerAddress, ServerID
 
@@ -103,7 +104,7 @@ async def change_membership(
     server_id: str,
     address: str,
     target: str | Sequence[str],
-    timeout: float,
+    timeout: Duration,
     *,
     headers: HeadersFactory | None = None,
     scheme: str = "http",
@@ -133,11 +134,12 @@ async def request_change(
     server_id: str,
     address: str,
     target: str | Sequence[str],
-    timeout: float,
+    timeout: Duration,
     *,
     scheme: str = "http",
 ) -> Changed:
     """Do the same as `change_membership` with a given client; return the whole result."""
+    timeout = seconds_of(timeout, "timeout")
     if not timeout > 0:
         raise ConfigError(f"timeout is {timeout}; it must be more than 0")
     targets = [target] if isinstance(target, str) else list(target)

@@ -25,6 +25,7 @@ from rafthttp.kv.answers import IdRefusedError, ServiceError
 from rafthttp.kv.consistency import Consistency
 from rafthttp.kv.idempotency import HEADER, render
 from rafthttp.kv.model import Event, KeyInfo, check_key, etag
+from rafthttp.raft.durations import Duration, seconds_of
 
 __all__ = ["KVClient", "ServiceError", "etag"]
 
@@ -92,7 +93,7 @@ class KVClient:
         urls: Sequence[str],
         *,
         token: str | None = None,
-        timeout: float = 30.0,
+        timeout: Duration = 30.0,
         ssl: SSLContext | None = None,
         discover: bool = True,
     ) -> None:
@@ -100,7 +101,7 @@ class KVClient:
         if not self._urls:
             raise ValueError("at least one URL is needed")
         self._given = tuple(self._urls)
-        self._timeout = timeout
+        self._timeout = seconds_of(timeout, "timeout")
         self._discover_at = -math.inf if discover else math.inf
         """When to ask again who the members are, on the event loop's clock."""
         self._numbering = _Numbering(self._open_session)

@@ -12,13 +12,13 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import math
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, fields
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol, SupportsFloat, cast
 
 from rafthttp.node.health import ClusterHealth, HealthCounter, MemberContact, ServerHealth
+from rafthttp.raft.durations import Duration, Seconds, SecondsOrNone, convert_fields, seconds_of
 from rafthttp.raft.errors import (
     ConfigError,
     NotLeaderError,
@@ -70,7 +70,8 @@ _VOTERS_LEFT_MIN: Final = 3
 class AutopilotConfig:
     """Settings of autopilot, with HashiCorp's names.
 
-    Only the leader's settings apply, so give all nodes the same.
+    Only the leader's settings apply, so give all nodes the same. Give a duration as a number of
+    seconds or a `timedelta`. Its attribute has the seconds.
 
     Attributes:
         server_stabilization_time: seconds for which a joining server must be healthy before it gets
@@ -87,31 +88,36 @@ class AutopilotConfig:
         update_interval: seconds between two checks.
     """
 
-    server_stabilization_time: float = 0.0
-    last_contact_threshold: float | None = None
+    server_stabilization_time: Seconds = Seconds(0.0)
+    last_contact_threshold: SecondsOrNone = cast("SecondsOrNone", None)
     max_trailing_logs: int = 10_000
     cleanup_dead_servers: bool = False
-    dead_server_last_contact_threshold: float = 86400.0
+    dead_server_last_contact_threshold: Seconds = Seconds(86400.0)
     min_quorum: int = 3
-    update_interval: float = 1.0
+    update_interval: Seconds = Seconds(1.0)
 
-    def contact_threshold(self, heartbeat_timeout: float) -> float:
+    def __post_init__(self) -> None:
+        convert_fields(self)
+
+    def contact_threshold(self, heartbeat_timeout: Duration) -> float:
         """Return `last_contact_threshold`, or its default for a heartbeat timeout in seconds."""
-        return self.last_contact_threshold or 2 * heartbeat_timeout
+        return self.last_contact_threshold or 2 * seconds_of(heartbeat_timeout, "heartbeat_timeout")
 
-    def validate(self, heartbeat_timeout: float) -> None:
+    def validate(self, heartbeat_timeout: Duration) -> None:
         """Check every field, for servers with a given heartbeat timeout in seconds.
 
         Raises:
             ConfigError: a field is out of bounds; the message names both.
         """
         for field in fields(self):
-            value: float | None = getattr(self, field.name)
+            value = getattr(self, field.name)
             if field.name not in _BOUNDS or value is None:
                 continue
             least, most = _BOUNDS[field.name]
-            if not math.isfinite(value) or not least <= value <= most:
-                raise ConfigError(f"{field.name} is {value}; it must be from {least:g} to {most:g}")
+            if not isinstance(value, SupportsFloat) or not least <= float(value) <= most:
+                raise ConfigError(
+                    f"{field.name} is {value!r}; it must be from {least:g} to {most:g}"
+                )
         threshold = self.contact_threshold(heartbeat_timeout)
         if self.dead_server_last_contact_threshold <= threshold:
             raise ConfigError(

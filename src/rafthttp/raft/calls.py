@@ -7,6 +7,7 @@ import threading
 from collections.abc import Awaitable
 from typing import Any, TypeVar
 
+from rafthttp.raft.durations import seconds_of
 from rafthttp.raft.errors import (
     ConfigError,
     Outcome,
@@ -78,10 +79,15 @@ class Calls:
                 " the loop on which Raft.start was awaited"
             )
 
-    def begin(self, timeout: float | None) -> float | None:
+    def begin(self, timeout: object) -> float | None:
         """Check that a public call may begin; return its deadline on the loop's clock.
 
+        Args:
+            timeout: a `Duration` or None. With that annotation, the compiled method could refuse
+                another value itself, and would not name the argument.
+
         Raises:
+            TypeError: the timeout is no duration.
             ShutdownError: definite.
             ConfigError: the timeout is not above 0.
             RuntimeError: as `check_loop`.
@@ -92,9 +98,10 @@ class Calls:
             raise ShutdownError(f"server {self._id} is shut down{because}")
         if timeout is None:
             return None
-        if not timeout > 0:
+        seconds = timeout if isinstance(timeout, float) else seconds_of(timeout, "timeout")
+        if not seconds > 0:
             raise ConfigError(f"timeout is {timeout}; it must be above 0")
-        return self._loop.time() + timeout
+        return self._loop.time() + seconds
 
     async def before(self, waiting: Awaitable[_T], deadline: float | None, text: str) -> _T:
         """Wait for something that changes nothing. A timeout is therefore definite."""

@@ -1,14 +1,15 @@
 """Define the settings of a `Raft` server, with hashicorp/raft's names and defaults.
 
-All durations are in seconds.
+A duration is given as a number of seconds or a `timedelta`, and read as seconds.
 """
 
 from __future__ import annotations
 
 import ipaddress
-from dataclasses import dataclass, fields, replace
-from typing import Final
+from dataclasses import MISSING, dataclass, fields, replace
+from typing import Any, Final
 
+from rafthttp.raft.durations import Seconds, convert_fields
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.types import ServerID
 
@@ -34,10 +35,15 @@ _BOUNDS: Final[dict[str, tuple[float, float]]] = {
 
 _UNKNOWN: Final = ServerID("")
 
+_REQUIRED: Final[Any] = MISSING
+"""No default. mypy reads a `Seconds` field as a float only if the class gives it a value."""
+
 
 @dataclass(frozen=True, slots=True)
 class Config:
     """The settings of one server. Immutable: use `dataclasses.replace` to derive changed settings.
+
+    Give a duration as a number of seconds or a `timedelta`. Its attribute has the seconds.
 
     Attributes:
         local_id: the id of this server. `Raft` needs it; a `Node` sets it itself.
@@ -95,15 +101,15 @@ class Config:
     """
 
     local_id: ServerID = _UNKNOWN
-    heartbeat_timeout: float = 1.0
-    election_timeout: float = 1.0
-    commit_timeout: float = 0.05
-    leader_lease_timeout: float = 0.5
-    disk_timeout: float = 10.0
+    heartbeat_timeout: Seconds = Seconds(1.0)
+    election_timeout: Seconds = Seconds(1.0)
+    commit_timeout: Seconds = Seconds(0.05)
+    leader_lease_timeout: Seconds = Seconds(0.5)
+    disk_timeout: Seconds = Seconds(10.0)
     pre_vote: bool = True
     fast_failover: bool = True
     lease_reads: bool = False
-    snapshot_interval: float = 120.0
+    snapshot_interval: Seconds = Seconds(120.0)
     snapshot_threshold: int = 8192
     snapshot_threshold_bytes: int = 256 << 20
     trailing_logs: int = 10240
@@ -115,6 +121,9 @@ class Config:
     inflight_appends_max: int = 64
     pending_applies_max: int = 65536
     pending_bytes_max: int = 256 << 20
+
+    def __post_init__(self) -> None:
+        convert_fields(self)
 
     def validate(self) -> None:
         """Check every setting.
@@ -146,10 +155,13 @@ class ReloadableConfig:
     """The settings that `Raft.reload_config` can change while a server runs."""
 
     trailing_logs: int
-    snapshot_interval: float
-    snapshot_threshold: int
-    heartbeat_timeout: float
-    election_timeout: float
+    snapshot_interval: Seconds = _REQUIRED
+    snapshot_threshold: int = _REQUIRED
+    heartbeat_timeout: Seconds = _REQUIRED
+    election_timeout: Seconds = _REQUIRED
+
+    def __post_init__(self) -> None:
+        convert_fields(self)
 
     @classmethod
     def of(cls, config: Config) -> ReloadableConfig:
@@ -208,5 +220,5 @@ def _check(name: str, kind: str, value: object) -> None:
         number = isinstance(value, int if whole else int | float) and not isinstance(value, bool)
         # This also refuses NaN, which compares as false.
         if not number or not least <= value <= most:  # type: ignore[operator] # a number by now
-            what = "a whole number" if whole else "a number"
+            what = "a whole number" if whole else "a number of seconds"
             raise ConfigError(f"{name} is {value!r}; it must be {what} from {least:g} to {most:g}")

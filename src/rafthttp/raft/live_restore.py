@@ -6,6 +6,7 @@ import asyncio
 from typing import BinaryIO
 
 from rafthttp.raft.calls import Calls
+from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import (
     Outcome,
     ShutdownError,
@@ -22,7 +23,7 @@ async def restore_live(
     members: Members,
     meta: SnapshotMeta,
     source: BinaryIO,
-    timeout: float | None,
+    timeout: Duration | None,
 ) -> None:
     """Replace the state of the whole cluster; see `Raft.restore`."""
     deadline = calls.begin(timeout)
@@ -36,7 +37,7 @@ async def restore_live(
     except TimeoutError:
         given_up = restores.cancel_copying()
         raise TimedOutError(
-            f"the backup was not restored within {timeout:g} s",
+            f"the backup was not restored within {seconds_of(timeout, 'timeout'):g} s",
             outcome=Outcome.DEFINITE if given_up else Outcome.UNKNOWN,
             leader=calls.leader(),
         ) from None

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from typing import Final
 
 from rafthttp.raft.calls import Calls
+from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import (
     ConfigurationChangeError,
     LeadershipTransferError,
@@ -48,7 +49,7 @@ class Members:
         self,
         change: changes.Change,
         prev_index: Index,
-        timeout: float | None,
+        timeout: Duration | None,
         newcomer: ServerID | None = None,
     ) -> Index:
         """Commit a change, or have a quorum confirm that no entry is needed.
@@ -56,7 +57,7 @@ class Members:
         Args:
             change: computes the next configuration from the latest one.
             prev_index: as for `Raft.add_voter`.
-            timeout: in seconds.
+            timeout: for the whole change.
             newcomer: the id of a server that has to answer at its new address first.
         """
         deadline = self._calls.begin(timeout)
@@ -88,7 +89,7 @@ class Members:
             return index
         return (await self._calls.within(future, deadline, self._calls.not_applied))[0]
 
-    async def wait_caught_up(self, server_id: ServerID, timeout: float) -> None:
+    async def wait_caught_up(self, server_id: ServerID, timeout: Duration) -> None:
         """Wait until the log of a member has all entries that are committed now."""
         deadline = self._calls.begin(timeout)
         core = self._driver.core
@@ -105,8 +106,9 @@ class Members:
         if core.term != term or core.state is not State.LEADER:
             raise self._driver.not_leader()
 
-    async def identify(self, server: Server, timeout: float) -> ServerID:
+    async def identify(self, server: Server, timeout: Duration) -> ServerID:
         """Dial a server, and return the id with which it answers."""
+        timeout = seconds_of(timeout, "timeout")
         self._calls.begin(timeout)
         return (await self._transport.identify(server, timeout)).id
 

@@ -17,6 +17,7 @@ from typing import Any, BinaryIO, TypeVar
 from rafthttp.raft import status
 from rafthttp.raft.calls import Calls
 from rafthttp.raft.config import Config, ReloadableConfig, check_advertised
+from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import (
     RaftError,
 )
@@ -73,7 +74,8 @@ class Raft:
     Create it with `start` and end it with `shutdown`. Call its methods on the event loop that ran
     `start`; a call from another one raises RuntimeError and does nothing.
 
-    Methods that wait have a `timeout` in seconds. None waits until the server knows the result.
+    Methods that wait have a `timeout`, in seconds or as a `timedelta`. None waits until the server
+    knows the result.
     """
 
     def __init__(
@@ -201,7 +203,7 @@ class Raft:
 
     # -- commands
 
-    async def apply(self, data: bytes, *, timeout: float | None = None) -> Any:
+    async def apply(self, data: bytes, *, timeout: Duration | None = None) -> Any:
         """Replicate one command, and return the result of the state machine (leader only).
 
         Returns once this server has applied the command. If `FSM.apply` raises an exception for it,
@@ -228,7 +230,7 @@ class Raft:
 
     @refusable
     async def apply_log(
-        self, data: bytes, extensions: bytes = b"", *, timeout: float | None = None
+        self, data: bytes, extensions: bytes = b"", *, timeout: Duration | None = None
     ) -> Applied:
         """Replicate one command with extensions, and return its result with its index.
 
@@ -242,7 +244,7 @@ class Raft:
         return Applied(index, response)
 
     @refusable
-    async def barrier(self, *, timeout: float | None = None) -> Index:
+    async def barrier(self, *, timeout: Duration | None = None) -> Index:
         """Wait until this leader has applied all commands before this call, and return the index.
 
         Raises the errors of `apply`.
@@ -254,7 +256,7 @@ class Raft:
     # -- reads
 
     @refusable
-    async def verify_leader(self, *, timeout: float | None = None) -> None:
+    async def verify_leader(self, *, timeout: Duration | None = None) -> None:
         """Check with a quorum that this server still leads.
 
         Raises:
@@ -263,7 +265,7 @@ class Raft:
         await self._reads.confirm_by_round(self._calls.begin(timeout))
 
     @refusable
-    async def read_index(self, *, timeout: float | None = None) -> Index:
+    async def read_index(self, *, timeout: Duration | None = None) -> Index:
         """Wait until a read of the local state machine is linearizable, and return its index.
 
         After this returns, the state machine has everything that was committed before the call
@@ -278,7 +280,7 @@ class Raft:
         return await self._reads.read_index(self._calls.begin(timeout))
 
     @refusable
-    async def confirm_read_index(self, *, timeout: float | None = None) -> Index:
+    async def confirm_read_index(self, *, timeout: Duration | None = None) -> Index:
         """Return an index confirmed by a quorum, without waiting until it is applied (leader only).
 
         A follower's `read_index` calls this on the leader.
@@ -310,7 +312,7 @@ class Raft:
         prev_index: Index = 0,
         *,
         force: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Index:
         """Add a voter, give a member a vote, or change the address of a member (leader only).
 
@@ -346,7 +348,7 @@ class Raft:
         address: ServerAddress,
         prev_index: Index = 0,
         *,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Index:
         """Add a member that receives the log and does not vote. A voter stays a voter.
 
@@ -362,7 +364,7 @@ class Raft:
         prev_index: Index = 0,
         *,
         force: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Index:
         """Add a member that gets its vote once it has caught up with the log.
 
@@ -374,7 +376,7 @@ class Raft:
 
     @refusable
     async def demote_voter(
-        self, server_id: ServerID, prev_index: Index = 0, *, timeout: float | None = None
+        self, server_id: ServerID, prev_index: Index = 0, *, timeout: Duration | None = None
     ) -> Index:
         """Take the vote from a member, which stays a member. An unknown id changes nothing.
 
@@ -384,7 +386,7 @@ class Raft:
 
     @refusable
     async def remove_server(
-        self, server_id: ServerID, prev_index: Index = 0, *, timeout: float | None = None
+        self, server_id: ServerID, prev_index: Index = 0, *, timeout: Duration | None = None
     ) -> Index:
         """Remove a member. An unknown id changes nothing.
 
@@ -394,7 +396,7 @@ class Raft:
         return await self._members.change(changes.removed(server_id), prev_index, timeout)
 
     @refusable
-    async def wait_caught_up(self, server_id: ServerID, *, timeout: float) -> None:
+    async def wait_caught_up(self, server_id: ServerID, *, timeout: Duration) -> None:
         """Wait until the log of a member has all entries that are committed now (leader only).
 
         Raises:
@@ -404,7 +406,7 @@ class Raft:
         await self._members.wait_caught_up(server_id, timeout)
 
     @refusable
-    async def identify(self, server: Server, *, timeout: float) -> ServerID:
+    async def identify(self, server: Server, *, timeout: Duration) -> ServerID:
         """Dial a server at its Raft address, and return the id with which it answers.
 
         Raises:
@@ -436,7 +438,7 @@ class Raft:
     # -- leadership
 
     @refusable
-    async def leadership_transfer(self, *, timeout: float | None = None) -> Leader:
+    async def leadership_transfer(self, *, timeout: Duration | None = None) -> Leader:
         """Transfer leadership to the voter with the most complete log, and return the new leader.
 
         The leader first sends that voter all entries. Meanwhile new commands are refused with
@@ -456,7 +458,7 @@ class Raft:
 
     @refusable
     async def leadership_transfer_to_server(
-        self, server_id: ServerID, address: ServerAddress, *, timeout: float | None = None
+        self, server_id: ServerID, address: ServerAddress, *, timeout: Duration | None = None
     ) -> Leader:
         """Transfer leadership to one voter, and return the new leader.
 
@@ -470,7 +472,7 @@ class Raft:
         """
         return await self._transfer(server_id, address, timeout)
 
-    async def hand_over(self, *, timeout: float, wait_heard: bool = False) -> bool:
+    async def hand_over(self, *, timeout: Duration, wait_heard: bool = False) -> bool:
         """Let another voter lead before this server stops.
 
         Does nothing on a follower, nor if too few other voters were heard lately to form a quorum:
@@ -485,6 +487,7 @@ class Raft:
             Whether this server does not lead, or no longer.
         """
         self._calls.check_loop()
+        timeout = seconds_of(timeout, "timeout")
         if not self._driver.core.is_dispensable or self._calls.is_closed:
             return self.state is not State.LEADER
         try:
@@ -504,7 +507,7 @@ class Raft:
     # -- snapshots
 
     @refusable
-    async def snapshot(self, *, timeout: float | None = None) -> SnapshotMeta:
+    async def snapshot(self, *, timeout: Duration | None = None) -> SnapshotMeta:
         """Take a snapshot of everything applied so far, and remove old entries from the log.
 
         Calls that run at the same time share one snapshot. It is completed even if the call times
@@ -524,7 +527,7 @@ class Raft:
 
     @refusable
     async def restore(
-        self, meta: SnapshotMeta, source: BinaryIO, *, timeout: float | None = None
+        self, meta: SnapshotMeta, source: BinaryIO, *, timeout: Duration | None = None
     ) -> None:
         """Replace the state of the whole cluster by a backup (leader only).
 
@@ -660,7 +663,7 @@ class Raft:
 
     # -- shutdown
 
-    async def shutdown(self, *, hand_over: float | None = None) -> None:
+    async def shutdown(self, *, hand_over: Duration | None = None) -> None:
         """Stop the server, and close its transport and stores. Pending calls end. Idempotent.
 
         Args:
@@ -669,7 +672,7 @@ class Raft:
         """
         self._calls.check_loop()
         if hand_over is not None:
-            await self.hand_over(timeout=hand_over)
+            await self.hand_over(timeout=seconds_of(hand_over, "hand_over"))
         await asyncio.shield(self._begin_shutdown())
 
     # -- inside
@@ -679,7 +682,7 @@ class Raft:
         await self._driver.close()
 
     async def _transfer(
-        self, server_id: ServerID | None, address: ServerAddress | None, timeout: float | None
+        self, server_id: ServerID | None, address: ServerAddress | None, timeout: Duration | None
     ) -> Leader:
         return await transfer.hand_over(
             self._driver,

@@ -13,6 +13,7 @@ from typing import Generic, Self, TypeVar
 
 from rafthttp.raft.bootstrap import bootstrap_cluster
 from rafthttp.raft.config import Config
+from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.fsm import FSM
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.storage.memory import MemorySnapshotStore, MemoryStore
@@ -150,7 +151,9 @@ class Cluster(Generic[_F]):
         """Undo `disconnect`."""
         self.network.connect(self.address(server_id))
 
-    async def leader(self, *, among: Sequence[ServerID] | None = None, timeout: float = 30) -> Raft:
+    async def leader(
+        self, *, among: Sequence[ServerID] | None = None, timeout: Duration = 30
+    ) -> Raft:
         """Wait for a leader that a majority of the servers follows, and return it.
 
         Args:
@@ -176,7 +179,7 @@ class Cluster(Generic[_F]):
         await _wait(has_leader, timeout, "no leader was elected")
         return found[0]
 
-    async def converged(self, *, timeout: float = 30) -> None:
+    async def converged(self, *, timeout: Duration = 30) -> None:
         """Wait until all running servers have applied the whole log, and have the same state.
 
         Raises:
@@ -196,7 +199,8 @@ def _follows(raft: Raft, leader: Raft) -> bool:
     return known is not None and known.id == leader.id and raft.current_term == leader.current_term
 
 
-async def _wait(condition: Callable[[], bool], timeout: float, failure: str) -> None:
+async def _wait(condition: Callable[[], bool], timeout: Duration, failure: str) -> None:
+    timeout = seconds_of(timeout, "timeout")
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout
     while not condition():

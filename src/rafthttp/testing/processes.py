@@ -32,6 +32,7 @@ from rafthttp.http.secret_files import read_lines, write_secret
 from rafthttp.http.validation import parse_address
 from rafthttp.node.agreement import STATE, WHOLE
 from rafthttp.node.form_cluster import form_cluster
+from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import RaftHttpError
 from rafthttp.state.whole_state import WholeState
 from rafthttp.testing.member_relay import MemberRelay
@@ -235,12 +236,13 @@ class TestCluster:
         """Connect all members again."""
         self._cut.clear()
 
-    async def ready(self, *member_ids: str, timeout: float = 60.0) -> None:
+    async def ready(self, *member_ids: str, timeout: Duration = 60.0) -> None:
         """Wait until members have caught up with a leader; by default, all that run.
 
         Raises:
             TimeoutError: they have not in time. The text has the last lines that each one printed.
         """
+        timeout = seconds_of(timeout, "timeout")
         waiting = list(member_ids) or [
             one.id for one in self.members.values() if one.runs and not one.paused
         ]
@@ -258,12 +260,13 @@ class TestCluster:
                 + "\n".join(map(self._last_lines, self.members))
             ) from None
 
-    async def leader(self, timeout: float = 60.0) -> str:
+    async def leader(self, timeout: Duration = 60.0) -> str:
         """Wait until a member leads that runs and reaches a majority, and return its id.
 
         Raises:
             TimeoutError: there is no such leader in time.
         """
+        timeout = seconds_of(timeout, "timeout")
         secrets = read_lines(Path(self.members["n1"].environment["RAFTHTTP_SECRET_FILE"]))
         try:
             async with asyncio.timeout(timeout), Administrator(secrets, dial_tcp()) as admin:
@@ -277,7 +280,7 @@ class TestCluster:
         except TimeoutError:
             raise TimeoutError(f"no member became the leader within {timeout:g} s") from None
 
-    async def compare(self, timeout: float = 30.0) -> None:
+    async def compare(self, timeout: Duration = 30.0) -> None:
         """Check that all members that run have the same state, also after a restart.
 
         Members whose `Node` has an `FSM` instead of a `StateMachine` are not compared.
@@ -288,6 +291,7 @@ class TestCluster:
                 also counts on a member that has ended since.
             TimeoutError: the members did not come to the same log index in time.
         """
+        timeout = seconds_of(timeout, "timeout")
         members = [one for one in self.members.values() if one.runs and not one.paused]
         secrets = (
             read_lines(Path(members[0].environment["RAFTHTTP_SECRET_FILE"])) if members else ()

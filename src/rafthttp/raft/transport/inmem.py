@@ -6,6 +6,7 @@ format.
 
 from __future__ import annotations
 
+from rafthttp.raft.durations import Duration
 from rafthttp.raft.transport.memory import InmemNetwork, MemoryStreamLayer
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import ServerAddress
@@ -28,7 +29,7 @@ class InmemTransport(NetworkTransport):
         network: InmemNetwork,
         address: ServerAddress,
         max_pool: int = 3,
-        timeout: float = 10.0,
+        timeout: Duration = 10.0,
         limits: WireLimits = DEFAULT_LIMITS,
     ) -> None:
         super().__init__(MemoryStreamLayer(network, address), max_pool, timeout, limits)

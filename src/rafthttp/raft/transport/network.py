@@ -12,6 +12,7 @@ import logging
 from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
+from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import (
     ConfigError,
     PeerUnreachableError,
@@ -79,10 +80,11 @@ class NetworkTransport:
         self,
         layer: StreamLayer,
         max_pool: int = 3,
-        timeout: float = 10.0,
+        timeout: Duration = 10.0,
         limits: WireLimits = DEFAULT_LIMITS,
         address_provider: ServerAddressProvider | None = None,
     ) -> None:
+        timeout = seconds_of(timeout, "timeout")
         if max_pool < 0:
             raise ConfigError(f"max_pool is {max_pool}; it must not be negative")
         if timeout <= 0:
@@ -240,11 +242,12 @@ class NetworkTransport:
             raise RemoteError(answer.error or f"the server at {address} did not name itself")
         return header
 
-    async def log_end(self, address: ServerAddress, timeout: float) -> LogPosition:
+    async def log_end(self, address: ServerAddress, timeout: Duration) -> LogPosition:
         """Return a server's term and the index of its last entry.
 
         Every server refuses an AppendEntries of term 0, and its answer has both.
         """
+        timeout = seconds_of(timeout, "timeout")
         frame = self._encoder.encode(0, 0, 0, (), 0)
         answer = await self._fresh_call(address, APPEND_ENTRIES, frame, timeout)
         response = _response(answer, AppendEntriesResponse)

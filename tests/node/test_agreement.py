@@ -188,7 +188,6 @@ async def test_an_internal_error_is_logged_and_the_work_goes_on(
             raise KeyError("planted")
         await original(self)
 
-    monkeypatch.setattr(agreement, "_RETRY_SECONDS", 0.01)
     monkeypatch.setattr(owner, name, fail_once)
     async with Node(Seats, data_dir=tmp_path) as node:
         assert await node.call(Seats.book, "a") == 1

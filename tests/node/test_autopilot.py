@@ -32,6 +32,7 @@ from rafthttp import (
 from rafthttp.node.autopilot import Autopilot, Promote, Remove, decide
 from rafthttp.raft import LatestConfiguration, PeerProgress
 from rafthttp.raft.errors import PeerUnreachableError, RemoteError, UnknownLeaderError
+from rafthttp.raft.supervisor import Supervisor
 
 # -- the decision
 
@@ -446,14 +447,14 @@ async def test_a_dead_server_that_answers_at_the_last_moment_is_not_removed(
     for name, value in changes.items():
         setattr(raft, name, value)
     config = replace(QUICK, update_interval=0.02, dead_server_last_contact_threshold=0.6)
-    running = asyncio.create_task(Autopilot(raft, config, 0.1).run())
+    tasks = Supervisor(raft.id)
+    Autopilot(raft, config, 0.1).start(tasks)
     try:
         await until(lambda: raft.dialled >= 1 + (not is_removed), "it is dialled")
         if is_removed:
             await until(lambda: raft.removed, "it is removed")
     finally:
-        running.cancel()
-        await asyncio.gather(running, return_exceptions=True)
+        await tasks.close()
     assert raft.removed == ([("n5", 7)] if is_removed else [])
 
 
@@ -470,12 +471,12 @@ async def test_a_change_that_is_impossible_does_not_delay_a_removal(
         members = raft.latest.configuration.with_server(joiner)
         raft.latest = LatestConfiguration(members, 7)
     config = replace(QUICK, update_interval=0.02, dead_server_last_contact_threshold=0.6)
-    running = asyncio.create_task(Autopilot(raft, config, 0.1).run())
+    tasks = Supervisor(raft.id)
+    Autopilot(raft, config, 0.1).start(tasks)
     try:
         await until(lambda: raft.removed, "the dead one is removed")
     finally:
-        running.cancel()
-        await asyncio.gather(running, return_exceptions=True)
+        await tasks.close()
     assert raft.removed == [("n5", 7)]
     assert caplog.text.count("autopilot does not remove n4") == (blocker == "answers")
 
@@ -485,7 +486,8 @@ async def test_no_change_begins_before_the_last_one_is_committed() -> None:
     raft.latest = LatestConfiguration(raft.latest.configuration, 8)
     config = replace(QUICK, update_interval=0.02, dead_server_last_contact_threshold=0.6)
     autopilot = Autopilot(raft, config, 0.1)
-    running = asyncio.create_task(autopilot.run())
+    tasks = Supervisor(raft.id)
+    autopilot.start(tasks)
 
     def silent() -> float:
         now = autopilot.health()
@@ -497,5 +499,4 @@ async def test_no_change_begins_before_the_last_one_is_committed() -> None:
         raft.commit_index = 8
         await until(lambda: raft.removed, "it is removed")
     finally:
-        running.cancel()
-        await asyncio.gather(running, return_exceptions=True)
+        await tasks.close()

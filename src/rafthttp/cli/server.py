@@ -150,12 +150,13 @@ async def _serve_node(
     _stop_on_signals(server)
     if options.stop_with_stdin:
         _stop_with_stdin(server)
+    tasks = node._runner.check_running().tasks
     watches = [
-        asyncio.create_task(_stop_with_node(node, server)),
-        asyncio.create_task(_stop_in_order(node, server, options.hand_over)),
+        tasks.depend_on("stops the process with the node", _stop_with_node(node, server)),
+        tasks.depend_on("stops the process", _stop_in_order(node, server, options.hand_over)),
     ]
     if options.token is not None:
-        watches.append(asyncio.create_task(options.token.follow()))
+        tasks.keep("follows the token file", options.token.follow)
     log_serving(node.raft, f"{options.scheme}://{node.address}")
     if options.data_dir is None:
         _log.warning(
@@ -167,9 +168,7 @@ async def _serve_node(
         await server.serve(sockets=[listener])
         failure, has_left = node.raft.failure, node.has_left
     finally:
-        for watch in watches:
-            watch.cancel()
-        await asyncio.gather(*watches, return_exceptions=True)
+        await tasks.stop(*(watch.get_name() for watch in watches))
     if failure is not None:
         raise CommandFailedError(f"{node.id} has stopped: {failure}")
     _log.info(

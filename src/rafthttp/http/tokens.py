@@ -46,7 +46,11 @@ class Tokens:
     async def follow(self) -> None:
         """Use the file's new tokens within 5 s after each change. Runs until it is cancelled."""
         if self._path is not None:
-            await follow(self._path, self._lines, lambda lines: self._use(_parse(lines)))
+            await follow(self._path, self._lines, self._change)
+
+    def _change(self, lines: tuple[str, ...]) -> None:
+        self._use(_parse(lines))
+        self._lines = lines
 
     def client(self, authorization: str) -> str | None:
         """Return the name of the client that sent this header, or None without a valid token.

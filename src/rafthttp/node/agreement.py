@@ -25,8 +25,9 @@ import msgspec
 from rafthttp.http.handler import ForwardRequest, ForwardResponse
 from rafthttp.http.layer import Layer
 from rafthttp.node.format_change import OUTDATED, UNCHECKED, UNFIT, FormatChange
-from rafthttp.raft.errors import EntryTooLargeError, ForwardError, RaftError, ShutdownError
+from rafthttp.raft.errors import EntryTooLargeError, ForwardError, RaftError
 from rafthttp.raft.raft import Raft
+from rafthttp.raft.supervisor import Supervisor
 from rafthttp.raft.types import Index, Leader, Server, ServerAddress, ServerID, State
 from rafthttp.state.cluster import ClusterState
 from rafthttp.state.comparison import Sweep
@@ -58,7 +59,7 @@ _FORMAT_1_PAUSE_SECONDS: Final = 0.2
 _ANSWER_SECONDS: Final = 1.0
 _REMINDER_SECONDS: Final = 60.0
 _RETRY_SECONDS: Final = 10.0
-"""After an internal error, and after a failed transfer of leadership, which makes commands wait."""
+"""After a failed transfer of leadership, which makes commands wait."""
 
 _INACTIVE_SECONDS: Final = 30.0
 _FIRST_INACTIVE_SECONDS: Final = 5.0
@@ -131,12 +132,11 @@ class Agreement:
         """When to warn that this program is not active."""
         self.differing: Mapping[ServerID, Index] = {}
 
-    async def run(self) -> None:
-        """Ask again and again, until this is cancelled."""
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._keep_running(self._format.run, "the change to format 2"))
-            tasks.create_task(self._keep_running(self._sweep_when_due, "the comparison of copies"))
-            await self._keep_running(self._ask_again_and_again, "the requests for members' reports")
+    def start(self, tasks: Supervisor) -> None:
+        """Start the background tasks. The member can serve without them."""
+        tasks.keep("changes to format 2", self._format.run, is_needed=False)
+        tasks.keep("compares the whole state", self._sweep_when_due, is_needed=False)
+        tasks.keep("compares programs and copies", self._ask_again_and_again, is_needed=False)
 
     def repeat_check(self) -> None:
         """Check again that format 2 can keep the state, if the last check is outdated."""
@@ -147,21 +147,6 @@ class Agreement:
         fsm = self._fsm
         report = Report(self._format.digest, fsm.history.checksum_at(index), fsm.snapshot_index)
         return msgspec.msgpack.encode(report if fsm.rules.is_format_2 else report[:2])
-
-    async def _keep_running(self, work: Callable[[], Awaitable[None]], name: str) -> None:
-        while True:
-            try:
-                await work()
-            except ShutdownError:
-                return
-            except Exception:  # noqa: BLE001 - logged; the member serves without this work
-                _log.exception(
-                    "%s: internal error in %s. The member goes on, and tries again in %g s",
-                    self._raft.id,
-                    name,
-                    _RETRY_SECONDS,
-                )
-                await asyncio.sleep(_RETRY_SECONDS)
 
     async def _ask_again_and_again(self) -> None:
         while True:

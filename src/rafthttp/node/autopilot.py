@@ -14,6 +14,7 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, fields
 from typing import Final, NamedTuple, Protocol, SupportsFloat, cast
 
@@ -30,6 +31,7 @@ from rafthttp.raft.errors import (
     UnknownLeaderError,
 )
 from rafthttp.raft.status import LatestConfiguration, PeerProgress
+from rafthttp.raft.supervisor import Supervisor
 from rafthttp.raft.types import (
     Configuration,
     Index,
@@ -263,14 +265,14 @@ class Autopilot:
         self._answering: set[ServerID] = set()
         """Silent servers that answered when they were dialled. Each is logged once."""
 
-    async def run(self) -> None:
-        """Manage the members until this is cancelled or the server is shut down.
+    def start(self, tasks: Supervisor) -> None:
+        """Manage the members until `tasks` is closed or the server is shut down.
 
         Health is counted in a task of its own, because a change may have to wait.
         """
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._repeat(self._count_health))
-            tasks.create_task(self._repeat(self._make_change))
+        count, change = self._count_health, self._make_change
+        tasks.keep("checks the members' health", lambda: self._repeat(count), is_needed=False)
+        tasks.keep("promotes and removes members", lambda: self._repeat(change), is_needed=False)
 
     def health(self) -> ClusterHealth | None:
         """Return the health of the cluster, or None if this server does not lead."""
@@ -311,17 +313,9 @@ class Autopilot:
 
     async def _repeat(self, once: Callable[[], Awaitable[None]]) -> None:
         while self._raft.state is not State.SHUTDOWN:
-            try:
-                if self._raft.state is State.LEADER:
+            if self._raft.state is State.LEADER:
+                with suppress(NotLeaderError):  # the next leader's autopilot takes over
                     await once()
-            except NotLeaderError:
-                pass  # the next leader's autopilot takes over
-            except Exception:  # noqa: BLE001 - the task's top: the next attempt may succeed
-                _log.exception(
-                    "%s: autopilot met an internal error, and will try again in %g s",
-                    self._raft.id,
-                    self._config.update_interval,
-                )
             await asyncio.sleep(self._config.update_interval)
 
     async def _count_health(self) -> None:

@@ -4,27 +4,26 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from contextlib import AsyncExitStack
 
 from rafthttp.http.identity import Identity
 from rafthttp.http.secret_files import follow, new_secret, read_lines, shared_secret_file
-from rafthttp.node.lifetime import cancel
 from rafthttp.node.settings import Settings
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.supervisor import Supervisor
 from rafthttp.raft.types import ServerID
 
 _log = logging.getLogger("rafthttp.node")
 
 
-async def open_identity(server_id: ServerID, settings: Settings, stack: AsyncExitStack) -> Identity:
-    """Read the members' secret, and follow its changes until `stack` ends.
+async def open_identity(server_id: ServerID, settings: Settings, tasks: Supervisor) -> Identity:
+    """Read the members' secret, and follow its changes until `tasks` is closed.
 
     Without a secret file, this user's programs on this machine share one.
 
     Args:
         server_id: The node.
         settings: Names the file, and the networks that need no secret.
-        stack: Ends with the node.
+        tasks: Those of the node.
 
     Raises:
         ConfigError: The file cannot be used, or a secret is too short.
@@ -43,9 +42,9 @@ async def open_identity(server_id: ServerID, settings: Settings, stack: AsyncExi
     lines = await asyncio.to_thread(read_lines, path)
     identity = Identity(server_id, lines, trust=trust)
 
-    def change(lines: tuple[str, ...]) -> None:
-        identity.secrets = lines
+    def change(new: tuple[str, ...]) -> None:
+        nonlocal lines
+        identity.secrets = lines = new
 
-    following = asyncio.create_task(follow(path, lines, change))
-    stack.push_async_callback(cancel, following)
+    tasks.keep("follows the secret file", lambda: follow(path, lines, change))
     return identity

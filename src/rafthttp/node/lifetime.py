@@ -7,10 +7,13 @@ everything is closed, and the next call waits for it. Knows tasks; not what the 
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, suppress
 
 from rafthttp.raft.errors import ShutdownError
+
+_log = logging.getLogger("rafthttp.tasks")
 
 
 class Lifetime:
@@ -36,6 +39,11 @@ class Lifetime:
         self._started: asyncio.Future[None]
         self._stop: asyncio.Future[float]
 
+    @property
+    def is_ending(self) -> bool:
+        """Whether the service is being stopped or has ended, also if `asyncio.run` cancels it."""
+        return self._task is None or self._stop.done() or self._task.cancelling() > 0
+
     async def start(self) -> None:
         """Start the service. If this is cancelled, it first waits until everything is closed.
 
@@ -50,7 +58,7 @@ class Lifetime:
             raise RuntimeError(f"{self._name} is running")
         loop = asyncio.get_running_loop()
         self._started, self._stop = loop.create_future(), loop.create_future()
-        self._task = task = loop.create_task(self._run())
+        self._task = task = loop.create_task(self._run(), name="starts and stops the node")
         task.add_done_callback(self._forget)
         try:
             await asyncio.wait({task, self._started}, return_when=asyncio.FIRST_COMPLETED)
@@ -95,6 +103,11 @@ class Lifetime:
     def _forget(self, task: asyncio.Task[None]) -> None:
         if self._task is task:
             self._task = None
+            if not self._started.done() or (self._stop.done() and not self._stop.cancelled()):
+                return  # `start` or `stop` raises its error
+            if not task.cancelled() and (error := task.exception()) is not None:
+                text = "%s has stopped after an internal error, and must be started again"
+                _log.error(text, self._name, exc_info=error)
 
 
 async def cancel(task: asyncio.Task[None]) -> None:

@@ -1,7 +1,7 @@
 """Make a node a member of its cluster, and keep it one.
 
-`Node` calls `Membership.open` before the server starts, `start` when it runs, and `close` before it
-stops. `formation.py` has the rules by which servers without state find or form their cluster.
+`Node` calls `Membership.open` before the server starts, and `start` when it runs. `formation.py`
+has the rules by which servers without state find or form their cluster.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import logging
 import uuid
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
+from typing import Final
 
 from rafthttp.http.layer import Layer
 from rafthttp.http.membership import ChangeRequest
@@ -18,7 +19,6 @@ from rafthttp.http.membership_client import Changed
 from rafthttp.node.find_cluster import EMPTY_SECONDS, find_cluster
 from rafthttp.node.formation import Adopt, FirstConfiguration, Introduction, Join, Stage
 from rafthttp.node.join_cluster import end_join, join
-from rafthttp.node.lifetime import cancel
 from rafthttp.node.notes import Notes
 from rafthttp.node.only_voter import announce, wait_until_empty
 from rafthttp.node.stores import Stores
@@ -28,10 +28,13 @@ from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ConfigurationChangeError, DataDirectoryError, MembershipError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.status import LatestConfiguration
+from rafthttp.raft.supervisor import Supervisor
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import Configuration, LogPosition, Server, ServerAddress, State
 
 _log = logging.getLogger("rafthttp.node")
+
+_JOINS: Final = "forms or joins the cluster"
 
 
 class Membership:
@@ -76,12 +79,12 @@ class Membership:
         self._others = [member for member in members if member != address]
         self.is_joining = False
         self.error: str | None = None
-        self._task: asyncio.Task[None] | None = None
         self._asked: Sequence[ServerAddress] = ()
         """The members that were asked last to add this node."""
         self._raft: Raft | None = None
         self._layer: Layer
         self._transport: NetworkTransport
+        self._tasks: Supervisor
         self._timeout: float
 
     @classmethod
@@ -131,11 +134,13 @@ class Membership:
         layer: Layer,
         transport: NetworkTransport,
         introduction: Callable[[], Introduction],
+        tasks: Supervisor,
         *,
         timeout: float,
     ) -> None:
         """Begin in the background what this node has to do to be a member at its address."""
         self._raft, self._layer, self._transport, self._timeout = raft, layer, transport, timeout
+        self._tasks = tasks
         self.notes.write_through(raft)
         latest = raft.get_configuration()
         if not self.has_state:
@@ -151,19 +156,11 @@ class Membership:
             work = self._join(self._members)
         else:
             if self._others:
-                self._task = asyncio.create_task(announce(raft, layer, self._others))
+                tasks.start("looks for a second cluster", announce(raft, layer, self._others))
             return
         self.is_joining = True
-        self._task = asyncio.create_task(work)
-
-    async def close(self) -> None:
-        """Stop what `start` began.
-
-        Raises:
-            Exception: It had failed with an unexpected error.
-        """
-        if self._task is not None:
-            await cancel(self._task)
+        # Its steps write to the stores, and only a new start reads how far they came.
+        tasks.depend_on(_JOINS, work)
 
     # -- what this node is
 
@@ -324,7 +321,7 @@ class Membership:
         readmitted = None if self.has_state else on_readmitted
         try:
             await join(layer, self._id, asked, self._timeout, self._on_error, readmitted)
-        except Exception as error:  # `close` raises it, which may be much later
+        except Exception as error:  # for `Node.join_error`; the supervisor logs it
             self._on_error(f"stopped joining after an internal error: {error!r}")
             raise
         self.is_joining, self.error = False, None
@@ -376,9 +373,8 @@ class Membership:
 
         Otherwise the node could be added again after it was removed.
         """
-        if not self.is_joining or self._task is None:
+        if not self.is_joining:
             return ()
-        self._task.cancel()
-        await asyncio.wait({self._task})
+        await self._tasks.stop(_JOINS)
         self.is_joining = False
         return self._asked

@@ -44,7 +44,7 @@ def _why_not_healthy(running: RunningNode) -> str | None:
         return f"{raft.id} has stopped, and must be started again: {raft.failure}"
     if raft.state is State.SHUTDOWN:
         return f"{raft.id} has stopped, and must be started again"
-    return None
+    return running.tasks.failure
 
 
 async def _why_not_ready(running: RunningNode) -> str | None:

@@ -33,7 +33,7 @@ from rafthttp.node.health import ClusterHealth
 from rafthttp.node.identity import open_identity
 from rafthttp.node.initial_state import InitialState
 from rafthttp.node.leader_client import LeaderClient
-from rafthttp.node.lifetime import Lifetime, cancel
+from rafthttp.node.lifetime import Lifetime
 from rafthttp.node.membership import Membership
 from rafthttp.node.monitor import REPORT, Monitor
 from rafthttp.node.one_process import as_only_process
@@ -48,7 +48,7 @@ from rafthttp.raft.errors import ReplicaFailedError, ShutdownError, StorageError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.supervisor import Supervisor
 from rafthttp.raft.transport.network import NetworkTransport
-from rafthttp.raft.types import ServerID
+from rafthttp.raft.types import ServerID, State
 from rafthttp.state.jobs import Jobs
 from rafthttp.state.sessions.fsm import SessionFSM
 from rafthttp.state.stored_log import Mark, check_marks, find_marks
@@ -160,15 +160,18 @@ class Runner:
         if settings.data_dir is None:
             stack.enter_context(as_only_process())
         address = settings.address or NO_ADDRESS
+        tasks = Supervisor(self._name, self._is_stopping)
+        stack.push_async_callback(tasks.close)
         if settings.tls is not None:
-            stack.push_async_callback(cancel, asyncio.create_task(settings.tls.follow()))
+            tasks.keep("follows the certificate files", settings.tls.follow)
         async with AsyncExitStack() as on_failure:
             stores, server_id = await self._open_stores(settings)
             on_failure.callback(stores.close)
             self.settings = replace(settings, id=server_id, address=address)
+            tasks.owner = server_id
             config = replace(self._node.config, local_id=server_id)
             membership = await Membership.open(config, address, settings.members or (), stores)
-            identity = await open_identity(server_id, settings, stack)
+            identity = await open_identity(server_id, settings, tasks)
 
             def introduction() -> Introduction:
                 return membership.introduction(handler.first_request_at)
@@ -211,14 +214,22 @@ class Runner:
                 await raft.shutdown()
                 raise
         handler.call_streams.send_receipt = partial(leader_client.send_receipt, raft)
-        self.running = self._parts(raft, handler, layer, transport, leader_client, membership)
+        self.running = self._parts(
+            raft, handler, layer, transport, leader_client, membership, tasks
+        )
         self._was_started = True
         stack.callback(self._forget_running)
         self.running.start_tasks(stack)
-        membership.start(raft, layer, transport, introduction, timeout=self._node.timeout)
-        stack.push_async_callback(membership.close)
+        membership.start(raft, layer, transport, introduction, tasks, timeout=self._node.timeout)
         if not self.is_mounted:
             self._jobs.start()
+
+    def _is_stopping(self) -> bool:
+        """Return whether the node or its server stops, which ends the background tasks."""
+        if self.lifetime.is_ending:
+            return True
+        raft = None if self.running is None else self.running.raft
+        return raft is not None and (raft.state is State.SHUTDOWN or raft.failure is not None)
 
     async def _open_stores(self, settings: Settings) -> tuple[Stores, ServerID]:
         if self._arguments.stores is not None:
@@ -264,6 +275,7 @@ class Runner:
         transport: NetworkTransport,
         leader_client: LeaderClient,
         membership: Membership,
+        tasks: Supervisor,
     ) -> RunningNode:
         """Create the parts that need a running server."""
         config, typed = self._node.config, self._typed
@@ -297,7 +309,7 @@ class Runner:
                 ),
             ),
             end_streams=self._end_changes,
-            tasks=Supervisor(raft.id),
+            tasks=tasks,
             coordination=None
             if typed is None
             else Coordination(raft, typed.cluster, self._jobs, self._node.timeout),

@@ -7,6 +7,7 @@ import logging
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from rafthttp.http.handler import Handler
@@ -16,7 +17,6 @@ from rafthttp.node.agreement import Agreement
 from rafthttp.node.autopilot import Autopilot
 from rafthttp.node.coordination import Coordination
 from rafthttp.node.leader_client import LeaderClient
-from rafthttp.node.lifetime import cancel
 from rafthttp.node.membership import Membership
 from rafthttp.node.monitor import Monitor
 from rafthttp.node.overview import Overview
@@ -31,6 +31,8 @@ _log = logging.getLogger("rafthttp.node")
 HAND_OVER_SECONDS: Final = 1.0
 """How long a stop may wait until another member leads: the default election timeout. In a healthy
 cluster it takes milliseconds."""
+
+_CHANGES: Final = "changes the membership"
 
 _FINISH_SECONDS_MAX: Final = 5.0
 """How long a stop waits for the task that changes the membership. The task ends with the server;
@@ -72,20 +74,35 @@ class RunningNode:
 
     def start_tasks(self, stack: AsyncExitStack) -> None:
         """Start the background tasks. `stack` ends them, and shuts the server down between them."""
-        changes = handle_change_requests(
+        tasks = self.tasks
+        tasks.keep(_CHANGES, self._handle_change_requests)
+        stack.push_async_callback(_finish, tasks)
+        stack.push_async_callback(self.requests.close)
+        stack.push_async_callback(self.raft.shutdown)
+        stack.push_async_callback(self.leader_client.close)
+        stack.push_async_callback(self.monitor.close)
+        stack.push_async_callback(partial(tasks.close, but=_CHANGES))
+        tasks.keep("follows the leader", self.requests.watch_leader)
+        tasks.keep("measures the load", self.monitor.run, is_needed=False)
+        tasks.keep("watches the web server", self._watch_web_server, is_needed=False)
+        self.autopilot.start(tasks)
+        if self.coordination is not None:
+            self.coordination.start(tasks)
+        if self.agreement is not None:
+            self.agreement.start(tasks)
+
+    async def _handle_change_requests(self) -> None:
+        await handle_change_requests(
             self.raft,
             self.handler.requests(),
             wait_stable=self.autopilot.wait_stable,
             check_sender=self.membership.check_sender,
         )
-        stack.push_async_callback(_finish, asyncio.create_task(changes))
-        stack.push_async_callback(self.requests.close)
-        stack.push_async_callback(self.raft.shutdown)
-        stack.push_async_callback(self.leader_client.close)
-        stack.push_async_callback(self.monitor.close)
+
+    async def _watch_web_server(self) -> None:
         address = self.layer.address
         advertised_port = None if address == NO_ADDRESS else int(address.rpartition(":")[2])
-        watching_web_server = hand_over_when_web_server_stops(
+        await hand_over_when_web_server_stops(
             self.raft,
             self.leader_client,
             self.handler.call_streams,
@@ -94,29 +111,18 @@ class RunningNode:
             self.end_streams,
             hands_over=self.hands_over,
         )
-        works = [
-            self.requests.watch_leader(),
-            self.autopilot.run(),
-            self.monitor.run(),
-            watching_web_server,
-        ]
-        stack.push_async_callback(self.tasks.close)
-        if self.coordination is not None:
-            self.coordination.start(self.tasks)
-        if self.agreement is not None:
-            works.append(self.agreement.run())
-        for work in works:
-            stack.push_async_callback(cancel, asyncio.create_task(work))
 
 
-async def _finish(task: asyncio.Task[None]) -> None:
-    """Wait for a task that ends by itself, but not for ever."""
-    try:
-        async with asyncio.timeout(_FINISH_SECONDS_MAX):
-            await task
-    except TimeoutError:
+async def _finish(tasks: Supervisor) -> None:
+    """Wait for the tasks that end with the server, but not for ever."""
+    if not tasks.tasks:
+        return
+    _, left = await asyncio.wait(tasks.tasks, timeout=_FINISH_SECONDS_MAX)
+    for task in left:
         _log.error(
-            "the task that changes the membership had not ended %g s after the server, and was"
-            " cancelled. This is a defect of raft-http; nothing is lost",
+            "the task that %s had not ended %g s after the server, and was cancelled. This is a"
+            " defect of raft-http; nothing is lost",
+            task.get_name(),
             _FINISH_SECONDS_MAX,
         )
+    await tasks.close()

@@ -117,9 +117,13 @@ class Supervisor:
         """Cancel the tasks with these names, and wait for their end."""
         await self._cancel(lambda task: task.get_name() in names)
 
-    async def close(self) -> None:
-        """Cancel all tasks, also those that they start meanwhile, and wait. Idempotent."""
-        await self._cancel(lambda _: True)
+    async def close(self, *, but: str | None = None) -> None:
+        """Cancel all tasks, also those that they start meanwhile, and wait. Idempotent.
+
+        Args:
+            but: the name of a task that goes on.
+        """
+        await self._cancel(lambda task: task.get_name() != but)
 
     async def _cancel(self, is_meant: Callable[[asyncio.Task[None]], bool]) -> None:
         while tasks := [task for task in self._tasks if is_meant(task)]:

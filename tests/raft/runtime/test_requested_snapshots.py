@@ -86,3 +86,17 @@ async def test_a_cluster_without_snapshots_goes_on() -> None:
         await cluster.converged()
         for server_id in cluster.ids:
             assert recorded(cluster, server_id) == commands
+
+
+async def test_an_internal_error_after_a_received_snapshot_stops_the_server() -> None:
+    async with MemoryCluster(3, make_fsm=MaybeReader, config=CONFIG) as cluster:
+        leader = await cluster.leader()
+        reader = cluster.rafts[next(i for i in cluster.ids if i != leader.id)]
+        cast("MaybeReader", cluster.fsms[reader.id]).only_reads = True
+        reader._driver.snapshots.replaced = lambda *_: {}["planted"]
+        for number in range(100):
+            await apply_many(leader, THRESHOLD, f"{number}-")
+            await until(lambda: reader.failure or reader.applied_index >= leader.applied_index)
+            if reader.failure is not None:
+                break
+        assert isinstance(reader.failure, KeyError)

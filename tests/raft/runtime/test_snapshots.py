@@ -417,3 +417,16 @@ async def test_compaction_is_faster_than_writes_also_if_each_deletion_is_slow(wr
         await asyncio.gather(taking, *(write() for _ in range(writers)))
         assert cluster.stores[leader.id].first_index() > 3000
         assert leader.last_index - before <= sum(pieces[begun:]) + 2 * writers
+
+
+async def test_a_failed_snapshot_that_no_caller_waits_for_is_logged(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    async with MemoryCluster(1) as cluster:
+        leader = await cluster.leader()
+        await apply_many(leader, 1)
+        cluster.fsms[leader.id].snapshot = lambda: {}["planted"]
+        leader._driver.snapshots.renew()
+        await until(lambda: "A member needs a new snapshot" in caplog.text, "it is logged")
+        assert "KeyError: 'planted'" in caplog.text
+        assert leader.failure is None

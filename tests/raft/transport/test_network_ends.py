@@ -120,6 +120,50 @@ async def test_a_server_accepts_connections_again_after_a_failed_accept(
     assert "Cannot accept connections from peers. Trying again" in record.getMessage()
 
 
+def _refuse_to_start(stream: Any) -> Any:
+    def start(_: object) -> None:
+        raise KeyError("planted")
+
+    stream.start = start
+    return stream
+
+
+async def test_a_server_accepts_connections_again_after_a_stream_failed_to_start(
+    two_nodes: Make, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(acceptor, "_ACCEPT_AGAIN_SECONDS", 0.001)
+    async with two_nodes() as (one, two):
+        accept = two.layer.accept
+
+        async def accept_broken() -> Any:
+            two.layer.accept = accept
+            return _refuse_to_start(await accept())
+
+        await one.transport.identify(two.as_target, 5)  # now an `accept` is under way
+        two.layer.accept = accept_broken
+        await one.transport.identify(two.as_target, 5)
+        with pytest.raises(TransportError):
+            await one.transport.identify(two.as_target, 5)
+        assert (await one.transport.identify(two.as_target, 5)).id == "n2"
+    assert "KeyError: 'planted'" in caplog.text
+
+
+async def test_a_pipeline_whose_stream_fails_to_start_reports_its_end(
+    two_nodes: Make, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with two_nodes() as (one, two):
+        dial, errors = one.layer.dial, []
+
+        async def dial_broken(*args: Any) -> Any:
+            return _refuse_to_start(await dial(*args))
+
+        one.layer.dial = dial_broken
+        one.transport.pipeline(two.as_target, print, errors.append)
+        (error,) = await until(lambda: errors, "the pipeline ends")
+    assert isinstance(error, PeerUnreachableError)
+    assert "KeyError: 'planted'" in caplog.text
+
+
 async def test_a_heartbeat_waits_for_the_one_before(two_nodes: Make) -> None:
     async with two_nodes() as (one, two):
         two.server.hold = True

@@ -156,8 +156,10 @@ class RequestedSnapshots:
             self._task.cancel()
             await asyncio.wait({self._task})
 
-    def _ended(self, _: asyncio.Task[None]) -> None:
+    def _ended(self, task: asyncio.Task[None]) -> None:
         self._task = None
+        if not task.cancelled() and isinstance(error := task.exception(), Exception):
+            self._owner.fail(error)
 
     async def _store(self, target: Target, progress: Progress, body: SnapshotReader) -> None:
         """Write the snapshot, and make it visible once its last entry is applied.

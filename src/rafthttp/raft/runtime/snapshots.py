@@ -204,7 +204,7 @@ class Snapshots:
                     self.last_index,
                 )
             self._is_lost = True
-            self._begin()
+            self._begin().task.add_done_callback(self._log_failure)
 
     def outdated(self, term: Term) -> None:
         """Take a newer snapshot, because a member refused the newest one, which ends in `term`.
@@ -215,7 +215,19 @@ class Snapshots:
         owner = self._owner
         applied_term = owner.core.term_at(owner.applier.applied)
         if applied_term is not None and applied_term > term and self._taking is None:
-            self._begin()
+            self._begin().task.add_done_callback(self._log_failure)
+
+    def _log_failure(self, task: asyncio.Task[SnapshotMeta]) -> None:
+        """Log why a snapshot failed that no caller waits for."""
+        error = None if task.cancelled() or self._closed else task.exception()
+        if error is None or isinstance(error, NothingNewToSnapshotError):
+            return
+        _log.error(
+            "A member needs a new snapshot, but %s. The server tries again while it is needed.",
+            error,
+            exc_info=error.__cause__ or error,
+            extra=event("snapshot_failed", error=str(error)),
+        )
 
     async def compact(self, index: Index, at_least: Index = 0) -> None:
         """Remove the entries that a durable snapshot covers, except the last `trailing_logs`.

@@ -10,7 +10,7 @@ from typing import Final
 from rafthttp.raft.errors import TransportError
 from rafthttp.raft.transport.bounded_log import BoundedLog
 from rafthttp.raft.transport.inbound import InboundStream
-from rafthttp.raft.transport.protocols import RpcHandler, StreamLayer
+from rafthttp.raft.transport.protocols import RpcHandler, Stream, StreamLayer
 from rafthttp.raft.types import ServerID
 from rafthttp.raft.wire.limits import WireLimits
 
@@ -59,7 +59,7 @@ class Acceptor:
         self._handler = handler
         while True:
             try:
-                stream = await self._layer.accept()
+                self._serve(await self._layer.accept(), handler)
             except TransportError as error:
                 if not self.is_closing:
                     _log.warning(
@@ -73,18 +73,24 @@ class Acceptor:
                     exc_info=True,
                 )
                 await asyncio.sleep(_ACCEPT_AGAIN_SECONDS)
-                continue
-            if len(self.streams) >= _STREAMS_MAX:
-                self._log.warning(
-                    "Refusing a connection from %s: peers have %d open already.",
-                    stream.peer,
-                    _STREAMS_MAX,
-                )
-                stream.abort()
-                continue
-            inbound = InboundStream(stream, self._limits, handler, self, self._log)
-            self.streams[inbound] = None
+
+    def _serve(self, stream: Stream, handler: RpcHandler) -> None:
+        if len(self.streams) >= _STREAMS_MAX:
+            self._log.warning(
+                "Refusing a connection from %s: peers have %d open already.",
+                stream.peer,
+                _STREAMS_MAX,
+            )
+            stream.abort()
+            return
+        inbound = InboundStream(stream, self._limits, handler, self, self._log)
+        self.streams[inbound] = None
+        try:
             stream.start(inbound)
+        except Exception as error:  # the stream of an application may raise anything
+            self.streams.pop(inbound, None)
+            stream.abort()
+            raise RuntimeError(f"cannot read from {stream.peer}") from error
 
     def close_streams(self) -> None:
         """Close all streams once their answers are sent."""

@@ -116,10 +116,15 @@ class Pipeline:
 
     async def _open(self, dial: Callable[[], Awaitable[Stream]]) -> None:
         try:
-            stream = await dial()
+            self._begin(await dial())
         except TransportError as error:
             self.fail(error)
-            return
+        except Exception as error:  # noqa: BLE001 - a task's top; the caller must not wait for ever
+            address = self._target.address
+            _log.exception("Cannot send entries to %s after an internal error.", address)
+            self.fail(PeerUnreachableError(f"cannot send entries to {address}: {error!r}"))
+
+    def _begin(self, stream: Stream) -> None:
         if self._has_ended:
             stream.abort()
             return

@@ -31,6 +31,7 @@ FIGURES = (
     "dial",
     "typed_calls",
     "exact_values",
+    "locks_and_jobs",
     "snapshot",
     "failover",
     "stalls",
@@ -42,7 +43,7 @@ FIGURES = (
 )
 RESULTS = Path(__file__).parents[1] / "build" / "bench"
 MAIN_FIGURES = ("flush", "dial", "typed_calls")
-NOT_QUICK = ("growth", "failover")
+NOT_QUICK = ("growth", "failover", "locks_and_jobs")
 
 MEMORY = "memory, 64 B, against Go"
 FSYNC = "fsync, 64 B, against Go + boltdb"

@@ -45,6 +45,15 @@ def describe(value):
     return {name: value.name if isinstance(value, Enum) else str(value)}
 
 
+def route(action):
+    """Returns the route that calls an action with the JSON of the request."""
+
+    async def answer(request):
+        return JSONResponse(await action(**await request.json()))
+
+    return Route(f"/{action.__name__}", answer, methods=["POST"])
+
+
 def serve(node, *actions, without=()):
     """Serves until SIGTERM. The action `read` leaves out the fields in `without`."""
 
@@ -62,12 +71,6 @@ def serve(node, *actions, without=()):
             return await node.call(Probe.show_time, datetime.fromisoformat(time)) == time
         except VersionError:
             return False
-
-    def route(action):
-        async def answer(request):
-            return JSONResponse(await action(**await request.json()))
-
-        return Route(f"/{action.__name__}", answer, methods=["POST"])
 
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
     routes = [route(one) for one in (read, differing, keeps_offsets, *actions)]

@@ -3,9 +3,11 @@
 import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
-from datetime import datetime
+from datetime import datetime, timedelta
+from functools import partial
 from pathlib import Path
 from typing import Any
+from zoneinfo import ZoneInfo
 
 import pytest
 from fastapi import FastAPI
@@ -13,20 +15,13 @@ from fastapi import FastAPI
 from harness.servers.typed_nodes import Empty, EmptyFSM, TypedNodes
 from harness.waiting import until
 from rafthttp import ConfigError, Lock, Node
-from rafthttp.state import jobs, schedules
-from rafthttp.state.runs import Run
+from rafthttp.state import job_runner, jobs, schedules
 
 
 @pytest.fixture(autouse=True)
 def short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(jobs, "_PAUSE_SECONDS", 0.05)
+    monkeypatch.setattr(job_runner, "PAUSE_SECONDS", 0.05)
     monkeypatch.setattr(schedules, "EVERY_SECONDS_MIN", 0.1)
-
-
-def run_of(node: Node[Empty], job: str) -> Run | None:
-    """Return the latest run of a job that this node knows."""
-    assert node._typed is not None
-    return node._typed.cluster.state.runs.get(f"job/{job}")
 
 
 async def has_length(events: list[Any], count: int) -> None:
@@ -66,8 +61,7 @@ async def test_a_job_with_once_is_repeated_until_it_ends_and_never_again(tmp_pat
                 raise OSError("the file is not there yet")
 
     def all_know() -> bool:
-        runs = [run_of(node, "import_seats") for node in nodes.running.values()]
-        return all(run is not None and run.is_done for run in runs)
+        return all(node.job.status()[0].outcome == "done" for node in nodes.running.values())
 
     async with TypedNodes(tmp_path, Empty, declare=declare) as nodes:
         await until(all_know, "all nodes know that the job has ended")
@@ -140,10 +134,10 @@ async def test_wrong_declarations_say_what_to_write() -> None:
 
     def plain(lock: Lock) -> None: ...
 
-    with pytest.raises(TypeError, match=r"write: async def report\(lock, due\)\."):
+    with pytest.raises(TypeError, match=r"write: async def report\(lock, due\)"):
         node.job(every=60)(report)  # type: ignore[type-var]
-    with pytest.raises(TypeError, match=r"write: async def plain\(lock\)\. Code that blocks"):
-        node.job(plain)  # type: ignore[type-var]
+    with pytest.raises(TypeError, match=r"write: def plain\(lock, due\)"):
+        node.job(cron="@daily")(plain)  # type: ignore[type-var]
     with pytest.raises(ConfigError, match="either once, every or cron"):
         node.job(once=True, every=60)  # type: ignore[call-overload]
     with pytest.raises(ConfigError, match="ttl is 0; it must be at least"):
@@ -159,3 +153,83 @@ async def test_wrong_declarations_say_what_to_write() -> None:
 
     with pytest.raises(TypeError, match="jobs need a StateMachine"):
         Node(EmptyFSM()).job(report)
+
+
+async def nothing(*_: object) -> None: ...
+
+
+@pytest.mark.parametrize(
+    ("options", "kind", "text"),
+    [
+        ({"name": ""}, ConfigError, "has 0 characters; it must have 1 to 256"),
+        ({"name": "x" * 257}, ConfigError, "has 257 characters"),
+        ({"name": "one\nERROR two"}, ConfigError, r"'one\\nERROR two'; all its characters must be"),
+        ({"name": "\x1b[2J"}, ConfigError, "must be printable"),
+        ({"name": "\ud800"}, ConfigError, "must be printable"),
+        ({"name": 7}, TypeError, "it must be a text"),
+        ({"timeout": 0}, ConfigError, "timeout is 0; it must be more than 0"),
+        ({"timeout": float("nan")}, ConfigError, "it must be more than 0"),
+        ({"timeout": "60"}, TypeError, "a number of seconds, or a timedelta"),
+        ({"every": "60"}, TypeError, "a number of seconds, or a timedelta"),
+        ({"every": 60, "timezone": "Europe/London"}, ConfigError, "timezone needs cron"),
+        ({"timezone": "UTC"}, ConfigError, "timezone needs cron"),
+    ],
+)
+def test_a_wrong_option_is_refused_at_once(options, kind, text) -> None:
+    with pytest.raises(kind, match=text):
+        Node(Empty).job(**options)
+
+
+def test_what_would_run_no_code_is_refused() -> None:
+    def pages(lock):
+        yield lock
+
+    async def more_pages(lock):
+        yield lock
+
+    for function in (pages, more_pages, partial(pages)):
+        with pytest.raises(TypeError, match="pages has a yield"):
+            Node(Empty).job(function)
+    with pytest.raises(TypeError, match="To name a job, write name="):
+        Node(Empty).job("report")
+
+
+def test_one_function_is_several_jobs_by_their_names() -> None:
+    node = Node(Empty)
+    ten = timedelta(minutes=10)
+    node.job(every=ten, ttl=ten, timeout=ten)(partial(nothing, "north"))
+    node.job(cron="@daily", timezone=ZoneInfo("Europe/London"), name="Süd 1")(nothing)
+    node.job(nothing, name="mail")
+    node.job(nothing, name="import", once=True)
+    assert [(job.name, job.schedule) for job in node.job.status()] == [
+        ("nothing", "every 600 s"),
+        ("Süd 1", "0 0 * * * Europe/London"),
+        ("mail", "always"),
+        ("import", "once"),
+    ]
+
+
+def test_a_job_beyond_the_limit_is_refused() -> None:
+    node = Node(Empty)
+    for number in range(jobs.JOBS_MAX):
+        node.job(nothing, name=str(number))
+    with pytest.raises(ConfigError, match="a node can have 5,000 jobs, and last is one more"):
+        node.job(nothing, name="last")
+
+
+@pytest.mark.slow
+async def test_a_new_cluster_starts_1000_standing_jobs_without_a_warning(tmp_path, caplog) -> None:
+    running: list[str] = []
+
+    async def read_queue(lock: Lock) -> None:
+        running.append(lock.name)
+        await asyncio.Event().wait()
+
+    def declare(_: int, node: Node[Empty]) -> None:
+        for number in range(1000):
+            node.job(read_queue, name=str(number), ttl=600)
+
+    async with TypedNodes(tmp_path, Empty, declare=declare):
+        await until(lambda: len(running) >= 1000, "all jobs run", timeout=120)
+        assert len(set(running)) == len(running)
+        assert [one.getMessage() for one in caplog.records if one.name == "rafthttp.jobs"] == []

@@ -34,6 +34,7 @@ class Coordination:
 
     def start(self, tasks: Supervisor) -> None:
         """Start the background tasks, which `tasks` must end before the server is shut down."""
+        self.jobs.attach(tasks, self._raft.id)
         tasks.keep("renews locks", self.locks.run)
         tasks.keep(
             "removes abandoned claims",

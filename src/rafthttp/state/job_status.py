@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import math
 from typing import Literal
 
 import msgspec
+
+from rafthttp.state.job import Job
+from rafthttp.state.runs import Attempt, Runs
 
 
 class JobStatus(msgspec.Struct, frozen=True):
@@ -34,3 +38,39 @@ class JobStatus(msgspec.Struct, frozen=True):
     failures: int = 0
     next_run: float | None = None
     is_overdue: bool = False
+
+
+def status_of(job: Job, state: Runs, now: float) -> JobStatus:
+    """Return the status of a job at a time in seconds since 1970."""
+    name, schedule = job.lock_name, job.schedule
+    last = state.attempts.get(name)
+    following = math.inf if schedule is None else schedule.following(now)
+    next_run = None if following == math.inf else following
+    if last is None:  # also while a member of an earlier release is in the cluster
+        holder = state.claims.get(next(iter(state.queues.get(name, ())), 0))
+        run = state.runs.get(name)
+        is_running = schedule is None or (run is not None and not run.is_done)
+        runs_on = holder.owner if holder is not None and is_running else None
+        return JobStatus(job.name, job.schedule_text, runs_on=runs_on, next_run=next_run)
+    # The thread of an attempt that has timed out keeps the lock until it returns.
+    is_busy = last.ending in (None, "timed out") and state.is_held(name, last.fence)
+    is_steady = schedule is None and is_busy and last.is_steady(now)
+    return JobStatus(
+        job.name,
+        job.schedule_text,
+        runs_on=last.member if is_busy else None,
+        last_run=last.began / 1000,
+        last_on=last.member,
+        outcome=last.ending or ("running" if is_busy else "interrupted"),
+        error=None if is_steady else last.error,
+        failures=0 if is_steady else last.failures,
+        next_run=last.ended / 1000 + last.pause if last.pause else next_run,
+        is_overdue=is_busy and _is_next_due(job, state, last, now),
+    )
+
+
+def _is_next_due(job: Job, state: Runs, last: Attempt, now: float) -> bool:
+    run = state.runs.get(job.lock_name)
+    if job.schedule is None or run is None:
+        return False
+    return job.schedule.latest(now) > max(run.due, last.began)

@@ -1,114 +1,57 @@
 """`Jobs`: functions that run on one process of the cluster at a time (`Node.job`).
 
-Every process has the same jobs. When a run is due, all of them ask for the job's lock. The first
-one records in the log that the run has begun, and later that it has ended; the others then find
-nothing to do. If the first one dies, its lock goes to the next, which begins the run again.
+Every process has the same jobs. This module takes their declarations, tells the cluster their
+schedules, and starts and stops a `JobRunner` for each.
 """
 
 from __future__ import annotations
 
 import asyncio
-import inspect
 import logging
 import math
 import time
-from collections.abc import Callable, Coroutine
-from contextlib import AbstractAsyncContextManager
-from dataclasses import dataclass
-from datetime import UTC, datetime
-from typing import Any, Final, NoReturn, Protocol, Self, TypeAlias, TypeVar, overload
+from collections.abc import Awaitable, Callable
+from datetime import datetime
+from functools import partial
+from typing import Any, Final, Self, TypeAlias, TypeVar, overload
+from zoneinfo import ZoneInfo
 
-from rafthttp.raft.errors import ConfigError, RaftError
+from rafthttp.raft.durations import Duration, seconds_of
+from rafthttp.raft.errors import ConfigError, EntryTooLargeError, RaftError
+from rafthttp.raft.supervisor import Supervisor
 from rafthttp.state.cluster import ClusterState
 from rafthttp.state.cluster_client import ClusterClient
-from rafthttp.state.job_status import JobStatus
-from rafthttp.state.lock_keeper import Lock, check_ttl
-from rafthttp.state.runs import CLOCK_SECONDS_MAX
-from rafthttp.state.schedules import Cron, Every, Once, Schedule
+from rafthttp.state.job import Job, check_name, name_of
+from rafthttp.state.job_runner import JobRunner, Shared, TakeLock
+from rafthttp.state.job_status import JobStatus, status_of
+from rafthttp.state.lock_keeper import Lock, check_ttl, read_clock
+from rafthttp.state.schedules import Cron, Every, Once, Schedule, zone_of
 
 _log: Final = logging.getLogger("rafthttp.jobs")
 
-_PAUSE_SECONDS: Final = 1.0
-"""Before a job starts again. After each failure in a row the pause is twice as long."""
+JOBS_MAX: Final = 5_000
+"""Jobs of one node. Each member has a claim for each job that runs all the time."""
 
-_PAUSE_SECONDS_MAX: Final = 60.0
-"""The longest pause. A job that ran for longer before it failed begins again with the shortest."""
+_BATCH_JOBS: Final = 100
+"""How many jobs are declared in one log entry, and are started between two requests to the leader.
+So a member with many jobs starts them as fast as its cluster answers."""
 
-_SLEEP_SECONDS_MAX: Final = 60.0
-"""How long to sleep before reading the clock again, which may have been set meanwhile."""
+_REQUEST_SECONDS: Final = 5.0
+_RETRY_SECONDS: Final = 0.1
 
 _STOP_SECONDS_MAX: Final = 5.0
 """How long a stop waits for jobs that were cancelled."""
 
-Plain: TypeAlias = Callable[[Lock], Coroutine[Any, Any, None]]
+_STARTER: Final = "starts jobs"
+
+Plain: TypeAlias = Callable[[Lock], object]
 """A job that runs all the time, or once."""
-Scheduled: TypeAlias = Callable[[Lock, datetime], Coroutine[Any, Any, None]]
+Scheduled: TypeAlias = Callable[[Lock, datetime], object]
 """A job that gets the time at which its run was due."""
 
 _P = TypeVar("_P", bound=Plain)
 _S = TypeVar("_S", bound=Scheduled)
-
-
-class TakeLock(Protocol):
-    """Takes a lock; see `Node.lock`."""
-
-    def __call__(self, name: str, *, ttl: float) -> AbstractAsyncContextManager[Lock]:
-        """Return the context in which the lock is held."""
-        ...
-
-
-@dataclass(frozen=True, slots=True)
-class _Job:
-    """A function, and when to run it.
-
-    Attributes:
-        name: of the function.
-        schedule: None for a job that runs all the time.
-        ttl: of the job's lock.
-        retry: whether a run that did not end is begun again.
-    """
-
-    name: str
-    function: Callable[..., Coroutine[Any, Any, None]]
-    schedule: Schedule | None
-    ttl: float
-    retry: bool
-
-    @property
-    def lock_name(self) -> str:
-        """Name of the job's lock, and of the job in the state."""
-        return f"job/{self.name}"
-
-    @property
-    def parameters(self) -> list[str]:
-        """What the function takes."""
-        if self.schedule is None or isinstance(self.schedule, Once):
-            return ["lock"]
-        return ["lock", "due"]
-
-    def check(self) -> None:
-        """Check the function.
-
-        Raises:
-            TypeError: it does not take its arguments, or is no `async def`.
-        """
-        try:
-            inspect.signature(self.function).bind(*self.parameters)
-            if inspect.iscoroutinefunction(self.function):
-                return
-        except TypeError:
-            pass
-        raise TypeError(
-            f"write: async def {self.name}({', '.join(self.parameters)}). Code that blocks belongs"
-            " into asyncio.to_thread"
-        )
-
-    async def call(self, lock: Lock, due: int) -> None:
-        """Run the function once."""
-        if len(self.parameters) == 1:
-            await self.function(lock)
-        else:
-            await self.function(lock, datetime.fromtimestamp(due / 1000, UTC))
+_R = TypeVar("_R")
 
 
 class Jobs:
@@ -122,23 +65,56 @@ class Jobs:
     def __init__(self, cluster: ClusterClient | None, take_lock: TakeLock) -> None:
         self._cluster = cluster
         self._take_lock = take_lock
-        self._jobs: dict[str, _Job] = {}
-        self._tasks: set[asyncio.Task[None]] = set()
-
-    @overload
-    def __call__(self, function: _P, /) -> _P: ...
-
-    @overload
-    def __call__(self, *, once: bool = False, ttl: float = 10.0) -> Callable[[_P], _P]: ...
+        self._jobs: dict[str, Job] = {}
+        self._node_tasks = Supervisor("this node")
+        self._member = self._node_tasks.owner
+        self._shared: Shared | None = None
+        """None unless the jobs are started."""
+        self._running: dict[str, asyncio.Task[None]] = {}
 
     @overload
     def __call__(
-        self, *, every: float, retry: bool = True, ttl: float = 10.0
+        self,
+        function: _P,
+        /,
+        *,
+        once: bool = False,
+        name: str | None = None,
+        timeout: Duration | None = None,
+        ttl: Duration = 10.0,
+    ) -> _P: ...
+
+    @overload
+    def __call__(
+        self,
+        *,
+        once: bool = False,
+        name: str | None = None,
+        timeout: Duration | None = None,
+        ttl: Duration = 10.0,
+    ) -> Callable[[_P], _P]: ...
+
+    @overload
+    def __call__(
+        self,
+        *,
+        every: Duration,
+        name: str | None = None,
+        retry: bool = True,
+        timeout: Duration | None = None,
+        ttl: Duration = 10.0,
     ) -> Callable[[_S], _S]: ...
 
     @overload
     def __call__(
-        self, *, cron: str, retry: bool = True, ttl: float = 10.0
+        self,
+        *,
+        cron: str,
+        timezone: str | ZoneInfo | None = None,
+        name: str | None = None,
+        retry: bool = True,
+        timeout: Duration | None = None,
+        ttl: Duration = 10.0,
     ) -> Callable[[_S], _S]: ...
 
     def __call__(
@@ -146,54 +122,63 @@ class Jobs:
         function: Any = None,
         *,
         once: bool = False,
-        every: float | None = None,
+        every: Duration | None = None,
         cron: str | None = None,
+        timezone: str | ZoneInfo | None = None,
+        name: str | None = None,
         retry: bool = True,
-        ttl: float = 10.0,
+        timeout: Duration | None = None,
+        ttl: Duration = 10.0,
     ) -> Any:
         """Declare a function that runs on one process of the cluster at a time.
 
-            @node.job(cron="0 3 * * *")
+            @node.job(cron="0 3 * * *", timezone="Europe/London")
             async def report(lock: Lock, due: datetime) -> None: ...
 
-        Without arguments, the function runs all the time: when it returns, it starts again after a
-        second. When it fails, another process starts it, or this one after a pause that grows from
-        a second to a minute.
+        A plain `def` runs on a thread, as with `Lock.to_thread`. Without a schedule, the function
+        runs all the time: when it returns, it starts again after a second.
+
+        Whatever the function raises is logged. Some process tries again after a pause that grows
+        from a second to a minute.
 
         A run may be repeated after a crash, even if it was complete. `lock.fence`, and for a
         scheduled run `due`, let other services recognise that.
 
         Args:
-            function: the function, for a decorator without arguments. Its name identifies the job,
-                so it stays the same in later releases.
+            function: the function, for a decorator without arguments.
             once: run it to its end once in the life of the cluster.
-            every: seconds between two runs. They are counted from 1970, so the runs of `every=3600`
-                are at full hours.
-            cron: a cron expression, in UTC. If several runs were missed, only the latest is made
-                up for.
+            every: the time between two runs. They are counted from 1970, so the runs of
+                `every=3600` are at full hours.
+            cron: a cron expression, or a shorthand such as `@daily`. If several runs were missed,
+                only the latest is made up for.
+            timezone: of `cron` and of `due`; UTC by default.
+            name: identifies the job, so it stays the same in later releases. By default it is the
+                name of the function.
             retry: whether a scheduled run that did not end is begun again.
-            ttl: seconds after which another process takes over from one that is silent.
+            timeout: the time after which an attempt is cancelled, and counts as failed.
+            ttl: the time after which another process takes over from one that is silent.
 
         Raises:
-            ConfigError: an argument is out of bounds, or two exclude each other.
-            TypeError: the function does not take what it gets, or is no `async def`; or the node
-                has no `StateMachine`.
+            ConfigError: an argument is out of bounds, or two exclude each other; or the node has a
+                job of this name, or too many jobs.
+            TypeError: the function does not take what it gets, or is a generator; or the node has
+                no `StateMachine`.
+            RuntimeError: the node has started its jobs.
         """
         if self._cluster is None:
             raise TypeError("jobs need a StateMachine; an FSM has no place for them in its log")
-        if once + (every is not None) + (cron is not None) > 1:
-            raise ConfigError("a job has either once, every or cron")
+        schedule = _schedule_of(once, every, cron, timezone)
+        ttl = seconds_of(ttl, "ttl")
         check_ttl(ttl)
-        schedule: Schedule | None = None
-        if once:
-            schedule = Once()
-        elif every is not None:
-            schedule = Every(every)
-        elif cron is not None:
-            schedule = Cron(cron)
+        seconds = math.inf if timeout is None else seconds_of(timeout, "timeout")
+        if not seconds > 0:
+            raise ConfigError(f"timeout is {timeout}; it must be more than 0, or None for no limit")
+        if name is not None:
+            check_name(name)
 
         def declare(function: Any) -> Any:
-            self._declare(_Job(function.__name__, function, schedule, ttl, retry))
+            own_name = name_of(function)
+            self._add(Job(name or own_name, function, schedule, ttl, retry, seconds))
             return function
 
         return declare if function is None else declare(function)
@@ -202,40 +187,55 @@ class Jobs:
         """Return the status of each job that this process has declared, by its own copy."""
         if self._cluster is None:
             return []
-        state, now, found = self._cluster.state, time.time(), []
-        for job in self._jobs.values():
-            holder = state.claims.get(next(iter(state.queues.get(job.lock_name, ())), 0))
-            following = math.inf if job.schedule is None else job.schedule.following(now)
-            found.append(
-                JobStatus(
-                    job.name,
-                    str(job.schedule or "always"),
-                    runs_on=None if holder is None else holder.owner,
-                    next_run=None if following == math.inf else following,
-                )
-            )
-        return found
+        state, now = self._cluster.state, time.time()
+        return [status_of(job, state, now) for job in self._jobs.values()]
+
+    def attach(self, tasks: Supervisor, member: str) -> None:
+        """Take the supervisor and the id of the node, each time that it starts."""
+        self._node_tasks, self._member = tasks, member
 
     def start(self) -> None:
         """Run all jobs in the background."""
-        for job in self._jobs.values():
-            task = asyncio.create_task(self._repeat(job), name=f"job {job.name}")
-            self._tasks.add(task)
+        if self._cluster is None or self._shared is not None:
+            return
+        wall, clock = time.time(), read_clock()
+        # The node waits for all its tasks when it stops, but must not wait for a job without end.
+        tasks = Supervisor(self._member, lambda: self._shared is not shared)
+        self._shared = shared = Shared(
+            self._cluster,
+            self._take_lock,
+            tasks,
+            asyncio.Event(),
+            started=lambda: min(wall, time.time() - (read_clock() - clock)),  # it may be set back
+        )
+        if self._jobs:
+            runners = [JobRunner(job, shared) for job in self._jobs.values()]
+            self._node_tasks.keep(_STARTER, partial(self._start_runners, shared, runners))
 
     async def stop(self) -> None:
         """Cancel all jobs and wait for their end. Idempotent."""
-        for task in self._tasks:
+        shared, self._shared = self._shared, None
+        running, self._running = self._running, {}
+        if shared is None:
+            return
+        # A runner that was started again has a new task.
+        runners = {task.get_name(): name for name, task in running.items()}
+        tasks = [task for task in shared.tasks.tasks if task.get_name() in runners]
+        for task in tasks:
             task.cancel()
-        if self._tasks:
-            _, late = await asyncio.wait(self._tasks, timeout=_STOP_SECONDS_MAX)
-            for task in late:
-                _log.warning(
-                    "the %s has not ended %g s after it was cancelled. The node stops without"
-                    " waiting for it, and another process may begin it again",
-                    task.get_name(),
-                    _STOP_SECONDS_MAX,
-                )
-        self._tasks.clear()
+        await self._node_tasks.stop(_STARTER)
+        if tasks:
+            await asyncio.wait(tasks, timeout=_STOP_SECONDS_MAX)
+        for task in shared.tasks.tasks:
+            if task.get_name() not in runners:
+                task.cancel()
+                continue
+            _log.warning(
+                "the job %s has not ended %g s after it was cancelled. The node stops without"
+                " waiting for it, and another process may begin it again",
+                runners[task.get_name()],
+                _STOP_SECONDS_MAX,
+            )
 
     async def __aenter__(self) -> Self:
         self.start()
@@ -244,63 +244,90 @@ class Jobs:
     async def __aexit__(self, *_: object) -> None:
         await self.stop()
 
-    def _declare(self, job: _Job) -> None:
-        job.check()
-        if self._tasks:
+    def _add(self, job: Job) -> None:
+        if self._shared is not None:
             raise RuntimeError(f"declare the job {job.name} before its node starts")
         if job.name in self._jobs:
-            raise ConfigError(f"there are two jobs {job.name}, and this name identifies a job")
+            raise ConfigError(
+                f"there are two jobs {job.name}, and this name identifies a job. Give each its own"
+                " with name="
+            )
+        if len(self._jobs) >= JOBS_MAX:
+            raise ConfigError(
+                f"a node can have {JOBS_MAX:,} jobs, and {job.name} is one more. Let one job do the"
+                " work of several"
+            )
         self._jobs[job.name] = job
 
-    async def _repeat(self, job: _Job) -> None:
-        """Run a job as often as it is due, with growing pauses while it fails."""
-        pause = _PAUSE_SECONDS
-        while True:
-            began = time.monotonic()
-            try:
-                if job.schedule is None:
-                    await self._run_always(job)
-                seconds = await self._run_latest(job, job.schedule)
-                pause = _PAUSE_SECONDS
-            except Exception as error:  # noqa: BLE001 - logged: the job starts again
-                if time.monotonic() - began > _PAUSE_SECONDS_MAX:
-                    pause = _PAUSE_SECONDS
-                seconds, pause = pause, min(2 * pause, _PAUSE_SECONDS_MAX)
-                _report(job, error, seconds)
-            await asyncio.sleep(seconds)
+    async def _start_runners(self, shared: Shared, runners: list[JobRunner]) -> None:
+        """Start the runners once there is a leader, and declare their schedules when it can."""
+        cluster = shared.cluster
+        batches = [runners[at : at + _BATCH_JOBS] for at in range(0, len(runners), _BATCH_JOBS)]
+        # A query also waits until this member's copy is up to date.
+        has_attempts = partial(cluster.call_within, _REQUEST_SECONDS, ClusterState.has_attempts)
 
-    async def _run_always(self, job: _Job) -> NoReturn:
-        async with self._take_lock(job.lock_name, ttl=job.ttl) as lock:
-            while True:
-                await job.call(lock, 0)
-                await asyncio.sleep(_PAUSE_SECONDS)
+        async def start_all() -> None:
+            for batch in batches:
+                for runner in batch:
+                    name = runner.job.name
+                    if name not in self._running and self._shared is shared:
+                        self._running[name] = shared.tasks.keep(f"runs the job {name}", runner.run)
+                await _insist(has_attempts)
 
-    async def _run_latest(self, job: _Job, schedule: Schedule) -> float:
-        """Run a job if it is due and nobody has. Return the seconds until it may be due again."""
-        assert self._cluster is not None
-        now = time.time()
-        due = schedule.latest(now)
-        if self._cluster.state.may_begin(job.lock_name, due, now, again=job.retry):
-            async with self._take_lock(job.lock_name, ttl=job.ttl) as lock:
-                begun = await self._cluster.call_within(
-                    job.ttl, ClusterState.begin, job.lock_name, lock.fence, due, again=job.retry
-                )
-                if begun == "clock":
-                    raise RaftError(
-                        f"the clock of this host is over {CLOCK_SECONDS_MAX:g} s ahead of the"
-                        " leader's. Set the one that is wrong"
-                    )
-                if begun == "begun":
-                    await job.call(lock, due)
-                    await self._cluster.call_within(job.ttl, ClusterState.end, job.lock_name, due)
-        return min(max(0.0, schedule.following(now) - time.time()), _SLEEP_SECONDS_MAX)
+        if not await _insist(has_attempts):
+            for runner in runners:
+                # `Runs.begin` lets a job that is new wait for its first time.
+                is_new = runner.job.lock_name not in cluster.state.runs
+                runner.since = 0 if is_new or _is_unchanged(cluster, runner.job) else math.inf
+            await start_all()
+            await cluster.wait_until(lambda state: state.has_attempts())
+        for batch in batches:
+            times = await _insist(partial(_declare, cluster, [runner.job for runner in batch]))
+            for runner, since in zip(batch, times, strict=True):
+                runner.since = since
+        shared.is_declared.set()
+        await start_all()
+        await asyncio.Event().wait()
 
 
-def _report(job: _Job, error: Exception, seconds: float) -> None:
-    """Log why a job did not run, or did not end."""
-    if isinstance(error, RaftError):
-        _log.warning("the job %s failed, and is tried again in %g s: %s", job.name, seconds, error)
-    else:
-        _log.error(
-            "the job %s failed, and is tried again in %g s", job.name, seconds, exc_info=error
+def _schedule_of(
+    once: bool, every: Duration | None, cron: str | None, timezone: object
+) -> Schedule | None:
+    if bool(once) + (every is not None) + (cron is not None) > 1:
+        raise ConfigError("a job has either once, every or cron")
+    if cron is not None:
+        return Cron(cron, zone_of(timezone))
+    if timezone is not None:
+        raise ConfigError(
+            "timezone needs cron: only a cron expression has times of the day, as in"
+            " cron='0 3 * * *'"
         )
+    if every is not None:
+        return Every(seconds_of(every, "every"))
+    return Once() if once else None
+
+
+def _is_unchanged(cluster: ClusterClient, job: Job) -> bool:
+    """Return whether the latest run of a job was due at a time of its present schedule."""
+    run = cluster.state.runs.get(job.lock_name)
+    if run is None or run.due == 0 or job.schedule is None:
+        return False
+    return job.schedule.latest((run.due + 0.5) / 1000) == run.due
+
+
+async def _declare(cluster: ClusterClient, jobs: list[Job]) -> list[int]:
+    schedules = {job.lock_name: job.schedule_text for job in jobs}
+    unplanned = [job for job in jobs if job.lock_name not in cluster.state.plans]
+    unchanged = [job.lock_name for job in unplanned if _is_unchanged(cluster, job)]
+    return await cluster.call_within(_REQUEST_SECONDS, ClusterState.declare, schedules, unchanged)
+
+
+async def _insist(request: Callable[[], Awaitable[_R]]) -> _R:
+    """Repeat a request until a leader answers. The node itself reports that there is none."""
+    while True:
+        try:
+            return await request()
+        except EntryTooLargeError:  # no leader would take it
+            raise
+        except RaftError:
+            await asyncio.sleep(_RETRY_SECONDS)

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import math
-from datetime import UTC, datetime
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Final, Protocol
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from cronsim import CronSim, CronSimError
 
@@ -13,9 +15,28 @@ from rafthttp.raft.errors import ConfigError
 EVERY_SECONDS_MIN: Final = 1.0
 """The shortest interval. A run needs several log entries, and clocks differ by milliseconds."""
 
+_SHORTHANDS: Final = {
+    "@hourly": "0 * * * *",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@weekly": "0 0 * * 0",
+    "@monthly": "0 0 1 * *",
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+}
+"""Those of crontab(5)."""
+
+_SEARCH_YEARS: Final = 50
+"""How far to look for a time that the clocks do not skip. cronsim looks as far for any time."""
+
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC).replace(tzinfo=None)
+
 
 class Schedule(Protocol):
-    """Times in milliseconds since 1970, which identify the runs of a job."""
+    """Times in milliseconds since 1970, which identify the runs of a job.
+
+    `str` describes a schedule for people. Two schedules with the same text have the same times.
+    """
 
     def latest(self, now: float) -> int:
         """Return the last time until `now`, in seconds since 1970, at which a run was due."""
@@ -68,30 +89,139 @@ class Every:
 
 
 class Cron:
-    """Runs at the times of a cron expression, in UTC.
+    """Runs at the times of a cron expression, by the clocks of a time zone.
+
+    When the clocks change, the rules are those of Debian's cron. An expression whose minute or hour
+    begins with `*` follows the clocks: it has no run at a time that they skip, and two runs at a
+    time that they repeat. Any other names times of the day. Such a time is due when the clocks jump
+    over it, and only the first time that they show it.
+
+    cronsim only gets times without a zone. With a zone, its search backwards finds other times than
+    its search forwards.
+
+    Attributes:
+        zone: the time zone.
 
     Raises:
         ConfigError: it is no cron expression, or no time ever matches it.
+        TypeError: it is no text.
     """
 
-    def __init__(self, expression: str) -> None:
-        self._expression = expression
+    def __init__(self, expression: str, zone: tzinfo = UTC) -> None:
+        self.zone = zone
+        self._expression = _without_shorthand(expression)
         try:
-            next(CronSim(expression, datetime.now(UTC), reverse=True))
-            next(CronSim(expression, datetime.now(UTC)))
-        except (CronSimError, StopIteration) as error:
-            reason = str(error) or "no time matches it"
-            raise ConfigError(f"cron is {expression!r}, which is no schedule: {reason}") from None
+            CronSim(self._expression, _EPOCH)
+            minute, hour = self._expression.split()[-5:-3]
+            self._follows_clocks = minute.startswith("*") or hour.startswith("*")
+            self._known = self._search(datetime.now(UTC).timestamp())
+            """Two due times in a row. A status asks for the same ones every second."""
+        except (CronSimError, ValueError) as error:
+            text = f"cron is {expression!r:.200}, which is no schedule: {error}"
+            raise ConfigError(text) from None
 
     def __str__(self) -> str:
-        return self._expression
+        return f"{self._expression} {self.zone}"
 
     def latest(self, now: float) -> int:
         """See `Schedule`."""
-        # Going back begins before the given time, which may itself be due.
-        just_after = datetime.fromtimestamp(math.floor(now) + 1, UTC)
-        return round(next(CronSim(self._expression, just_after, reverse=True)).timestamp() * 1000)
+        return self._around(now)[0] * 1000
 
     def following(self, now: float) -> float:
         """See `Schedule`."""
-        return next(CronSim(self._expression, datetime.fromtimestamp(now, UTC))).timestamp()
+        return self._around(now)[1]
+
+    def _around(self, now: float) -> tuple[int, int]:
+        known = self._known
+        if not known[0] <= now < known[1]:
+            known = self._known = self._search(now)
+        return known
+
+    def _search(self, now: float) -> tuple[int, int]:
+        """Return the last due time until `now` and the first one after it."""
+        second = math.floor(now)
+        shown = datetime.fromtimestamp(second, self.zone)
+        # In an hour that is repeated, the clocks do not show the times in their order.
+        offsets = {shown.replace(fold=fold).utcoffset() or timedelta() for fold in (0, 1)}
+        before: list[int] = []
+        after: list[int] = []
+        for offset in offsets:
+            start = _EPOCH + timedelta(seconds=second) + offset
+            # Both searches leave out the time at which they begin, and `now` may itself be due.
+            earlier = self._times(start + timedelta(seconds=1), reverse=True)
+            before.append(next(due for due in earlier if due <= second))
+            after.append(next(due for due in self._times(start, reverse=False) if due > second))
+        return max(before), min(after)
+
+    def _times(self, start: datetime, *, reverse: bool) -> Iterator[int]:
+        for shown in CronSim(self._expression, start, reverse=reverse):
+            if abs(shown.year - start.year) > _SEARCH_YEARS:
+                break
+            yield from sorted(self._due_at(shown), reverse=reverse)
+        raise ValueError("no time matches it")
+
+    def _due_at(self, shown: datetime) -> set[int]:
+        """Return when runs are due for a time that matches the expression."""
+        first, second = (
+            round(shown.replace(tzinfo=self.zone, fold=fold).timestamp()) for fold in (0, 1)
+        )
+        if first <= second:
+            return {first, second} if self._follows_clocks else {first}
+        # PEP 495: for a time that is skipped, these two are on either side of the jump.
+        return set() if self._follows_clocks else {self._jump_between(second, first)}
+
+    def _jump_between(self, before: int, after: int) -> int:
+        """Return the first second at which the clocks have their new offset."""
+        offset = datetime.fromtimestamp(after, self.zone).utcoffset()
+        while after - before > 1:
+            middle = (before + after) // 2
+            if datetime.fromtimestamp(middle, self.zone).utcoffset() == offset:
+                after = middle
+            else:
+                before = middle
+        return after
+
+
+def zone_of(timezone: object) -> tzinfo:
+    """Return the time zone that a user means. `str` of the result is its name.
+
+    Raises:
+        ConfigError: this machine knows no such zone.
+        TypeError: it is neither a name nor a `ZoneInfo` that has one.
+    """
+    if timezone is None or timezone is UTC or timezone == "UTC":
+        return UTC
+    if isinstance(timezone, ZoneInfo) and timezone.key is not None:
+        return timezone
+    if not isinstance(timezone, str):
+        raise TypeError(
+            f"timezone is {timezone!r:.100}; it must be a name such as 'Europe/London', or the"
+            " ZoneInfo of such a name"
+        )
+    try:
+        return ZoneInfo(timezone)
+    except (ZoneInfoNotFoundError, ValueError, OSError):
+        raise ConfigError(
+            f"timezone is {timezone!r:.100}, which this machine does not know. Write a name such as"
+            " 'Europe/London'. If the name is right, the machine lacks the database of time zones:"
+            " pip install tzdata"
+        ) from None
+
+
+def _without_shorthand(expression: object) -> str:
+    if not isinstance(expression, str):
+        raise TypeError(f"cron is {expression!r:.100}; it must be a text such as '0 3 * * *'")
+    text = " ".join(expression.split())
+    word = text.lower()
+    if word == "@reboot":
+        remedy = (
+            "Write @node.job(once=True) for one run in the life of the cluster, or @node.job for a"
+            " job that runs all the time"
+        )
+    elif word.startswith("@") and word not in _SHORTHANDS:
+        remedy = f"Write five fields, or one of {', '.join(_SHORTHANDS)}; for an interval, every="
+    elif word.startswith(("tz=", "cron_tz=")):
+        remedy = "Give the time zone as timezone="
+    else:
+        return _SHORTHANDS.get(word, text)
+    raise ConfigError(f"cron is {expression!r:.200}, which is no schedule. {remedy}")

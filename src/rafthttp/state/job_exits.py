@@ -1,0 +1,101 @@
+"""Keeps a `sys.exit` in a task that a job has created from ending the event loop.
+
+asyncio lets `SystemExit` and `KeyboardInterrupt` of any task out of the loop, before whoever awaits
+the task sees them. The job would stop one member after the other. Only a task factory sees a task
+before it runs, so the loop has one while a job runs. It passes every task on to the application's
+own factory, and changes only those that are created in the context of a job.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine, Generator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any, Final
+
+from rafthttp.raft.errors import describe_error
+
+_is_in_job: Final = ContextVar("is_in_job", default=False)
+
+
+@contextmanager
+def exits_as_errors() -> Generator[None]:
+    """Let the tasks that this task creates, and theirs, raise `RuntimeError` for an exit."""
+    loop = asyncio.get_running_loop()
+    try:
+        present = loop.get_task_factory()
+    except NotImplementedError:  # an event loop need not have task factories
+        factory = _Factory(None)
+    else:
+        factory = present if isinstance(present, _Factory) else _Factory(present)
+        loop.set_task_factory(factory)
+        factory.loop = loop
+    _is_in_job.set(True)
+    factory.users += 1
+    try:
+        yield
+    finally:
+        factory.users -= 1
+        if factory.users == 0 and factory.loop is not None and loop.get_task_factory() is factory:
+            loop.set_task_factory(factory.inner)
+
+
+class _Factory:
+    """A task factory in front of another one, or of asyncio's default.
+
+    Attributes:
+        loop: on which it was set.
+        users: how many jobs need it.
+    """
+
+    def __init__(self, inner: Callable[..., Any] | None) -> None:
+        self.inner = inner
+        self.loop: asyncio.AbstractEventLoop | None = None
+        self.users = 0
+
+    def __call__(self, loop: asyncio.AbstractEventLoop, work: Any, /, **options: Any) -> Any:
+        if _is_in_job.get() and isinstance(work, Coroutine):
+            work = _WithoutExit(work)
+        if self.inner is not None:
+            return self.inner(loop, work, **options)
+        given = {name: value for name, value in options.items() if value is not None}
+        return asyncio.Task(work, loop=loop, **given)
+
+
+class _WithoutExit(Coroutine[Any, Any, Any]):
+    """A coroutine that looks like the one it wraps, also to debuggers and to anyio.
+
+    An `async def` would never start the inner coroutine if its task is cancelled at once, and
+    Python would warn of that.
+    """
+
+    def __init__(self, inner: Coroutine[Any, Any, Any]) -> None:
+        self._inner = inner
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._inner, name)
+
+    def __await__(self) -> Any:
+        return self
+
+    def __iter__(self) -> Any:
+        return self
+
+    def __next__(self) -> Any:
+        return self.send(None)
+
+    def send(self, value: Any, /) -> Any:
+        return self._step(self._inner.send, value)
+
+    def throw(self, *error: Any) -> Any:
+        return self._step(self._inner.throw, *error)
+
+    def close(self) -> None:
+        self._inner.close()
+
+    def _step(self, step: Callable[..., Any], *arguments: Any) -> Any:
+        try:
+            return step(*arguments)
+        except (SystemExit, KeyboardInterrupt) as error:
+            raise RuntimeError(f"a task of the job raised {describe_error(error)}") from error

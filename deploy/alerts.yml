@@ -152,3 +152,38 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has run two releases for a day"
           description: Finish the upgrade.
+
+      # Only the leader's copy of the jobs and locks is sure to be current.
+      - alert: RaftJobFails
+        expr: max by (job, name) (raft_job_failures and on (job, instance) raft_is_leader == 1) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The job {{ $labels.name }} of {{ $labels.job }} fails"
+          description: The dashboard has the error, and the log of the member that ran it has the traceback.
+
+      - alert: RaftJobOverdue
+        expr: max by (job, name) (raft_job_overdue and on (job, instance) raft_is_leader == 1) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The job {{ $labels.name }} of {{ $labels.job }} still runs, and its next run is due"
+          description: Find what the run waits for. Give the job a timeout, or more time between its runs.
+
+      # The next run moves on even if no member begins it, so this reads an earlier value. Clocks may differ by 60 s.
+      - alert: RaftJobLate
+        expr: |
+          (max by (job, name) (raft_job_next_run_timestamp_seconds offset 15m) < time() - 300)
+          > max by (job, name) (raft_job_last_run_timestamp_seconds) + 60
+          unless on (job, name) (raft_job_info{runs_on!=""} and on (job, instance) raft_is_leader == 1)
+        labels: {severity: warning}
+        annotations:
+          summary: "The job {{ $labels.name }} of {{ $labels.job }} has not begun a run that was due over 5 minutes ago"
+          description: Look for the logger rafthttp.jobs in the logs of the members, and compare their clocks.
+
+      - alert: RaftLockWaitsLong
+        expr: max by (job, name) (raft_lock_wait_seconds and on (job, instance) raft_is_leader == 1) > 300
+        labels: {severity: warning}
+        annotations:
+          summary: "A request has waited 5 minutes for the lock {{ $labels.name }} of {{ $labels.job }}"
+          description: The dashboard names the holder. Exclude the names of locks for which long waits are normal.

@@ -224,3 +224,63 @@ tests:
       - expr: count by (job) (ALERTS{alertname="RaftVersionsDiffer",alertstate="firing"})
         eval_time: 25h
         exp_samples: [{labels: '{job="bad"}', value: 1}]
+
+  - name: RaftJobFails
+    interval: 1m
+    input_series:
+      - {series: 'raft_is_leader{job="bad",instance="a"}', values: '1x90'}
+      - {series: 'raft_job_failures{job="bad",instance="a",name="x"}', values: '1x90'}
+      - {series: 'raft_is_leader{job="good",instance="a"}', values: '1x90'}
+      - {series: 'raft_job_failures{job="good",instance="a",name="x"}', values: '0x57 2x3'}
+      - {series: 'raft_is_leader{job="good",instance="stale"}', values: '0x90'}
+      - {series: 'raft_job_failures{job="good",instance="stale",name="x"}', values: '1x90'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftJobFails",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
+  - name: RaftJobOverdue
+    interval: 1m
+    input_series:
+      - {series: 'raft_is_leader{job="bad",instance="a"}', values: '1x90'}
+      - {series: 'raft_job_overdue{job="bad",instance="a",name="x"}', values: '1x90'}
+      - {series: 'raft_is_leader{job="good",instance="a"}', values: '1x90'}
+      - {series: 'raft_job_overdue{job="good",instance="a",name="x"}', values: '0x57 1x3'}
+      - {series: 'raft_is_leader{job="good",instance="stale"}', values: '0x90'}
+      - {series: 'raft_job_overdue{job="good",instance="stale",name="x"}', values: '1x90'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftJobOverdue",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
+  - name: RaftJobLate
+    interval: 1m
+    input_series:
+      - {series: 'raft_job_next_run_timestamp_seconds{job="bad",name="x"}', values: '3000x49 9000x40'}
+      - {series: 'raft_job_last_run_timestamp_seconds{job="bad",name="x"}', values: '100x90'}
+      - {series: 'raft_job_next_run_timestamp_seconds{job="good",name="begun"}', values: '3000x49 9000x40'}
+      - {series: 'raft_job_last_run_timestamp_seconds{job="good",name="begun"}', values: '100x49 3000x40'}
+      - {series: 'raft_job_next_run_timestamp_seconds{job="good",name="just due"}', values: '3500x57 9000x32'}
+      - {series: 'raft_job_last_run_timestamp_seconds{job="good",name="just due"}', values: '100x90'}
+      - {series: 'raft_job_next_run_timestamp_seconds{job="good",name="running"}', values: '3000x49 9000x40'}
+      - {series: 'raft_job_last_run_timestamp_seconds{job="good",name="running"}', values: '100x90'}
+      - {series: 'raft_job_info{job="good",name="running",runs_on="n1"}', values: '1x90'}
+      - {series: 'raft_is_leader{job="good"}', values: '1x90'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftJobLate",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
+  - name: RaftLockWaitsLong
+    interval: 1m
+    input_series:
+      - {series: 'raft_is_leader{job="bad",instance="a"}', values: '1x90'}
+      - {series: 'raft_lock_wait_seconds{job="bad",instance="a",name="x"}', values: '0+60x90'}
+      - {series: 'raft_is_leader{job="good",instance="a"}', values: '1x90'}
+      - {series: 'raft_lock_wait_seconds{job="good",instance="a",name="x"}', values: '200x90'}
+      - {series: 'raft_is_leader{job="good",instance="stale"}', values: '0x90'}
+      - {series: 'raft_lock_wait_seconds{job="good",instance="stale",name="x"}', values: '0+60x90'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftLockWaitsLong",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]

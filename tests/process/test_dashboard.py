@@ -200,3 +200,108 @@ def test_the_page_works_below_a_prefix_and_shows_markup_as_text(page: Page, tmp_
         page.screenshot(path=tmp_path / "alone.png", full_page=True)
         metrics = page.get_by_role("link", name="Metrics").evaluate("link => link.href")
         assert "raft_is_leader 1.0" in page.evaluate("u => fetch(u).then(r => r.text())", metrics)
+
+
+JOBS_AND_LOCKS = """
+import asyncio
+from fastapi import FastAPI
+from harness.servers.typed_nodes import Empty
+from rafthttp import Node
+
+node = Node(Empty, id="n1")
+app = node.mount(FastAPI())
+tasks = []
+
+@node.job
+async def send_outbox(lock):
+    await asyncio.Event().wait()
+
+@node.job(cron="0 3 * * *")
+async def nightly_report(lock, due): ...
+
+@node.job
+async def fetch_rates(lock):
+    raise ConnectionError("the bank does not answer")
+
+async def hold(name):
+    async with node.lock(name, ttl=60):
+        await asyncio.Event().wait()
+
+@app.post("/claims")
+async def claim(names: list[str]):
+    tasks.extend(asyncio.create_task(hold(name)) for name in names)
+
+@app.delete("/claims")
+async def release():
+    for task in tasks:
+        task.cancel()
+"""
+
+
+def assert_fits(page: Page, directory: Path, name: str) -> None:
+    for width, scheme in ((320, "light"), (390, "dark"), (1000, "dark"), (1200, "light")):
+        page.set_viewport_size({"width": width, "height": 600})
+        page.emulate_media(color_scheme=scheme)
+        page.screenshot(path=directory / f"{name}-{width}.png", full_page=True)
+        assert page.evaluate("document.documentElement.scrollWidth") == width
+        for card in ("#jobs", "#locks"):
+            assert page.locator(card).evaluate("card => card.scrollWidth <= card.clientWidth")
+
+
+def test_the_page_shows_jobs_and_locks_and_their_names_as_text(page: Page, tmp_path: Path) -> None:
+    mount = block("docs/how-to/monitor.md", "admin_app(")
+    (tmp_path / "app.py").write_text(JOBS_AND_LOCKS + mount)
+    jobs, locks = page.locator("#jobs tbody tr"), page.locator("#locks tbody tr")
+    with Terminal(tmp_path) as terminal:
+        (port,) = free_ports(1)
+        url = f"http://127.0.0.1:{port}"
+        server = terminal.start(f"DASHBOARD_TOKEN={TOKEN} uvicorn app:app --port {port}")
+        server.wait_for("Uvicorn running")
+        page.goto(f"{url}/cluster")
+        expect(jobs).to_have_count(3)
+        standing = jobs.filter(has_text="send_outbox")
+        expect(standing.locator('[data-label="Runs on"]')).to_have_text("n1")
+        nightly = jobs.filter(has_text="nightly_report")
+        expect(nightly.locator('[data-label="Next run"]')).to_contain_text("03:00:00 UTC")
+        expect(standing.locator(".health")).to_have_text("running")
+        expect(jobs.first).to_contain_text(re.compile("fetch_rates.* in a row.*the bank does not"))
+        expect(jobs.first.locator('[data-label="Last run"]')).to_contain_text(" ago")
+        expect(page.locator("#jobs h2")).to_contain_text("3 declared, 1 failing")
+        expect(page.locator("#locks")).to_be_hidden()
+        expect(page.locator("#stale")).to_be_hidden()
+
+        page.request.post(f"{url}/claims", data=["invoice/7"] * 4 + ["stock/berlin"] * 2 + ["one"])
+        expect(page.locator("#locks h2")).to_contain_text("3 held, 4 waiters for 2 locks")
+        expect(locks.filter(has_text="invoice/7").locator('[data-label="Waiters"]')).to_have_text(
+            "3"
+        )
+        expect(locks.first.locator('[data-label="Longest wait"]')).to_have_text(
+            re.compile(r"\d s$")
+        )
+        assert_fits(page, tmp_path, "jobs")
+        top, bottom = (page.locator(card).bounding_box() for card in ("#jobs", "#locks"))
+        assert top is not None
+        assert bottom is not None
+        top["height"] = bottom["y"] + bottom["height"] - top["y"]
+        picture = Path(PICTURES or tmp_path) / "dashboard-jobs.png"
+        page.screenshot(path=picture, full_page=True, clip=top)
+
+        odd, shown = '<img src=x>"\\\n\x1b[2J\u202eabc', r'<img src=x>"\\n\u{1b}[2J\u{202e}abc'
+        page.request.post(f"{url}/claims", data=[odd, "W" * 1000] * 2)
+        expect(locks.locator("th").filter(has_text="img")).to_have_text(shown)
+        expect(locks.locator("th").filter(has_text="WWW")).to_have_text(re.compile(r"^W{191}…\w+$"))
+        expect(page.locator("img")).to_have_count(0)
+        page.request.post(f"{url}/claims", data=list(map(str, range(10))) * 2)
+        expect(page.locator("#locks h2")).to_contain_text("14 locks. The first 10 are shown")
+        assert_fits(page, tmp_path, "odd-names")
+
+        page.request.delete(f"{url}/claims")
+        expect(page.locator("#locks")).to_be_hidden()
+
+        overview = page.evaluate("fetch('servers').then(answer => answer.json())")
+        overview["stale_warning"] = odd
+        overview["jobs"]["listed"][0] |= dict.fromkeys(("name", "error", "runs_on"), odd)
+        page.route("**/servers", lambda route: route.fulfill(json=overview))
+        expect(page.locator("#stale")).to_be_visible()
+        expect(jobs.first.get_by_text(shown, exact=True)).to_have_count(3)
+        expect(page.locator("img")).to_have_count(0)

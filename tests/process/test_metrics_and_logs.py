@@ -80,11 +80,13 @@ def test_the_leader_has_exactly_the_documented_metrics(servers: ServeCluster) ->
         assert found == {
             name: kind
             for name, kind, meaning, _ in documented
-            if node is leader or "Leader only" not in meaning
+            if (node is leader or "Leader only" not in meaning) and "name" not in name
         }
+    # This service has no jobs and no locks; tests/admin has the metrics with their names.
+    exported = [*values(servers, leader), *(row[0][5:] for row in documented if "name" in row[0])]
     for file in ("deploy/alerts.yml", "deploy/grafana.json"):
         named = set(re.findall(r"\braft_(\w+)", (ROOT / file).read_text()))
-        assert set() < named <= {name.partition("{")[0] for name in values(servers, leader)}
+        assert set() < named <= {name.partition("{")[0] for name in exported}
 
 
 def test_a_write_is_counted_where_it_is_called_and_timed_on_the_leader(

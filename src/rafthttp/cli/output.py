@@ -57,6 +57,14 @@ def time_text(unix_seconds: float) -> str:
     return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(unix_seconds))
 
 
+def duration_text(seconds: float) -> str:
+    """Format a duration with a fitting unit."""
+    for unit, unit_seconds in (("d", 86400), ("h", 3600), ("min", 60)):
+        if seconds >= unit_seconds:
+            return f"{seconds / unit_seconds:.1f} {unit}"
+    return f"{seconds:.1f} s"
+
+
 def size_text(size_bytes: int) -> str:
     """Format a size with a fitting unit."""
     size = float(size_bytes)

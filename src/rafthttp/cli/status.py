@@ -19,8 +19,16 @@ from pathlib import Path
 from typing import Any, Final
 
 from rafthttp.cli.administrator import administer, administrator_parser, member_url
-from rafthttp.cli.output import CommandFailedError, ExitCode, out, size_text, time_text
+from rafthttp.cli.output import (
+    CommandFailedError,
+    ExitCode,
+    duration_text,
+    out,
+    size_text,
+    time_text,
+)
 from rafthttp.cli.plain import Parser, read_token
+from rafthttp.raft.errors import one_line
 
 _WATCH_SECONDS: Final = 1.0
 _CLEAR_SCREEN: Final = "\x1b[H\x1b[2J"
@@ -29,11 +37,15 @@ _COLUMNS: Final = (
     *("id", "address", "role", "behind", "flush p99"),
     *("disk free", "version", "may stop", "health"),
 )
+_JOB_COLUMNS: Final = ("job", "schedule", "runs on", "last run", "next run", "outcome")
+_LOCK_COLUMNS: Final = ("lock", "holder", "holder asked", "waiters", "first waiter", "longest wait")
+_ALIGNED_LENGTH_MAX: Final = 80
+"""A longer cell shifts the rest of its own row, and does not widen the others."""
 
 
 def parser() -> Parser:
     """Return the options."""
-    parser = administrator_parser("status", "Show who leads, and which servers are healthy.", 5.0)
+    parser = administrator_parser("status", "Show the leader, servers, jobs and locks.", 5.0)
     parser.add_argument(
         "--token-file",
         metavar="FILE",
@@ -80,11 +92,16 @@ def _lines(overview: dict[str, Any], options: Namespace) -> list[str]:
 
 
 def describe(overview: dict[str, Any], *, history: bool = False) -> Iterator[str]:
-    """Yield the headline, a table of the members, and one of the last leader or of all."""
+    """Yield the headline, and tables of the members, the last leader or all, jobs and locks."""
     yield f"{overview['headline']}. {overview['detail']}"
     yield from _table(_COLUMNS, [_server(server) for server in overview["servers"]])
     leaders = [_leader(one) for one in overview["leaders"][: None if history else 1]]
     yield from _table(("term", "leader", "since", "why"), leaders)
+    # A member of an earlier release sends none of these fields.
+    tables = [*_jobs(overview.get("jobs")), *_locks(overview.get("locks"))]
+    if tables and overview["stale_warning"]:
+        yield from ("", overview["stale_warning"])
+    yield from tables
 
 
 def _server(server: dict[str, Any]) -> list[object]:
@@ -112,11 +129,59 @@ def _leader(change: dict[str, Any]) -> list[object]:
     return [change["term"], change["leader"], time_text(change["since"]), why]
 
 
+def _jobs(jobs: dict[str, Any] | None) -> Iterator[str]:
+    if jobs is None:
+        return
+    yield from _table(_JOB_COLUMNS, [_job(job) for job in jobs["listed"]])
+    if len(jobs["listed"]) < jobs["total"]:
+        trouble = f"{jobs['failing']:,} failing, {jobs['overdue']:,} overdue"
+        yield f"These are {len(jobs['listed'])} of {jobs['total']:,} jobs. In all: {trouble}."
+
+
+def _job(job: dict[str, Any]) -> list[object]:
+    outcome = job["outcome"]
+    if outcome and job["last_on"] and not job["runs_on"]:
+        outcome += f" on {job['last_on']}"
+    remarks = (
+        outcome,
+        job["is_overdue"] and "overdue",
+        job["failures"] and f"failures in a row: {job['failures']:,}",
+        job["error"],
+    )
+    times = [None if job[key] is None else time_text(job[key]) for key in ("last_run", "next_run")]
+    outcome = "; ".join(filter(None, remarks)) or None
+    return [job["name"], job["schedule"], job["runs_on"], *times, outcome]
+
+
+def _locks(locks: dict[str, Any] | None) -> Iterator[str]:
+    if locks is None:
+        return
+    yield from _table(_LOCK_COLUMNS, [_lock(lock) for lock in locks["listed"]])
+    if len(locks["listed"]) < locks["awaited"]:
+        shown = f"{len(locks['listed'])} of {locks['awaited']:,} locks with waiters"
+        yield f"These are {shown}. In all: {locks['held']:,} held, {locks['waiters']:,} waiters."
+
+
+def _lock(lock: dict[str, Any]) -> list[object]:
+    age, wait = lock["holder_age"], lock["longest_wait"]
+    return [
+        lock["name"],
+        lock["holder"],
+        "unknown" if age is None else f"{duration_text(age)} ago",
+        lock["waiters"],
+        lock["first_waiter"],
+        "unknown" if wait is None else duration_text(wait),
+    ]
+
+
 def _table(names: Sequence[str], rows: Sequence[Sequence[object]]) -> Iterator[str]:
     if not rows:
         return
-    cells = [names, *(["-" if cell is None else str(cell) for cell in row] for row in rows)]
-    widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
+    cells = [["-" if one is None else one_line(str(one)) for one in row] for row in (names, *rows)]
+    widths = [
+        max(len(cell) for cell in column if len(cell) <= _ALIGNED_LENGTH_MAX)
+        for column in zip(*cells, strict=True)
+    ]
     yield ""
     for row in cells:
         yield "  ".join(map(str.ljust, row, widths)).rstrip()

@@ -7,6 +7,7 @@ case and base units.
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import accumulate
 from typing import Final
@@ -20,6 +21,7 @@ from prometheus_client.metrics_core import (
 from prometheus_client.registry import Collector
 
 from rafthttp.node.running import RunningNode
+from rafthttp.node.summary import JobSummary, LockSummary, summarize
 from rafthttp.raft.core.reasons import RoleCause
 from rafthttp.raft.errors import Outcome, one_line
 from rafthttp.raft.runtime.metrics import BOUNDS, Histogram
@@ -33,6 +35,8 @@ _ELECTIONS: Final = {
 }
 # Half of Prometheus's timeout, so that the application's other metrics still arrive.
 _LOOP_SECONDS: Final = 5.0
+# Each name is a new series for Prometheus, so the short waits of a busy application get none.
+_NAMED_WAIT_SECONDS: Final = 1.0
 
 
 class NodeCollector(Collector):
@@ -47,7 +51,8 @@ class NodeCollector(Collector):
         if running is None or not running.loop.is_running():
             return []
         if _is_current(running.loop):
-            return [*_gauges(running), *_leader_gauges(running), *_counters(running)]
+            parts = _gauges, _leader_gauges, _counters, _jobs_and_locks
+            return [metric for part in parts for metric in part(running)]
 
         async def on_loop() -> list[Metric]:
             return self.collect()
@@ -121,10 +126,58 @@ def _counters(running: RunningNode) -> Iterator[Metric]:
     yield _histogram("fsm_apply_batch", "Applying one batch of entries.", metrics.fsm_apply_batch)
 
 
+def _jobs_and_locks(running: RunningNode) -> Iterator[Metric]:
+    if (coordination := running.coordination) is not None:
+        jobs, locks = summarize(coordination.cluster.state, coordination.jobs.status(), time.time())
+        yield from (one for one in (*_job_gauges(jobs), *_lock_gauges(locks)) if one.samples)
+
+
+def _job_gauges(jobs: JobSummary) -> Iterator[Metric]:
+    """Yield no text of an error: an application's own page of metrics may be open to all."""
+    for name, text, total in (
+        ("jobs", "Jobs that this node has declared.", jobs.total),
+        ("jobs_failing", "Jobs that have failed since their last success.", jobs.failing),
+        ("jobs_overdue", "Jobs that still run although their next run is due.", jobs.overdue),
+    ):
+        yield GaugeMetricFamily(f"raft_{name}", text, total)
+    labels = ["name", "schedule", "runs_on", "outcome"]  # the label `job` is Prometheus's own
+    info = GaugeMetricFamily("raft_job_info", "Where a job runs, and its outcome.", labels=labels)
+    for job in jobs.listed:
+        texts = job.name, job.schedule, job.runs_on, job.outcome
+        info.add_metric([_label(one or "") for one in texts], 1)
+    yield info
+    for name, text, field in (
+        ("failures", "Attempts in a row that failed or timed out.", "failures"),
+        ("overdue", "1 while a run goes on although the next is due.", "is_overdue"),
+        ("last_run_timestamp_seconds", "When the latest attempt began.", "last_run"),
+        ("next_run_timestamp_seconds", "When the next run or attempt is due.", "next_run"),
+    ):
+        values = {job.name: getattr(job, field) for job in jobs.listed}
+        known = {key: float(value) for key, value in values.items() if value is not None}
+        yield _gauge(f"job_{name}", text, "name", known)
+
+
+def _lock_gauges(locks: LockSummary) -> Iterator[Metric]:
+    waits = {lock.name: lock.longest_wait or 0.0 for lock in locks.listed}
+    for name, text, value in (
+        ("locks_held", "Locks that are held, without those of jobs.", locks.held),
+        ("lock_waiters", "Requests that wait for these locks.", locks.waiters),
+        ("lock_longest_wait_seconds", "The longest such wait.", max(waits.values(), default=0)),
+    ):
+        yield GaugeMetricFamily(f"raft_{name}", text, value)
+    long = {name: seconds for name, seconds in waits.items() if seconds >= _NAMED_WAIT_SECONDS}
+    yield _gauge("lock_wait_seconds", "How long the first waiter has waited.", "name", long)
+
+
+def _label(text: str) -> str:
+    """Escape control characters, and backslashes too, so that different texts stay different."""
+    return one_line(text.replace("\\", "\\\\"))
+
+
 def _gauge(name: str, text: str, label: str, values: Mapping[str, float]) -> Metric:
     family = GaugeMetricFamily(f"raft_{name}", text, labels=[label])
     for key, value in values.items():
-        family.add_metric([one_line(key)], value)
+        family.add_metric([_label(key)], value)
     return family
 
 

@@ -20,8 +20,9 @@ from rafthttp.http.layer import Layer
 from rafthttp.node.coordination import Coordination
 from rafthttp.node.health import ClusterHealth
 from rafthttp.node.lifetime import cancel
-from rafthttp.node.overview import Heard, Overview, make_overview
+from rafthttp.node.overview import Heard, Overview, make_overview, with_summaries
 from rafthttp.node.report import SAMPLE_SECONDS, Report, Reporter
+from rafthttp.node.summary import summarize
 from rafthttp.raft.errors import RaftHttpError, ShutdownError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime.leader_history import LeaderTerm
@@ -113,6 +114,9 @@ class Monitor:
                 is_watched = age < _CURRENT_SECONDS - _FIRST_WAIT_SECONDS
                 wait = _WAIT_SECONDS if is_watched else _FIRST_WAIT_SECONDS
                 overview = await self._make(wait, obstacle)
+                if coordination is not None:
+                    state, jobs = coordination.cluster.state, coordination.jobs.status()
+                    overview = with_summaries(overview, *summarize(state, jobs, overview.time))
                 self._last = time.monotonic(), overview
             return overview
 

@@ -10,10 +10,12 @@ from dataclasses import dataclass
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from rafthttp.node.health import ClusterHealth, ServerHealth
 from rafthttp.node.report import Report
 from rafthttp.node.settings import NO_ADDRESS
+from rafthttp.node.summary import JobSummary, LockSummary
 from rafthttp.raft.runtime.leader_history import LeaderTerm
 from rafthttp.raft.types import Configuration, ServerID
 
@@ -76,6 +78,9 @@ class Overview(Struct, frozen=True):
         detail: who leads and how many voters may fail, or what to do.
         failure_tolerance: how many more voters may fail.
         leaders: the last 100 leaders, the newest first.
+        jobs: from that server's copy of the state; None with an `FSM`.
+        locks: likewise.
+        stale_warning: why `jobs` and `locks` may be out of date, if they may.
     """
 
     asked: str
@@ -89,6 +94,9 @@ class Overview(Struct, frozen=True):
     failure_tolerance: int
     servers: list[ServerOverview]
     leaders: list[LeaderChange]
+    jobs: JobSummary | None = None
+    locks: LockSummary | None = None
+    stale_warning: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,6 +187,16 @@ def make_overview(
     return Overview(
         asked, unix_now, cluster_id, healthy, *words, leader, term, spare, servers, changes
     )
+
+
+def with_summaries(overview: Overview, jobs: JobSummary, locks: LockSummary) -> Overview:
+    """Add the jobs and locks of the server that was asked. Warn if its copy may be out of date."""
+    own = next((server for server in overview.servers if server.id == overview.asked), None)
+    warning = None
+    if own is None or not own.healthy:
+        why = "not a member" if own is None else own.reason
+        warning = f"Jobs and locks may be out of date on {overview.asked}: {why}"
+    return replace(overview, jobs=jobs, locks=locks, stale_warning=warning)
 
 
 def _leader(reports: Mapping[str, Report]) -> tuple[int, str | None]:

@@ -20,6 +20,14 @@ function fill(element, attributes = {}, ...children) {
 const html = (tag, ...rest) => fill(document.createElement(tag), ...rest);
 const svg = (tag, ...rest) => fill(document.createElementNS("http://www.w3.org/2000/svg", tag), ...rest);
 const small = (text) => text && html("small", {}, text);
+const lines = (text, remark) => [html("span", {}, text), small(remark)];
+const cell = (label, ...texts) => html("td", { "data-label": label }, ...lines(...texts));
+
+// Writes control characters and marks of direction as escapes, so that no text poses as another.
+function visible(text) {
+  const escape = (char) => ({ "\n": "\\n", "\t": "\\t" })[char] ?? `\\u{${char.codePointAt(0).toString(16)}}`;
+  return text?.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, escape);
+}
 
 // Changes only what differs, so that selected text stays selected and screen readers stay quiet.
 function update(old, fresh) {
@@ -40,6 +48,7 @@ function show(selector, ...children) {
 // -- numbers
 
 const count = (value) => (value == null ? NONE : value.toLocaleString("en"));
+const counted = (value, noun) => `${count(value)} ${noun}${value === 1 ? "" : "s"}`;
 const rounded = (value) => count(Number(value.toFixed(value < 10 ? 1 : 0)));
 
 function withUnit(value, units) {
@@ -110,8 +119,6 @@ function memberRow(server, leader) {
   const { id, report, answers } = server;
   const tone = toneOf(server);
   const role = id === leader ? "leader" : answers ? report.state : "unknown";
-  const lines = (text, remark) => [html("span", {}, text), small(remark)];
-  const cell = (label, ...texts) => html("td", { "data-label": label }, ...lines(...texts));
   const health = { good: "Healthy", bad: "Not healthy", unknown: "Not known" }[tone];
   const advice = server.may_stop ? "safe to restart" : "needed for the quorum";
   const snapshot = report?.snapshot_index ? `snapshot ${count(report.snapshot_index)}` : "no snapshot";
@@ -132,6 +139,53 @@ function memberRow(server, leader) {
     cell("Free disk", size(report?.disk_free_bytes), answers && report.store_logs && `flush ${duration(report.store_logs.median)}`),
     cell("Version", report?.version ?? NONE),
   );
+}
+
+function jobRow(job, now) {
+  const { outcome, failures, is_overdue, last_run, next_run } = job;
+  const tone = failures ? "bad" : is_overdue || outcome === "interrupted" ? "warning" : outcome ? "good" : "unknown";
+  const words = [outcome ?? "no known run", is_overdue && "overdue", failures && `${counted(failures, "failure")} in a row`];
+  const relative = (moment) => (moment > now ? `in ${duration(moment - now)}` : `${duration(now - moment)} ago`);
+  const time = (label, moment) => (moment == null ? cell(label, NONE) : cell(label, relative(moment), utc(moment)));
+  return html(
+    "tr",
+    { class: tone },
+    html("th", { scope: "row" }, ...lines(visible(job.name), visible(job.schedule))),
+    html("td", { class: "health" }, ...lines(words.filter(Boolean).join(", "), visible(job.error))),
+    cell("Runs on", visible(job.runs_on) ?? NONE, !job.runs_on && job.last_on && `last on ${visible(job.last_on)}`),
+    time("Last run", last_run),
+    time("Next run", next_run),
+  );
+}
+
+function lockRow({ name, holder, holder_age, waiters, first_waiter, longest_wait }) {
+  return html(
+    "tr",
+    {},
+    html("th", { scope: "row" }, ...lines(visible(name))),
+    cell("Holder", visible(holder), holder_age != null && `asked ${duration(holder_age)} ago`),
+    cell("First waiter", visible(first_waiter)),
+    cell("Waiters", count(waiters)),
+    cell("Longest wait", longest_wait == null ? "not known" : duration(longest_wait)),
+  );
+}
+
+// Shows the rows of a card with its totals, or hides the card if it has no rows.
+function showCard(selector, rows, total, ...totals) {
+  find(selector).hidden = !rows.length;
+  show(`${selector} h2 small`, totals.join(", "), rows.length < total && `. The first ${rows.length} are shown`);
+  show(`${selector} tbody`, ...rows);
+}
+
+function showJobsAndLocks({ jobs, locks, stale_warning, time }) {
+  const { total, failing, overdue } = jobs ?? {};
+  const { held, awaited, waiters } = locks ?? {};
+  const jobRows = jobs?.listed.map((job) => jobRow(job, time)) ?? [];
+  const lockRows = locks?.listed.map(lockRow) ?? [];
+  showCard("#jobs", jobRows, total, `${count(total)} declared`, `${count(failing)} failing`, `${count(overdue)} overdue`);
+  showCard("#locks", lockRows, awaited, `${count(held)} held`, `${counted(waiters, "waiter")} for ${counted(awaited, "lock")}`);
+  find("#stale").hidden = !(stale_warning && jobRows.length + lockRows.length);
+  show("#stale", stale_warning);
 }
 
 function showTimeline({ servers, leaders, time }) {
@@ -170,6 +224,7 @@ function showAll(overview) {
   showCluster(overview);
   showLoad(overview);
   show("#members", ...overview.servers.map((server) => memberRow(server, leader)));
+  showJobsAndLocks(overview);
   showTimeline(overview);
   show("#leaders", ...overview.leaders.map((change) => leaderRow(change, overview.time)));
 }

@@ -30,11 +30,10 @@ from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime import applier, threads
 from rafthttp.raft.runtime.worker import Worker
 from rafthttp.raft.transport.socket_stream import TransportStream
-from rafthttp.state.lock_keeper import LockBlock
 
 # The product keeps these objects in sets and closes them in hash order. By default a hash depends
 # on the memory address, which differs from run to run.
-_KEPT_IN_SETS: Final = (ChangeRequest, ClientConnection, LockBlock, TransportStream, Worker)
+_KEPT_IN_SETS: Final = (ChangeRequest, ClientConnection, TransportStream, Worker)
 _SLICE_SECONDS: Final = 0.0005
 _BATCH_ENTRIES: Final = 16
 # 2023-11-14, in nanoseconds.

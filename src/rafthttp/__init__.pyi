@@ -36,7 +36,7 @@ from rafthttp.raft.types import ServerID as ServerID
 from rafthttp.raft.types import State as State
 from rafthttp.raft.types import Suffrage as Suffrage
 from rafthttp.state.changes import Change as Change
-from rafthttp.state.lock_keeper import Lock as Lock
+from rafthttp.state.lock import Lock as Lock
 from rafthttp.state.machine import StateMachine as StateMachine
 from rafthttp.state.machine import command as command
 from rafthttp.state.machine import query as query

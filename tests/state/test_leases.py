@@ -17,7 +17,7 @@ import pytest
 
 from rafthttp.raft.types import Log, LogType
 from rafthttp.state import leases
-from rafthttp.state.leases import Lease, Leases
+from rafthttp.state.leases import Lease, Leases, Silences
 from rafthttp.state.locks import Locks
 from rafthttp.state.machine import command
 
@@ -57,10 +57,12 @@ class World:
         faults: Faults,
         locks: type[Locks] = Locks,
         leases: type[Leases] = Leases,
+        silences: type[Silences] = Silences,
     ) -> None:
         self.random = random.Random(seed)
         self.faults = faults
-        self.locks, self.leases = locks, leases
+        self.locks, self.leases, self.silences = locks, leases, silences
+        self.leader = 0
         self.now = 0.0
         self.outage_until = 0.0
         self.messages: list[Message] = []
@@ -99,6 +101,7 @@ class World:
             self.now += STEP
             if self.happens(self.faults.outage):
                 self.outage_until = self.now + self.random.uniform(0.2, 3) * TTL
+                self.leader = self.random.randrange(len(self.processes))
                 for message in self.messages:  # it is sent again when there is a leader
                     message.arrives = self.outage_until + self.random.uniform(0, 0.1) * TTL
             arrived = [message for message in self.messages if message.arrives <= self.now]
@@ -151,9 +154,10 @@ class Process:
         self.world = world
         self.copy = world.locks()
         self.applied = 0
-        self.leases = world.leases(self.copy)
+        self.leases = world.leases()
         self.clock_offset = world.random.choice((0.0, YEAR, 5 * YEAR))
         self.clock_rate = world.random.choice((0.95, 1.0, 1.05))
+        self.silences = world.silences(self.copy, self.clock)
         self.paused_until = self.cut_until = 0.0
         self.answers: list[Callable[[], None]] = []
         self.pending: dict[str, float] = {}
@@ -195,12 +199,14 @@ class Process:
                 self.applied += 1
                 apply(self.copy, self.applied, name, arguments)
         now = self.clock()
-        if self.lease is not None:
-            self.leases.look_up(self.lease)
-        for abandoned in self.leases.find_abandoned(now):
+        if self.lease is not None and self.copy.is_held("x", self.lease.fence):
+            self.lease.is_first = True
+        has_leader = self.world.now >= self.world.outage_until
+        leads = has_leader and self is self.world.processes[self.world.leader]
+        for abandoned in self.silences.find_abandoned(has_leader=has_leader, leads=leads):
             self.call("expire", *abandoned, then=ignore)
-        if fences := self.leases.due(now):
-            self.call("renew", fences, then=partial(self.leases.confirm, fences))
+        if due := self.leases.due(now):
+            self.call("renew", [one.fence for one in due], then=partial(self.renewed, due))
         self.use_lock(now)
 
     def use_lock(self, now: float) -> None:
@@ -209,17 +215,23 @@ class Process:
             if now >= self.rest_until:
                 self.request = self.request or f"{self.world.random.random()}"
                 self.call("acquire", "x", "n1", self.request, TTL, then=self.acquired)
-        elif self.work_until is None and not lease.is_removed:
+        elif self.work_until is None:
             if lease.is_held(now):
                 self.work_until = now + self.world.random.uniform(0, 5) * TTL
-        elif self.work_until is None or now >= self.work_until or not lease.is_held(now):
+            elif lease.is_removed or now >= lease.valid_until:  # it asks again
+                self.leases.drop(lease)
+                self.lease = None
+        elif now >= self.work_until or not lease.is_held(now):
             self.leases.drop(lease)
             self.call("release", "x", self.request, then=ignore)
             self.rest_until = now + self.world.random.uniform(0, 1) * TTL
             self.lease, self.work_until, self.request = None, None, ""
 
     def acquired(self, answer: tuple[int, bool], sent: float) -> None:
-        self.lease = self.leases.add("x", TTL, sent, answer)
+        self.lease = self.leases.add("x", self.request, TTL, sent, answer)
+
+    def renewed(self, asked: list[Lease], kept: list[int], sent: float) -> None:
+        self.leases.confirm(asked, kept, sent, self.clock())
 
 
 def find_failure(seeds: Iterable[int], faults: Faults, **rules: Any) -> str | None:
@@ -257,19 +269,13 @@ class AnyRenewal(Locks):
 
 
 class FromAnswer(Leases):
-    now = 0.0
-
-    def find_abandoned(self, now: float) -> list[leases.Abandoned]:
-        self.now = now
-        return super().find_abandoned(now)
-
-    def confirm(self, asked: list[int], kept: list[int], sent: float) -> None:
-        super().confirm(asked, kept, self.now)
+    def confirm(self, asked, kept, sent, now):
+        super().confirm(asked, kept, now, now)
 
 
-class WithoutHearing(Leases):
-    def _heard(self, now: float) -> float:
-        return now
+class WithoutLeader(Silences):
+    def find_abandoned(self, *, has_leader, leads):
+        return super().find_abandoned(has_leader=True, leads=True)
 
 
 PLANTED: dict[str, tuple[int, Faults, dict[str, Any]]] = {
@@ -278,7 +284,7 @@ PLANTED: dict[str, tuple[int, Faults, dict[str, Any]]] = {
     "silence counts while there is no leader": (
         0,
         replace(CALM, outage=0.2),
-        {"leases": WithoutHearing},
+        {"silences": WithoutLeader},
     ),
 }
 """With a seed that finds the bug soon: about one in forty does."""

@@ -91,7 +91,7 @@ async def test_the_block_is_cancelled_when_its_node_is_cut_off(tmp_path: Path) -
         assert not holder.cancelling()
         running = node._runner.check_running().coordination
         assert running is not None
-        running.locks._timeout = 0.1
+        running.locks._sender.timeout = 0.1
         with pytest.raises(RaftError, match="the lock x was not taken: ") as refused:
             await node.lock("x").__aenter__()
         assert refused.value.outcome is Outcome.DEFINITE

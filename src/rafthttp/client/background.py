@@ -12,9 +12,12 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any, TypeVar
 
+from rafthttp.client.remote_claims import RemoteClaims
 from rafthttp.client.sender import Sender
 from rafthttp.client.settings import Settings
 from rafthttp.raft.errors import Outcome, ShutdownError
+from rafthttp.state.hold import works_under_lock
+from rafthttp.state.lock_keeper import LockKeeper
 
 _T = TypeVar("_T")
 
@@ -28,6 +31,9 @@ class Background:
 
     def __init__(self, settings: Settings) -> None:
         self._sender = Sender(settings)
+        self._claims = RemoteClaims(self._sender)
+        self.locks = LockKeeper(self._claims, self._sender.tasks.owner, settings.timeout)
+        """Only coroutines of `submit` may use it."""
         self._pid = os.getpid()
         self._mutex = threading.Lock()
         self._running: tuple[asyncio.AbstractEventLoop, threading.Thread] | None = None
@@ -68,7 +74,10 @@ class Background:
                     self._running[0].call_soon_threadsafe(self._stop.set)
 
     def close(self) -> None:
-        """End all calls and connections, and wait for the thread."""
+        """End all calls and connections, after the threads of `Lock.to_thread` have returned."""
+        if self._running is not None and not works_under_lock():
+            with suppress(ShutdownError):
+                self.submit(lambda _: self.locks.wait_for_threads()).result()
         with self._mutex:
             self.stop()
         if self._running is not None:
@@ -89,8 +98,11 @@ class Background:
 
     async def _serve(self) -> None:
         self._sender.start()
+        self._claims.start()
+        self.locks.start(self._sender.tasks)
         await asyncio.sleep(0)  # tasks that have not begun would not clean up
         await self._stop.wait()
+        self.locks.abandon()
         others = asyncio.all_tasks() - {asyncio.current_task()}
         for task in others:
             task.cancel()

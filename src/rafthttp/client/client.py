@@ -16,14 +16,16 @@ from pathlib import Path
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
 from rafthttp.client.background import Background
-from rafthttp.client.claim import Claim
 from rafthttp.client.invocation import Invocation
 from rafthttp.client.settings import Settings
 from rafthttp.http.access import HeadersFactory
 from rafthttp.http.tls_files import TLSFiles
 from rafthttp.http.validation import parse_path
+from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import ConfigError, ShutdownError
-from rafthttp.state.lock_keeper import Lock
+from rafthttp.state.hold import Hold
+from rafthttp.state.lock import Lock
+from rafthttp.state.lock_keeper import LockKeeper
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -38,8 +40,9 @@ class _BaseClient:
         tls: TLSFiles | None = None,
         path: str = "/raft",
         headers: HeadersFactory | None = None,
-        timeout: float = 10.0,
+        timeout: Duration = 10.0,
     ) -> None:
+        timeout = seconds_of(timeout, "timeout")
         if not timeout > 0:
             raise ConfigError(f"timeout is {timeout}; it must be above 0")
         self._settings = Settings(members, key_file, tls, parse_path(path), headers, timeout)
@@ -59,6 +62,12 @@ class _BaseClient:
         if call.is_query or call.request_id is not None:
             return self._background().submit(lambda sender: sender.send(call, sender.timeout))
         return self._background().submit(lambda sender: sender.send_in_session(call))
+
+    def _hold(self, name: str, ttl: Duration, timeout: Duration | None) -> tuple[Hold, Background]:
+        hold, background = Hold(name, ttl, timeout), self._background()
+        hold.client = self
+        hold.enter()
+        return hold, background
 
     def _close(self) -> None:
         if background := self._backgrounds.pop(os.getpid(), None):
@@ -124,7 +133,7 @@ class Client(_BaseClient):
 
     @contextmanager
     def lock(
-        self, name: str, *, ttl: float = 10.0, timeout: float | None = None
+        self, name: str, *, ttl: Duration = 10.0, timeout: Duration | None = None
     ) -> Generator[Lock]:
         """Run a block of code while no other client or member holds the same lock.
 
@@ -137,17 +146,22 @@ class Client(_BaseClient):
         Raises:
             TimedOutError: the lock was not free in time, or the cluster did not answer.
             LockLostError: at the end of the block, if the lock was lost while it ran.
+            RuntimeError: this thread holds the lock, and would wait for itself for ever.
         """
-        claim, background = Claim(name, ttl, timeout), self._background()
+        hold, background = self._hold(name, ttl, timeout)
         try:
-            yield _result(background.submit(claim.take))
-            claim.check()
+            _result(background.submit(lambda _: background.locks.take(hold)))
+            yield Lock._of(hold)
+            _check(hold)
         finally:
-            with suppress(ShutdownError):
-                background.submit(claim.release).result()
+            if hold.leave():
+                with suppress(ShutdownError):
+                    background.submit(lambda _: _release(background.locks, hold)).result()
 
     def close(self) -> None:
         """Close the connections. Calls under way fail, and locks that are held are lost.
+
+        It first waits for the threads of `Lock.to_thread`.
 
         A program that ends need not call this. A later call connects again.
         """
@@ -186,7 +200,7 @@ class AsyncClient(_BaseClient):
 
     @asynccontextmanager
     async def lock(
-        self, name: str, *, ttl: float = 10.0, timeout: float | None = None
+        self, name: str, *, ttl: Duration = 10.0, timeout: Duration | None = None
     ) -> AsyncGenerator[Lock]:
         """Run a block of code under a lock, and cancel it if the lock is lost; see `Node.lock`."""
         loop = asyncio.get_running_loop()
@@ -201,22 +215,25 @@ class AsyncClient(_BaseClient):
             with suppress(RuntimeError):  # the application's event loop has ended
                 loop.call_soon_threadsafe(cancel_block)
 
-        claim, background = Claim(name, ttl, timeout, on_lost), self._background()
+        hold, background = self._hold(name, ttl, timeout)
+        hold.on_lost = on_lost
         try:
-            lock = await asyncio.wrap_future(background.submit(claim.take))
-            claim.check()
+            await asyncio.wrap_future(background.submit(lambda _: background.locks.take(hold)))
+            _check(hold)
             is_running = True
             try:
                 async with block:
-                    yield lock
+                    yield Lock._of(hold)
             except TimeoutError:
                 if not block.expired():
                     raise
-            claim.check()
+            _check(hold)
         finally:
             is_running = False
-            with suppress(ShutdownError):
-                await asyncio.shield(asyncio.wrap_future(background.submit(claim.release)))
+            if hold.leave():
+                with suppress(ShutdownError):
+                    release = background.submit(lambda _: _release(background.locks, hold))
+                    await asyncio.shield(asyncio.wrap_future(release))
 
     async def close(self) -> None:
         """Close the connections; see `Client.close`."""
@@ -227,6 +244,17 @@ class AsyncClient(_BaseClient):
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
+
+
+def _check(hold: Hold) -> None:
+    if hold.is_lost() or hold.is_cancelled:
+        raise hold.lost_error() from None
+
+
+async def _release(keeper: LockKeeper, hold: Hold) -> None:
+    """Release a lock, and wait for that unless the cluster is silent: the program may end next."""
+    if (released := keeper.give_back(hold)) is not None:
+        await asyncio.wait({released}, timeout=min(hold.ttl, keeper.timeout) / 2)
 
 
 def _result(future: Future[R]) -> R:

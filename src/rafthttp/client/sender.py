@@ -22,7 +22,7 @@ from rafthttp.http.handshake import printable
 from rafthttp.http.identity import Identity
 from rafthttp.http.messages import OUTCOME_HEADER
 from rafthttp.http.secret_files import follow, read_lines
-from rafthttp.node.client_messages import CALL, SECONDS_MAX, Acquire, ClientRequest, Open
+from rafthttp.node.client_messages import CALL, SECONDS_MAX, Acquire, ClientRequest, Open, Wait
 from rafthttp.node.forward_messages import ANSWER_SIZE_BYTES_MAX, ForwardFormatError, decode_answers
 from rafthttp.raft.errors import (
     EntryTooLargeError,
@@ -57,7 +57,7 @@ _FINAL: Final = (EntryTooLargeError, OverloadedError, RequestReusedError, Sessio
 """Errors that another member would report, too."""
 
 
-class _UnknownRequestError(ForwardError):
+class UnknownRequestError(ForwardError):
     """A member cannot read a request, perhaps because it runs an earlier release."""
 
 
@@ -66,7 +66,6 @@ class Sender:
 
     Attributes:
         timeout: seconds for one call.
-        waiting: how many requests wait at a member for a lock.
         tasks: owns the background tasks of the client.
 
     Raises:
@@ -75,7 +74,6 @@ class Sender:
 
     def __init__(self, settings: Settings) -> None:
         self.timeout = settings.timeout
-        self.waiting = 0
         self._addresses, self._tls = settings.find_members()
         self._key_file = settings.find_key_file()
         self._lines = read_lines(self._key_file.path)
@@ -136,6 +134,8 @@ class Sender:
         request: ClientRequest | Invocation,
         seconds: float,
         attempt_seconds_max: float = _ATTEMPT_SECONDS,
+        *,
+        may_be_unknown: bool = False,
     ) -> Any:
         """Return the first answer of a member.
 
@@ -143,8 +143,10 @@ class Sender:
             request: what to send.
             seconds: for all attempts together.
             attempt_seconds_max: for the first attempt at each member.
+            may_be_unknown: whether the caller has a way for members that do not know the request.
 
         Raises:
+            UnknownRequestError: only with `may_be_unknown`.
             RaftError: the outcome is unknown if any attempt may have applied a command.
             CommandError: the command was applied, but its answer cannot be sent.
         """
@@ -163,7 +165,9 @@ class Sender:
             except RaftError as error:
                 if is_command and error.outcome is Outcome.UNKNOWN:
                     outcome = Outcome.UNKNOWN
-                if isinstance(error, _FINAL):
+                if isinstance(error, _FINAL) or (
+                    may_be_unknown and isinstance(error, UnknownRequestError)
+                ):
                     _raise_final(error, outcome)
                 if isinstance(error, VersionError):  # another member may run a newer release
                     refusal = error
@@ -198,7 +202,7 @@ class Sender:
 
         try:
             answer = await self._request(address, request.request(is_described=False), seconds)
-        except _UnknownRequestError:
+        except UnknownRequestError:
             return await self._request(address, request.old_request(), left())
         if answer is None:
             answer = await self._request(address, request.request(is_described=True), left())
@@ -211,7 +215,7 @@ class Sender:
                 "PUT",
                 f"op={CALL}",
                 msgspec.msgpack.encode((_MEMBER_SHARE * seconds, request)),
-                seconds + (request.wait if isinstance(request, Acquire) else 0),
+                seconds + (request.wait if isinstance(request, Acquire | Wait) else 0),
                 response_size_bytes_max=ANSWER_SIZE_BYTES_MAX + 16,  # and the arrays around it
             )
         except PeerUnreachableError as error:
@@ -228,7 +232,7 @@ class Sender:
             if response.status == 413:
                 raise EntryTooLargeError(text)
             if response.status == 400:
-                raise _UnknownRequestError(text, outcome=Outcome.DEFINITE)
+                raise UnknownRequestError(text, outcome=Outcome.DEFINITE)
             is_refused = response.status in (401, 403) or OUTCOME_HEADER in response.headers
             raise ForwardError(text, outcome=Outcome.DEFINITE if is_refused else Outcome.UNKNOWN)
         try:

@@ -6,28 +6,22 @@ the application, or to take, renew or release a lock.
 
 from __future__ import annotations
 
-import asyncio
-from contextlib import suppress
 from typing import Any, Final, Protocol
 
 import msgspec
 
 from rafthttp.http.handler import ForwardHandler, ForwardRequest, ForwardResponse
 from rafthttp.node import client_messages as messages
+from rafthttp.node.client_locks import ClientLocks
 from rafthttp.node.forward_messages import encode_answers
 from rafthttp.raft.errors import CommandError, ConfigError, RaftError, VersionError, describe_error
 from rafthttp.state.callers import Caller, answer_in_format_1, caller_id
 from rafthttp.state.calls import Calls
-from rafthttp.state.cluster import ClusterState
 from rafthttp.state.cluster_client import ClusterClient
 from rafthttp.state.methods import Method
 from rafthttp.state.sessions.client import ClientSession
 from rafthttp.state.sessions.envelope import Hashed, Payload
 from rafthttp.state.typed_fsm import TypedFSM
-
-_WAITING_MAX: Final = 512
-"""With more requests than this, no further one waits for a lock: renewals must find room. It is
-half of what a `Handler` accepts from clients."""
 
 _CALLERS_MAX: Final = 256
 """Descriptions of clients' classes that a member keeps. A client sends its own again if needed."""
@@ -54,9 +48,8 @@ class ClientEndpoint:
         self._node = node
         self._fsm = fsm
         self._calls = calls
-        self._cluster = ClusterClient(fsm, calls)
+        self._locks = ClientLocks(ClusterClient(fsm, calls))
         self._answer_other = answer_other
-        self._requests = 0
         self._callers: dict[bytes, Caller] = {}
 
     async def __call__(self, request: ForwardRequest) -> ForwardResponse:
@@ -67,15 +60,12 @@ class ClientEndpoint:
             seconds, asked = messages.decode_request(request.body)
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
             return ForwardResponse(400, f"the request cannot be read: {error}".encode())
-        self._requests += 1
         try:
             answer = await self._answer(asked, seconds, request.client or "a client")
         except (RaftError, CommandError) as error:
             answer = error
         except ConfigError as error:  # the request id is malformed
             return ForwardResponse(400, str(error).encode())
-        finally:
-            self._requests -= 1
         return ForwardResponse(200, encode_answers([answer]))
 
     async def _answer(self, asked: messages.ClientRequest, seconds: float, client: str) -> object:
@@ -86,15 +76,8 @@ class ClientEndpoint:
                 return await self._invoke(asked, seconds)
             case messages.Call():
                 return await self._call(asked, seconds)
-            case messages.Acquire():
-                return await self._acquire(asked, seconds, client)
-            case messages.Renew(fence):
-                return bool(await self._cluster.call_within(seconds, ClusterState.renew, [fence]))
-            case messages.Release(name, request):
-                call = self._cluster.call_within
-                with suppress(VersionError):  # until all members know the command
-                    return await call(seconds, ClusterState.withdraw, name, request)
-                return await call(seconds, ClusterState.release, name, request)
+            case _:
+                return await self._locks.answer(asked, seconds, client)
 
     def _method(self, call: messages.Call | messages.Invoke) -> Method:
         machine = self._fsm.application
@@ -164,22 +147,6 @@ class ClientEndpoint:
             return self._fsm.answer_query(method, entry)
         answer: bytes = await self._calls.replicate(entry, seconds, call.request_id, payload)
         return answer
-
-    async def _acquire(
-        self, asked: messages.Acquire, seconds: float, client: str
-    ) -> tuple[int, str | None]:
-        cluster, name = self._cluster, asked.name
-        fence, is_held = await cluster.call_within(
-            seconds, ClusterState.acquire, name, client, asked.request, asked.ttl
-        )
-        if not is_held and self._requests <= _WAITING_MAX:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(asked.wait):
-                    is_held = await cluster.wait_until(lambda state: state.is_held(name, fence))
-        if is_held:
-            return fence, None
-        queue = cluster.state.queues.get(name)  # this copy may be behind
-        return fence, cluster.state.claims[queue[0]].owner if queue else "another process"
 
 
 def _other_release(text: str) -> VersionError:

@@ -11,7 +11,13 @@ from typing import Annotated, Final, TypeAlias
 
 from msgspec import Meta, Raw, Struct, msgpack
 
-from rafthttp.state.lock_keeper import TTL_SECONDS_MIN
+from rafthttp.state.claims import (
+    CHANGES_MAX,
+    CLAIMS_MAX,
+    FENCES_MAX,
+    NAME_LENGTH_MAX,
+    TTL_SECONDS_MIN,
+)
 from rafthttp.state.sessions.envelope import SessionRequest
 
 CALL: Final = "call"
@@ -77,8 +83,8 @@ class Acquire(_Request, frozen=True):
     The answer is the fence, and the owner of the lock if that is still another process.
     """
 
-    name: str
-    request: str
+    name: Annotated[str, Meta(max_length=NAME_LENGTH_MAX)]
+    request: Annotated[str, Meta(max_length=64)]
     ttl: Annotated[float, Meta(ge=TTL_SECONDS_MIN)]
     wait: Annotated[float, Meta(ge=0, le=WAIT_SECONDS_MAX)]
 
@@ -96,7 +102,45 @@ class Release(_Request, frozen=True):
     request: Annotated[str, Meta(max_length=64)]  # the state keeps it
 
 
-ClientRequest: TypeAlias = Open | Call | Invoke | Acquire | Renew | Release
+# A member of an earlier release answers 400 to the requests below, and gets those above.
+
+
+class Change(_Request, frozen=True):
+    """Carry out several requests in their order, without waiting for a lock.
+
+    The answer has one item for each: its own answer, or a text if the cluster is overloaded.
+    """
+
+    changes: Annotated[list[Acquire | Release], Meta(max_length=CHANGES_MAX)]
+
+
+class RenewAll(_Request, frozen=True):
+    """Renew claims. The answer has the fences of those that still exist."""
+
+    fences: Annotated[list[int], Meta(max_length=FENCES_MAX)]
+
+
+class Wait(_Request, frozen=True):
+    """Wait at most `wait` seconds until one of these claims holds its lock, or is removed.
+
+    It writes nothing to the log. The answer has the fences of the holders, those of the removed
+    claims, and the seconds for which the client should not ask again.
+    """
+
+    fences: Annotated[list[int], Meta(max_length=CLAIMS_MAX)]
+    wait: Annotated[float, Meta(ge=0, le=WAIT_SECONDS_MAX)]
+
+
+class Look(_Request, frozen=True):
+    """Call `Claims.queue`. The answer is its result."""
+
+    name: str
+    fence: int
+    is_current: bool
+
+
+LockRequest: TypeAlias = Acquire | Renew | Release | Change | RenewAll | Wait | Look
+ClientRequest: TypeAlias = Open | Call | Invoke | LockRequest
 
 decode_request: Final = msgpack.Decoder(
     tuple[Annotated[float, Meta(gt=0, le=SECONDS_MAX)], ClientRequest]

@@ -9,6 +9,7 @@ from rafthttp.state.abandoned_claims import remove_abandoned_claims
 from rafthttp.state.cluster_client import ClusterClient
 from rafthttp.state.jobs import Jobs
 from rafthttp.state.lock_keeper import LockKeeper
+from rafthttp.state.member_claims import MemberClaims
 
 
 class Coordination:
@@ -30,17 +31,29 @@ class Coordination:
         self._raft = raft
         self.cluster = cluster
         self.jobs = jobs
-        self.locks = LockKeeper(cluster, raft.id, timeout)
+        self.locks = LockKeeper(MemberClaims(cluster, raft.id), raft.id, timeout)
 
     def start(self, tasks: Supervisor) -> None:
         """Start the background tasks, which `tasks` must end before the server is shut down."""
         self.jobs.attach(tasks, self._raft.id)
-        tasks.keep("renews locks", self.locks.run)
+        self.locks.start(tasks)
+        self.cluster.state.turns.on_hand_over = self._announce
         tasks.keep(
             "removes abandoned claims",
-            lambda: remove_abandoned_claims(self.cluster, lambda: self._raft.state is State.LEADER),
+            lambda: remove_abandoned_claims(self.cluster, self._has_leader, self._leads),
         )
 
     async def close(self, seconds: float) -> None:
         """Cancel the code that runs under locks, and give the locks back within these seconds."""
         await self.locks.close(seconds)
+
+    def _has_leader(self) -> bool:
+        return self._raft.leader_with_id() is not None
+
+    def _leads(self) -> bool:
+        return self._raft.state is State.LEADER
+
+    def _announce(self) -> None:
+        """Let the followers apply a hand-over now. The next holder may wait on any of them."""
+        if self._leads():
+            self._raft.flush_commit()

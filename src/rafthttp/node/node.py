@@ -33,6 +33,7 @@ from rafthttp.node.running import HAND_OVER_SECONDS
 from rafthttp.node.settings import Settings
 from rafthttp.node.stores import own_stores
 from rafthttp.raft.config import Config
+from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import ConfigError, RaftError, ShutdownError
 from rafthttp.raft.fsm import FSM
 from rafthttp.raft.raft import Raft
@@ -42,8 +43,10 @@ from rafthttp.raft.transport.protocols import ServerAddressProvider
 from rafthttp.raft.types import Index, Leader, ServerAddress, ServerID
 from rafthttp.state.calls import Calls
 from rafthttp.state.changes import Change
+from rafthttp.state.hold import Hold
 from rafthttp.state.jobs import Jobs
-from rafthttp.state.lock_keeper import Lock, LockBlock
+from rafthttp.state.lock import Lock
+from rafthttp.state.lock_block import LockBlock
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.sessions.client import ClientSession
 from rafthttp.state.sessions.envelope import Payload, SessionRequest
@@ -140,9 +143,11 @@ class Node(Generic[M]):
         carrier: str = "auto",
         config: Config | None = None,
         autopilot: AutopilotConfig | None = None,
-        timeout: float = 10.0,
-        call_timeout: float | None = None,
+        timeout: Duration = 10.0,
+        call_timeout: Duration | None = None,
     ) -> None:
+        timeout = seconds_of(timeout, "timeout")
+        call_timeout = _seconds(call_timeout, "call_timeout")
         self._call_timeout = timeout if call_timeout is None else call_timeout
         if not self._call_timeout > 0:
             raise ConfigError(f"a timeout is {self._call_timeout}; it must be above 0")
@@ -202,7 +207,7 @@ class Node(Generic[M]):
         """
         await self._runner.lifetime.start()
 
-    async def stop(self, *, hand_over: float = HAND_OVER_SECONDS) -> None:
+    async def stop(self, *, hand_over: Duration = HAND_OVER_SECONDS) -> None:
         """Stop serving and close everything. Idempotent.
 
         If this is cancelled, the node stops all the same, and the next call waits for that.
@@ -214,7 +219,7 @@ class Node(Generic[M]):
         """
         if self._runner.running is not None:
             self._runner.check_running()
-        await self._runner.lifetime.stop(hand_over)
+        await self._runner.lifetime.stop(seconds_of(hand_over, "hand_over"))
 
     async def __aenter__(self) -> Self:
         await self.start()
@@ -315,7 +320,7 @@ class Node(Generic[M]):
         return self.state
 
     def lock(
-        self, name: str, *, ttl: float = 10.0, timeout: float | None = None
+        self, name: str, *, ttl: Duration = 10.0, timeout: Duration | None = None
     ) -> AbstractAsyncContextManager[Lock]:
         """Run a block of code while no other process of the cluster holds the same lock.
 
@@ -323,14 +328,14 @@ class Node(Generic[M]):
                 await write_invoice(7, fence=lock.fence)
 
         The lock is renewed as long as the block runs. The locks of one name are given in the order
-        of the requests, and a task that asks again for a lock it holds waits for itself.
+        of the requests. Run code that blocks with `Lock.to_thread`.
 
         If the lock cannot be renewed for 0.9 `ttl`, the block is cancelled, and raises
         `LockLostError`. Only a process that was paused may go on for a moment without the lock;
         `lock.fence` guards against that.
 
         Args:
-            name: of the lock.
+            name: of the lock; any text of at most 1,024 characters.
             ttl: seconds after which others may take the lock if this process is silent. It is the
                 same for all who use this lock.
             timeout: seconds to wait while others hold the lock; 0 to take it only if it is free. By
@@ -340,19 +345,21 @@ class Node(Generic[M]):
             TimedOutError: the lock was not free in time.
             RaftError: no leader could be reached within the node's own timeout.
             LockLostError: see above.
-            ConfigError: `ttl` or `timeout` is too small.
-            TypeError: the node has no `StateMachine`.
+            OverloadedError: the cluster has 100,000 holders and waiters of locks.
+            RuntimeError: this task holds the lock, and would wait for itself for ever.
+            ConfigError: the name is too long, or `ttl` or `timeout` is too small.
+            TypeError: the name is no text, or the node has no `StateMachine`.
         """
         coordination = self._runner.check_running().coordination
         if coordination is None:
             raise TypeError("locks need a StateMachine; an FSM has no place for them in its log")
-        return LockBlock(coordination.locks, name, ttl, timeout)
+        return LockBlock(coordination.locks, Hold(name, ttl, timeout))
 
     async def apply(
         self,
         data: bytes,
         *,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         request_id: str | bytes | SessionRequest | None = None,
         request_payload: bytes | None = None,
     ) -> Any:
@@ -381,6 +388,8 @@ class Node(Generic[M]):
                 exception is raised.
             TypeError: the node has a `StateMachine`, and the bytes are no call of it.
         """
+        if timeout is not None:
+            timeout = seconds_of(timeout, "timeout")
         try:
             requests = self._runner.check_running().requests
             if self._typed is not None:
@@ -393,25 +402,25 @@ class Node(Generic[M]):
             raise
 
     @refusable
-    async def open_session(self, *, timeout: float | None = None) -> ClientSession:
+    async def open_session(self, *, timeout: Duration | None = None) -> ClientSession:
         """Open a session for a client of the application that numbers its requests itself.
 
         Raises:
             RaftError: always definite; no session was opened.
             ConfigError: the state machine is no `SessionFSM`.
         """
-        return await self._runner.check_running().requests.open_session(timeout)
+        return await self._runner.check_running().requests.open_session(_seconds(timeout))
 
     @refusable
-    async def read_index(self, *, timeout: float | None = None) -> Index:
+    async def read_index(self, *, timeout: Duration | None = None) -> Index:
         """Wait until local reads are linearizable, and return the log index they include.
 
         Raises:
             RaftError: always definite, as a read changes nothing.
         """
-        return await self._runner.check_running().requests.read_index(timeout)
+        return await self._runner.check_running().requests.read_index(_seconds(timeout))
 
-    async def linearizable(self, *, timeout: float | None = None) -> None:
+    async def linearizable(self, *, timeout: Duration | None = None) -> None:
         """Wait until local reads are linearizable. Read the state machine after this returns.
 
         Raises:
@@ -420,7 +429,7 @@ class Node(Generic[M]):
         await self.read_index(timeout=timeout)
 
     def changes(
-        self, after: int | None = None, *, progress: float | None = None
+        self, after: int | None = None, *, progress: Duration | None = None
     ) -> AsyncGenerator[Change]:
         """Follow the commands that change the state, in their order, on any member.
 
@@ -443,23 +452,24 @@ class Node(Generic[M]):
         """
         if self._typed is None:
             raise TypeError("changes() needs a StateMachine")
-        return self._typed.changes.after(after, progress)
+        return self._typed.changes.after(after, _seconds(progress, "progress"))
 
     # -- membership and leadership
 
     @refusable
-    async def leave(self, *, timeout: float | None = None) -> None:
+    async def leave(self, *, timeout: Duration | None = None) -> None:
         """Ask the cluster to remove this node. The node goes on running, but is no member.
 
         Raises:
             MembershipError: the cluster refused, or did not do it within the timeout.
         """
         running = self._runner.check_running()
-        await running.membership.leave(self.timeout if timeout is None else timeout)
+        seconds = _seconds(timeout)
+        await running.membership.leave(self.timeout if seconds is None else seconds)
 
     @refusable
     async def leadership_transfer(
-        self, to: str | None = None, *, timeout: float | None = None
+        self, to: str | None = None, *, timeout: Duration | None = None
     ) -> Leader:
         """Let another member lead, and return the new leader. Only the leader can do this.
 
@@ -601,3 +611,7 @@ class Node(Generic[M]):
         if self._typed is None:
             raise TypeError("call() needs a StateMachine; an FSM gets its commands from apply()")
         return self._typed.calls
+
+
+def _seconds(duration: Duration | None, name: str = "timeout") -> float | None:
+    return None if duration is None else seconds_of(duration, name)

@@ -1,10 +1,6 @@
-"""The leader removes claims that are no longer renewed, also if no member waits for their lock.
+"""The leader removes the claims of members and clients that no longer renew them.
 
-A member that waits for a lock does this itself (`leases`). A client has no copy of the state to
-watch, and a caller with a short timeout gives up before it has counted one ttl.
-
-The rule is that of `leases`, and is safe on any member: count one ttl from when a renewal was seen,
-and name that renewal. Only a leader counts, because without a leader no process can renew.
+`Silences` decides which these are. This module sends the commands.
 """
 
 from __future__ import annotations
@@ -14,42 +10,42 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from rafthttp.raft.errors import RaftError
+from rafthttp.raft.errors import CommandError, RaftError
+from rafthttp.state.claims import FENCES_MAX, read_clock
 from rafthttp.state.cluster import ClusterState
 from rafthttp.state.cluster_client import ClusterClient
-from rafthttp.state.leases import Silence
-from rafthttp.state.lock_keeper import read_clock
-
-_LOOK_SECONDS: Final = 0.25
-"""Between two looks at the claims. A claim is removed at most twice as much later than its ttl."""
+from rafthttp.state.leases import Abandoned, Silences
 
 _EXPIRE_SECONDS: Final = 2.0
-"""For one attempt to remove a claim; more than an election takes."""
+"""For one attempt to remove claims; more than an election takes."""
+
+_SINGLE_MAX: Final = 100
+"""Commands at a time while each claim needs its own. Renewals must not wait behind thousands."""
 
 
-async def remove_abandoned_claims(cluster: ClusterClient, is_leader: Callable[[], bool]) -> None:
-    """Remove each claim that was not renewed for its ttl while this member led, until cancelled."""
-    silences: dict[int, Silence] = {}
-    counted, looked_at = 0.0, read_clock()
+async def remove_abandoned_claims(
+    cluster: ClusterClient, has_leader: Callable[[], bool], leads: Callable[[], bool]
+) -> None:
+    """Count the silence of each claim, and remove claims as the leader, until cancelled."""
+    silences = Silences(cluster.state, read_clock)
     while True:
-        await cluster.wait_until(lambda state: state.claims)
-        claims = dict(cluster.state.claims) if is_leader() else {}
-        seen = [(fence, claim.renewed, claim.ttl) for fence, claim in claims.items()]
-        now = read_clock()  # later than every renewal that was seen
-        # While this process stood still, no renewal could arrive. That time does not count.
-        counted, looked_at = counted + min(now - looked_at, 2 * _LOOK_SECONDS), now
-        before, silences = silences, {}
-        async with asyncio.TaskGroup() as calls:
-            for fence, renewed, ttl in seen:
-                silence = before.get(fence)
-                if silence is None or silence.renewed != renewed:
-                    silence = Silence(renewed, counted)
-                elif counted - silence.since >= ttl:
-                    calls.create_task(_expire(cluster, fence, silence.renewed))
-                silences[fence] = silence
-        await asyncio.sleep(_LOOK_SECONDS)
+        abandoned = silences.find_abandoned(has_leader=has_leader(), leads=leads())
+        with suppress(RaftError, CommandError):  # the next look finds the claims again
+            await _expire(cluster, abandoned)
+        await asyncio.sleep(silences.pause)
 
 
-async def _expire(cluster: ClusterClient, fence: int, renewed: int) -> None:
-    with suppress(RaftError):  # the next look finds the claim again
-        await cluster.call_within(_EXPIRE_SECONDS, ClusterState.expire, fence, renewed)
+async def _expire(cluster: ClusterClient, abandoned: list[Abandoned]) -> None:
+    call = cluster.call_within
+    if cluster.is_active(ClusterState.expire_all):
+        for first in range(0, len(abandoned), FENCES_MAX):
+            some = abandoned[first : first + FENCES_MAX]
+            fences, renewals = [one.fence for one in some], [one.renewed for one in some]
+            await call(_EXPIRE_SECONDS, ClusterState.expire_all, fences, renewals)
+        return
+    for first in range(0, len(abandoned), _SINGLE_MAX):
+        some = abandoned[first : first + _SINGLE_MAX]
+        calls = [call(_EXPIRE_SECONDS, ClusterState.expire, *one) for one in some]
+        for answer in await asyncio.gather(*calls, return_exceptions=True):
+            if isinstance(answer, BaseException):
+                raise answer

@@ -52,7 +52,7 @@ class Calls:
     ) -> None:
         self._fsm = fsm
         self.replicate = replicate
-        self._read_index = read_index
+        self.read_index = read_index
         self._timeout = timeout
         self._may_wait = True
 
@@ -90,7 +90,7 @@ class Calls:
         except VersionError:
             method, entry = await self.encode(function, args, kwargs, seconds)
         if method.is_query:
-            await self._read_index(timeout=seconds)
+            await self.read_index(timeout=seconds)
             return fsm.result(method, fsm.answer_query(method, entry))
         payload = None if key is None else method.encode_given(method.given(args, kwargs))
         try:
@@ -118,7 +118,7 @@ class Calls:
             await self.wait_active(seconds)
         with suppress(VersionError):
             return fsm.encode(function, args, kwargs, self._may_wait)
-        await self._read_index(timeout=seconds)
+        await self.read_index(timeout=seconds)
         if self._may_wait and fsm.rules.is_format_1 and fsm.rules.refusal is None:
             with suppress(TimeoutError):
                 async with asyncio.timeout(min(_FORMAT_2_SECONDS, seconds / 2)):
@@ -134,7 +134,7 @@ class Calls:
         """
         fsm = self._fsm
         deadline = asyncio.get_running_loop().time() + seconds
-        await self._read_index(timeout=seconds)
+        await self.read_index(timeout=seconds)
         try:
             async with asyncio.timeout_at(deadline):
                 await fsm.cluster_waiters.until(lambda: fsm.cluster.schemas)

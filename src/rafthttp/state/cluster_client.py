@@ -22,12 +22,24 @@ class ClusterClient:
 
     Attributes:
         state: this process's copy. It may be behind, and only commands may change it.
+        read_index: waits until that copy has every change answered before.
     """
 
     def __init__(self, fsm: TypedFSM[Any], calls: Calls) -> None:
         self.state = fsm.cluster
         self._waiters = fsm.cluster_waiters
+        self._fsm = fsm
         self._calls = calls
+        self.read_index = calls.read_index
+
+    @property
+    def applied_index(self) -> int:
+        """The log index of the last command that this process's copy has."""
+        return self._fsm.history.index
+
+    def is_active(self, command: Callable[..., Any]) -> bool:
+        """Return whether this copy shows that every member knows a command of the library."""
+        return self._fsm.rules.is_active(self._fsm.method(command).name)
 
     async def call_within(
         self,

@@ -17,7 +17,7 @@ from typing import Final
 from rafthttp.raft.supervisor import Supervisor
 from rafthttp.state.job import Job
 from rafthttp.state.job_exits import exits_as_errors
-from rafthttp.state.lock_keeper import Lock
+from rafthttp.state.lock import Lock
 from rafthttp.state.runs import Ending
 
 _log: Final = logging.getLogger("rafthttp.jobs")

@@ -24,7 +24,7 @@ from rafthttp.state.cluster import ClusterState
 from rafthttp.state.cluster_client import ClusterClient
 from rafthttp.state.job import Job
 from rafthttp.state.job_call import SLEEP_SECONDS_MAX, Call
-from rafthttp.state.lock_keeper import Lock
+from rafthttp.state.lock import Lock
 from rafthttp.state.runs import CLOCK_SECONDS_MAX, STEADY_SECONDS, Permit
 from rafthttp.state.schedules import zone_of
 

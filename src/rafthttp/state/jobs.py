@@ -19,12 +19,13 @@ from zoneinfo import ZoneInfo
 from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import ConfigError, EntryTooLargeError, RaftError
 from rafthttp.raft.supervisor import Supervisor
+from rafthttp.state.claims import check_ttl, read_clock
 from rafthttp.state.cluster import ClusterState
 from rafthttp.state.cluster_client import ClusterClient
 from rafthttp.state.job import Job, check_name, name_of
 from rafthttp.state.job_runner import JobRunner, Shared, TakeLock
 from rafthttp.state.job_status import JobStatus, status_of
-from rafthttp.state.lock_keeper import Lock, check_ttl, read_clock
+from rafthttp.state.lock import Lock
 from rafthttp.state.schedules import Cron, Every, Once, Schedule, zone_of
 
 _log: Final = logging.getLogger("rafthttp.jobs")

@@ -1,11 +1,11 @@
-"""`Leases`: how long one process may rely on its claims, and which claims of others are abandoned.
+"""`Leases`: how long a process may rely on its claims. `Silences`: which claims are abandoned.
 
 No clock is compared with that of another process. Each process measures durations with its own:
 
 1. A holder sends a renewal at the time s of its clock. When the renewal is confirmed, the holder
    relies on the lock until s + 0.9 ttl, and not from the time of the answer.
-2. Another process sees this renewal in its copy of the state, so later than s. It counts one ttl
-   from then on. If it sees no other renewal, it asks to remove the claim, and names the renewal.
+2. A member sees this renewal in its copy of the state, so later than s. It counts one ttl from then
+   on. If it sees no other renewal and leads, it asks to remove the claim, and names the renewal.
 3. The request has no effect if the claim was renewed meanwhile. So the claim is removed only when
    its holder has stopped relying on it, as long as no clock runs 10 % faster than another.
 
@@ -16,6 +16,7 @@ suspended.
 from __future__ import annotations
 
 import math
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -28,6 +29,18 @@ the time that the holder's code needs to stop."""
 RENEWALS: Final = 3
 """Renewals in each ttl: one or two may fail before a lock is lost."""
 
+LOOKS: Final = 12
+"""How often in each ttl a process reads its clock, or repeats a renewal that was refused."""
+
+LOOK_SECONDS_MAX: Final = 0.25
+"""Between two looks at the claims. A claim is removed at most twice as much later than its ttl."""
+
+_LOOK_SECONDS_A_CLAIM: Final = 2e-6
+"""Makes the looks rarer if there are many claims, so that they take about 5 % of the time."""
+
+_GRACE_SECONDS_MAX: Final = 2.0
+"""How long a new leader waits for the renewals that had no leader to go to; at most half a ttl."""
+
 
 @dataclass(eq=False, slots=True)
 class Lease:
@@ -35,38 +48,94 @@ class Lease:
 
     Attributes:
         name: of the lock.
+        request: of the claim.
         fence: of the claim.
         ttl: of the claim, in seconds.
-        valid_until: until when the process may rely on the claim.
+        valid_until: until when the process may rely on the claim. Once passed, it stays.
+        renew_at: when the next renewal is due.
         is_first: whether the claim was seen as the first in its queue. It remains the first until
             it is removed.
         is_removed: whether the claim was removed, or given up.
-        was_seen: whether the claim was in this process's copy of the state, which may be behind.
     """
 
     name: str
+    request: str
     fence: int
     ttl: float
     valid_until: float
+    renew_at: float
     is_first: bool
     is_removed: bool = False
-    was_seen: bool = False
 
     def is_held(self, now: float) -> bool:
         """Whether this process holds the lock. No other process does then."""
         return self.is_first and not self.is_removed and now < self.valid_until
 
+    def is_fresh(self, now: float) -> bool:
+        """Whether enough of the ttl is left to begin work: a renewal can still arrive in time."""
+        return self.is_held(now + (RELIED_ON - 0.5) * min(self.ttl, 1e9))
 
-class Silence(NamedTuple):
-    """The last renewal that was seen of a claim of another process.
 
-    Attributes:
-        renewed: its log index.
-        since: when it was seen, by the clock of `Leases._heard`.
-    """
+class Leases:
+    """The claims of this process, and when to renew them."""
 
-    renewed: int
-    since: float
+    def __init__(self) -> None:
+        self._own: dict[Lease, None] = {}
+        self._renew_at = math.inf
+        self._shortest_ttl = math.inf
+
+    def add(
+        self, name: str, request: str, ttl: float, sent: float, answer: tuple[int, bool]
+    ) -> Lease:
+        """Return the lease of a claim, from the answer to an `acquire` that was sent at `sent`."""
+        fence, is_first = answer
+        valid_until, renew_at = sent + RELIED_ON * ttl, sent + ttl / RENEWALS
+        lease = Lease(name, request, fence, ttl, valid_until, renew_at, is_first)
+        self._own[lease] = None
+        self._plan(lease)
+        return lease
+
+    def drop(self, lease: Lease) -> None:
+        """Forget a claim that was given up or lost."""
+        lease.is_removed = True
+        self._own.pop(lease, None)
+
+    def look_at(self, now: float) -> float:
+        """Return when to call `due` next. A timer may be late by a suspension, so that is soon."""
+        return min(self._renew_at, now + self._shortest_ttl / LOOKS)
+
+    def due(self, now: float) -> list[Lease]:
+        """Return the claims to renew now. Those that are half due go along, and stay together."""
+        if now < self._renew_at:
+            return []
+        self._renew_at = self._shortest_ttl = math.inf
+        due: list[Lease] = []
+        for lease in self._own:
+            interval = lease.ttl / RENEWALS
+            if now + interval / 2 >= lease.renew_at and interval < math.inf:
+                lease.renew_at = now + interval
+                due.append(lease)
+            self._plan(lease)
+        return due
+
+    def confirm(self, asked: Iterable[Lease], kept: Iterable[int], sent: float, now: float) -> None:
+        """Note the answer to a renewal that was sent at `sent`."""
+        remaining = set(kept)
+        for lease in asked:
+            if lease.fence not in remaining:
+                lease.is_removed = True
+            elif now < lease.valid_until:
+                lease.valid_until = max(lease.valid_until, sent + RELIED_ON * lease.ttl)
+
+    def repeat(self, asked: Iterable[Lease], now: float) -> None:
+        """Note that a renewal has failed."""
+        for lease in asked:
+            lease.renew_at = min(lease.renew_at, now + lease.ttl / LOOKS)
+            self._plan(lease)
+
+    def _plan(self, lease: Lease) -> None:
+        self._renew_at = min(self._renew_at, lease.renew_at)
+        self._shortest_ttl = min(self._shortest_ttl, lease.ttl)
 
 
 class Abandoned(NamedTuple):
@@ -76,104 +145,56 @@ class Abandoned(NamedTuple):
     renewed: int
 
 
-class Leases:
-    """The claims of this process, and what it has seen of the others.
+class Silences:
+    """How long one member has seen no renewal of each claim.
+
+    Every member counts, so that a change of leader does not begin the count again.
 
     Args:
-        locks: this process's copy of the state.
+        locks: this member's copy of the state.
+        clock: returns the present time.
+
+    Attributes:
+        pause: seconds until `find_abandoned` should be called again.
     """
 
-    def __init__(self, locks: Locks) -> None:
+    def __init__(self, locks: Locks, clock: Callable[[], float]) -> None:
+        self.pause = LOOK_SECONDS_MAX
         self._locks = locks
-        self._own: dict[int, Lease] = {}
-        self._others: dict[int, Silence] = {}
-        self._heard_renewed = 0
-        self._heard_at = 0.0
-        self._heard_before = 0.0
-        self._renewed_at = 0.0
+        self._clock = clock
+        self._looked_at = clock()
+        self._counted = 0.0
+        """The time in which renewals could arrive."""
+        self._leads_since = 0.0
+        self._seen: dict[tuple[int, float], float] = {}
+        """When a renewal was first seen, by its log index and the ttl of its claims."""
 
-    def add(self, name: str, ttl: float, sent: float, answer: tuple[int, bool]) -> Lease:
-        """Return the lease of a claim, from the answer to an `acquire` that was sent at `sent`."""
-        fence, is_first = answer
-        if not self._own:
-            self._others.clear()
-            self._heard_renewed, self._heard_at = fence, sent
-            self._renewed_at = sent
-        lease = self._own[fence] = Lease(name, fence, ttl, sent + RELIED_ON * ttl, is_first)
-        return lease
-
-    def drop(self, lease: Lease) -> None:
-        """Forget a claim that was given up or lost."""
-        lease.is_removed = True
-        self._own.pop(lease.fence, None)
-
-    def due(self, now: float) -> list[int]:
-        """Return the claims to renew now; none if the last renewal was not long ago."""
-        if now < self._renewed_at + self.renewal_seconds():
-            return []
-        self._renewed_at = now
-        return list(self._own)
-
-    def renewal_seconds(self) -> float:
-        """Return the time between two renewals; infinite if there is nothing to renew."""
-        return min((lease.ttl for lease in self._own.values()), default=math.inf) / RENEWALS
-
-    def confirm(self, asked: list[int], kept: list[int], sent: float) -> None:
-        """Note the answer to a renewal that was sent at `sent`."""
-        remaining = set(kept)
-        for fence in asked:
-            lease = self._own.get(fence)
-            if lease is None:
-                continue
-            if fence in remaining:
-                lease.valid_until = max(lease.valid_until, sent + RELIED_ON * lease.ttl)
-            else:
-                lease.is_removed = True
-
-    def look_up(self, lease: Lease) -> bool:
-        """Look a claim up in the copy of the state. Return whether its waiting is over.
-
-        Call this after the copy has changed.
-        """
-        if lease.fence in self._locks.claims:
-            lease.was_seen = True
-            lease.is_first = lease.is_first or self._locks.is_held(lease.name, lease.fence)
-        elif lease.was_seen:
-            lease.is_removed = True
-        return lease.is_first or lease.is_removed
-
-    def find_abandoned(self, now: float) -> list[Abandoned]:
-        """Return claims that other processes have not renewed for a ttl.
-
-        Call this several times in each ttl while there are own claims: a claim counts as renewed
-        when a call sees the renewal. Without own claims, abandoned ones are in nobody's way.
-        """
-        if not self._own:
-            return []
-        heard = self._heard(now)
-        others: dict[int, Silence] = {}
-        abandoned: list[Abandoned] = []
-        for fence, claim in self._locks.claims.items():
-            if fence in self._own:
-                continue
-            silence = self._others.get(fence)
-            if silence is None or silence.renewed != claim.renewed:
-                silence = Silence(claim.renewed, heard)
-            elif heard - silence.since >= claim.ttl:
-                abandoned.append(Abandoned(fence, claim.renewed))
-            others[fence] = silence
-        self._others = others
-        return abandoned
-
-    def _heard(self, now: float) -> float:
-        """Return the time for which this process has heard from the cluster.
-
-        Without a leader nobody can renew, and that is no sign that a process has ended. So this
-        clock stops when the own renewals do not appear in time.
-        """
+    def find_abandoned(self, *, has_leader: bool, leads: bool) -> list[Abandoned]:
+        """Look at the claims. On the leader, return those that were not renewed for their ttl."""
         claims = self._locks.claims
-        renewed = max((claims[fence].renewed for fence in self._own if fence in claims), default=0)
-        heard = self._heard_before + min(now - self._heard_at, 1.5 * self.renewal_seconds())
-        if renewed > self._heard_renewed:
-            self._heard_renewed, self._heard_at, self._heard_before = renewed, now, heard
-        return heard
+        renewals = {(claim.renewed, claim.ttl) for claim in claims.values()}
+        now = self._clock()  # later than every renewal that was seen
+        # No renewal can arrive without a leader, or while this process stands still.
+        if has_leader:
+            self._counted += min(now - self._looked_at, 2 * LOOK_SECONDS_MAX)
+        self._looked_at, counted = now, self._counted
+        self._seen = seen = {one: self._seen.get(one, counted) for one in renewals}
+        shortest = min((ttl for _, ttl in renewals), default=math.inf)
+        pause = max(shortest / LOOKS, len(claims) * _LOOK_SECONDS_A_CLAIM)
+        self.pause = min(pause, LOOK_SECONDS_MAX)
+        if not leads:
+            self._leads_since = counted
+            return []
+        led = counted - self._leads_since
+        silent = {
+            (renewed, ttl)
+            for (renewed, ttl), since in seen.items()
+            if counted - since >= ttl and led >= min(ttl / 2, _GRACE_SECONDS_MAX)
+        }
+        if not silent:
+            return []
+        return [
+            Abandoned(fence, claim.renewed)
+            for fence, claim in claims.items()
+            if (claim.renewed, claim.ttl) in silent
+        ]

@@ -1,341 +1,378 @@
-"""`LockKeeper`: takes locks for this process, renews them, and gives them back.
+"""`LockKeeper`: takes locks for one member or client, renews them, and gives them back.
 
-`Leases` decides for how long a lock is held. This module sends the commands, watches the clock, and
-cancels a block of code whose lock is lost.
+`Leases` decides for how long a lock is held. Each lock that is held has a timer of its own, which
+cancels its block at that time. It depends on no task, so whatever happens to the renewals, no block
+outlives its lease.
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
 import math
-import os
 from collections.abc import Callable
-from contextlib import AbstractAsyncContextManager, suppress
-from typing import Any, Final
+from contextlib import suppress
+from functools import partial
+from typing import Final
 
-from rafthttp.raft.errors import (
-    ConfigError,
-    LockLostError,
-    Outcome,
-    RaftError,
-    ShutdownError,
-    TimedOutError,
-)
-from rafthttp.raft.runtime.clock import boot_ns
-from rafthttp.state.cluster import ClusterState
-from rafthttp.state.cluster_client import ClusterClient
-from rafthttp.state.leases import RELIED_ON, RENEWALS, Abandoned, Lease, Leases
+from rafthttp.raft.errors import Outcome, RaftError, ShutdownError, TimedOutError, one_line
+from rafthttp.raft.supervisor import Supervisor
+from rafthttp.state import claims as limits
+from rafthttp.state.claim_sender import ClaimSender
+from rafthttp.state.claims import FENCES_MAX, Claims, read_clock
+from rafthttp.state.hold import Hold
+from rafthttp.state.leases import Lease, Leases
 
-TTL_SECONDS_MIN: Final = 0.5
-"""The shortest ttl. Three renewals must fit into it, and an election takes 0.1 s or more."""
+_log: Final = logging.getLogger("rafthttp.locks")
 
-_LOOKS: Final = 4
-"""How often this process looks for abandoned claims between two of its renewals. So it removes them
-at most a sixth of a ttl late."""
-
-_CLOSE_SECONDS_MAX: Final = 5.0
+_CLOSE_SECONDS: Final = 5.0
 """How long a stop waits for cancelled blocks of code to end. Later their locks expire."""
 
+_CLOSE_LOOK_SECONDS: Final = 0.005
 
-def read_clock() -> float:
-    """Return the seconds of a clock that nobody sets, and that goes on during a suspension."""
-    return boot_ns() / 1e9
+_RENEW_SECONDS_MAX: Final = 60.0
+"""For one renewal, if the ttl is longer. One that fails is sent again."""
 
-
-def check_ttl(ttl: float) -> None:
-    """Check the ttl of a lock.
-
-    Raises:
-        ConfigError: it is too small.
-    """
-    if not ttl >= TTL_SECONDS_MIN:
-        raise ConfigError(f"ttl is {ttl}; it must be at least {TTL_SECONDS_MIN}")
-
-
-def check_timeout(timeout: float | None) -> None:
-    """Check the time to wait for a lock.
-
-    Raises:
-        ConfigError: it is negative.
-    """
-    if timeout is not None and not timeout >= 0:
-        raise ConfigError(f"timeout is {timeout}; it must be at least 0")
-
-
-def why_lost(name: str, ttl: float) -> str:
-    """Return the text of a `LockLostError`."""
-    return (
-        f"the lock {name} was lost: it was not renewed for {RELIED_ON * ttl:g} s, and another"
-        " process may hold it now"
-    )
-
-
-class Lock:
-    """A lock that this process holds.
-
-    Args:
-        name: see below.
-        fence: see below.
-        is_lost: returns whether the lock is lost. By default it never is, as in a unit test.
-
-    Attributes:
-        name: of the lock.
-        fence: the fencing number, which is higher for each later holder of this lock. Pass it to
-            whatever you write to, and let that refuse numbers lower than the highest it has seen.
-    """
-
-    def __init__(self, name: str, fence: int, is_lost: Callable[[], bool] = lambda: False) -> None:
-        self.name = name
-        self.fence = fence
-        self._is_lost = is_lost
-
-    def __repr__(self) -> str:
-        return f"Lock({self.name!r}, fence={self.fence})"
-
-    @property
-    def lost(self) -> bool:
-        """Whether another process may hold the lock. Threads ask this: nothing can cancel them."""
-        return self._is_lost()
+_TIMER_SECONDS_MAX: Final = 3600.0
+"""A ttl may be infinite, and a timer may not."""
 
 
 class LockKeeper:
-    """The locks of this process, during one run of its node.
+    """The locks of one process. All methods run on one event loop.
 
     Args:
-        cluster: the state that has all locks.
-        owner: id of the node, which other processes show to people.
+        claims: reaches the cluster.
+        owner: the id of the node or client, for the log and for errors.
+        timeout: see below.
+
+    Attributes:
         timeout: seconds for a command.
+        is_closed: whether the owner is stopping.
     """
 
-    def __init__(self, cluster: ClusterClient, owner: str, timeout: float) -> None:
-        self.leases = Leases(cluster.state)
-        self.cluster = cluster
-        self._owner = owner
-        self._timeout = timeout
-        self._blocks: set[LockBlock] = set()
-        self._releases: dict[asyncio.Task[None], str] = {}
-        """With the names of their locks."""
-        self._removing: set[Abandoned] = set()
-        self._has_changed = asyncio.Event()
-        """Wakes up `run` for a new claim, and `close` when a block ends."""
-        self._next_look = math.inf
-        """When `run` wakes up by itself."""
+    def __init__(self, claims: Claims, owner: str, timeout: float) -> None:
+        self.timeout = timeout
         self.is_closed = False
+        self._claims = claims
+        self._owner = owner
+        self._sender = ClaimSender(claims, timeout)
+        self._leases = Leases()
+        self._holds: dict[Hold, None] = {}
+        """From `take` to `give_back`."""
+        self._timers: dict[Hold, asyncio.TimerHandle] = {}
+        """Of those that hold their lock."""
+        self._wakes: dict[Lease, Callable[[], None]] = {}
+        """Of those that wait."""
+        self._releases: dict[str, set[asyncio.Future[None]]] = {}
+        self._must_look = asyncio.Event()
+        self._look_at = math.inf
 
-    async def take(self, block: LockBlock) -> Lease:
-        """Take a lock for a block of code, or wait until it is free.
+    def start(self, tasks: Supervisor) -> None:
+        """Start the background tasks."""
+        tasks.keep("asks for locks and releases them", self._sender.run)
+        tasks.keep("renews locks", partial(self._renew_all, tasks))
+
+    async def take(self, hold: Hold) -> None:
+        """Wait until a lock is held. `give_back` must follow, also after an error.
 
         Raises:
-            RaftError: the lock was not taken.
+            RaftError: definite; the lock was not taken.
+            RuntimeError: the code that asks holds the lock, and would wait for ever.
         """
-        if block.timeout == 0:
-            await self.wait_released(block.name)
-        elif self._releases:
-            await asyncio.sleep(0)  # a release that was just begun is sent first, in the same batch
-        deadline = math.inf
+        self._check_wanted(hold)
+        if len(self._holds) >= limits.CLAIMS_MAX:
+            raise _not_taken(hold, limits.too_many_claims())
+        self._holds[hold] = None
+        hold.give_back = partial(self._give_back_soon, asyncio.get_running_loop(), hold)
+        if hold.timeout == 0 and (releases := self._releases.get(hold.name)):
+            await asyncio.wait(releases, timeout=self.timeout)
+        lease, holder = await self._ask(hold)
+        deadline = math.inf if hold.timeout is None else read_clock() + hold.timeout
+        suspect = None if lease.is_first else await self._refuse_nested(hold, lease)
+        slow_after = math.inf
         while True:
-            lease = await self._acquire(block)
-            if deadline == math.inf and block.timeout is not None:
-                deadline = read_clock() + block.timeout
-            try:
-                if await self._wait_held(lease, deadline):
-                    if self.is_closed:
-                        raise ShutdownError(f"{self._owner} is stopping")
-                    self._blocks.add(block)
-                    return lease
-            except BaseException:
-                self.leases.drop(lease)
-                raise
-            self.leases.drop(lease)
-            if read_clock() >= deadline:
-                raise TimedOutError(self._why_waiting(block), outcome=Outcome.DEFINITE)
-            # The claim was not renewed in time. If it is still there, this finds it again.
+            if not lease.is_first:
+                suspect = await self._wait(hold, lease, deadline, suspect)
+            self._check_wanted(hold)
+            if lease.is_fresh(now := read_clock()):
+                self._check(hold)
+                return
+            if lease.is_first and not lease.is_removed:
+                if now >= (slow_after := min(slow_after, now + self.timeout)):
+                    text = f"the cluster is too slow for the ttl of {hold.label}: raise the ttl"
+                    raise TimedOutError(text, outcome=Outcome.DEFINITE)
+            elif now >= deadline:
+                text = await self._why_waiting(hold, lease, holder)
+                raise TimedOutError(text, outcome=Outcome.DEFINITE)
+            # The claim is old or gone. The same request renews it, or takes the last place.
+            self._leases.drop(lease)
+            lease, holder = await self._ask(hold)
 
-    def give_back(self, block: LockBlock, lease: Lease | None) -> None:
-        """Release a lock in the background, or the place in its queue."""
-        if lease is not None:
-            self.leases.drop(lease)
-        self._blocks.discard(block)
-        if self.is_closed:
-            self._has_changed.set()
-        release = asyncio.create_task(self._release(block))
-        self._releases[release] = block.name
-        release.add_done_callback(self._releases.pop)
-
-    async def wait_released(self, name: str) -> None:
-        """Wait for the releases of a lock that are under way, for at most the time of a command."""
-        if releases := [task for task, lock in self._releases.items() if lock == name]:
-            await asyncio.wait(releases, timeout=self._timeout)
-
-    async def run(self) -> None:
-        """Renew claims, and remove those that other processes have abandoned, until cancelled."""
-        async with asyncio.TaskGroup() as calls:
-            while True:
-                self._has_changed.clear()
-                now = read_clock()
-                interval = self.leases.renewal_seconds()
-                if fences := self.leases.due(now):
-                    calls.create_task(self._renew(fences, now, RENEWALS * interval))
-                for abandoned in self.leases.find_abandoned(now):
-                    if abandoned not in self._removing:
-                        self._removing.add(abandoned)
-                        calls.create_task(self._remove(abandoned, RENEWALS * interval))
-                pause = interval / _LOOKS
-                for block in self._blocks:
-                    pause = min(pause, block.check(now))
-                self._next_look = now + pause
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(None if pause == math.inf else pause):
-                        await self._has_changed.wait()
+    def give_back(self, hold: Hold) -> asyncio.Future[None] | None:
+        """Begin to release a lock, or the place in its queue. Return the end of that, if any."""
+        hold.is_given_back = True
+        if hold not in self._holds:
+            return None
+        del self._holds[hold]
+        if (timer := self._timers.pop(hold, None)) is not None:
+            timer.cancel()
+        if hold.lease is not None:
+            self._leases.drop(hold.lease)
+        release = self._sender.release(hold)
+        self._releases.setdefault(hold.name, set()).add(release)
+        release.add_done_callback(partial(self._forget_release, hold.name))
+        return release
 
     async def close(self, release_seconds: float) -> None:
         """Cancel all blocks of code that run under a lock, and give their locks back.
+
+        This waits for threads as long as they work and their locks can be kept.
 
         Args:
             release_seconds: how long to wait until the locks are free.
         """
         self.is_closed = True
-        for block in self._blocks:
-            block.cancel()
-        with suppress(TimeoutError):
-            async with asyncio.timeout(_CLOSE_SECONDS_MAX):
-                while self._blocks:
-                    self._has_changed.clear()
-                    await self._has_changed.wait()
-        if self._releases:
-            _, late = await asyncio.wait(self._releases, timeout=release_seconds)
-            for release in late:
-                release.cancel()
+        for hold in list(self._timers):
+            _cancel(hold)
+        for wake in self._wakes.values():
+            wake()
+        await _until(lambda: not self._timers, _CLOSE_SECONDS)
+        await self._wait_for_slow_threads()
+        for hold in [one for one in self._holds if not one.is_cancelled]:  # they still ask
+            self.give_back(hold)
+        await self._wait_released(release_seconds)
+        self.abandon()
 
-    async def _acquire(self, block: LockBlock) -> Lease:
-        sent = read_clock()
+    async def wait_for_threads(self) -> None:
+        """Cancel the blocks that have threads, and wait until these have returned."""
+        if holds := [hold for hold in self._timers if hold.threads]:
+            for hold in holds:
+                _cancel(hold)
+            await _until(lambda: not any(map(self._has_threads, holds)), _CLOSE_SECONDS)
+            await self._wait_for_slow_threads()
+            await self._wait_released(_CLOSE_SECONDS)
+
+    def abandon(self) -> None:
+        """Take all locks for lost, and end all requests. The claims expire."""
+        self.is_closed = True
+        self._sender.close(ShutdownError(f"{self._owner} is stopping"))
+        for hold in list(self._timers):
+            self._lose(hold)
+
+    # -- waiting
+
+    def _check_wanted(self, hold: Hold) -> None:
+        # The release of a client comes from another thread, and may be faster than a cancellation.
+        if self.is_closed or hold.is_given_back:
+            raise ShutdownError(f"{self._owner} is stopping")
+
+    async def _ask(self, hold: Hold) -> tuple[Lease, str | None]:
+        """Get a place in the queue. Return its lease, and who holds the lock instead."""
         try:
-            answer = await self.cluster.call_within(
-                self._timeout,
-                ClusterState.acquire,
-                block.name,
-                self._owner,
-                block.request,
-                block.ttl,
-            )
+            sent, (fence, holder) = await self._sender.ask(hold)
         except RaftError as error:
-            raise type(error)(
-                f"the lock {block.name} was not taken: {error}",
-                outcome=Outcome.DEFINITE,
-                leader=error.leader,
-            ) from error
-        if not read_clock() < self._next_look <= sent + block.ttl / RENEWALS / _LOOKS:
-            self._has_changed.set()  # there is a claim to renew, also while it waits
-        return self.leases.add(block.name, block.ttl, sent, answer)
+            raise _not_taken(hold, error) from error
+        self._check_wanted(hold)
+        answer = fence, holder is None
+        hold.lease = lease = self._leases.add(hold.name, hold.request, hold.ttl, sent, answer)
+        self._look_soon()
+        return lease, holder
 
-    async def _wait_held(self, lease: Lease, deadline: float) -> bool:
-        """Wait until a lock is held. Return False if the claim or the deadline ended first."""
-        while not lease.is_held(now := read_clock()):
-            seconds = min(lease.valid_until, deadline) - now
-            if lease.is_removed or seconds <= 0:
-                return False
-            with suppress(TimeoutError):
-                async with asyncio.timeout(seconds):
-                    await self.cluster.wait_until(lambda _: self.leases.look_up(lease))
-        return True
+    async def _wait(
+        self, hold: Hold, lease: Lease, deadline: float, suspect: Hold | None
+    ) -> Hold | None:
+        """Wait until a claim is the first or has ended, or until the deadline.
 
-    async def _renew(self, fences: list[int], sent: float, timeout: float) -> None:
-        with suppress(RaftError):  # the next renewal is sent soon
-            kept = await self.cluster.call_within(timeout, ClusterState.renew, fences)
-            self.leases.confirm(fences, kept, sent)
+        Args:
+            hold: that waits.
+            lease: of its claim.
+            deadline: by `read_clock`.
+            suspect: a block that holds the lock, and may be waiting for this one.
 
-    async def _remove(self, abandoned: Abandoned, timeout: float) -> None:
-        with suppress(RaftError):  # the next look finds it again
-            await self.cluster.call_within(timeout, ClusterState.expire, *abandoned)
-        self._removing.discard(abandoned)
+        Returns:
+            The suspect, unless it was reported.
+        """
+        loop, began = asyncio.get_running_loop(), read_clock()
+        woken = loop.create_future()
 
-    async def _release(self, block: LockBlock) -> None:
-        with suppress(RaftError):  # others remove the claim after its ttl
-            await self.cluster.call_within(
-                block.ttl, ClusterState.release, block.name, block.request
+        def wake() -> None:
+            if not woken.done():
+                woken.set_result(None)
+
+        self._wakes[lease] = wake
+        self._claims.watch(lease, wake)
+        try:
+            while not (lease.is_first or lease.is_removed or self.is_closed):
+                now = read_clock()
+                if (seconds := min(lease.valid_until, deadline) - now) <= 0:
+                    break
+                if suspect is not None and now - began > hold.ttl / 2:
+                    _warn_of_nesting(hold, suspect, now - began)
+                    suspect = None
+                woken = loop.create_future()
+                timer = loop.call_later(min(seconds, _TIMER_SECONDS_MAX), wake)
+                try:
+                    await woken
+                finally:
+                    timer.cancel()
+        finally:
+            del self._wakes[lease]
+            self._claims.unwatch(lease)
+        return suspect
+
+    async def _refuse_nested(self, hold: Hold, lease: Lease) -> Hold | None:
+        """Raise if the code that asks holds the lock. Return a block for which that is unknown."""
+        if hold.timeout is not None and hold.timeout < math.inf:
+            return None
+        for outer, is_certain in hold.enclosing():
+            if outer not in self._holds:  # of another node or client, perhaps of another cluster
+                queue = await self._claims.queue(hold.name, lease.fence, is_current=True)
+                if queue is None or outer.lease is None or queue.fence != outer.lease.fence:
+                    continue
+            if not is_certain:
+                return outer
+            raise RuntimeError(
+                f"this code holds {hold.label} already, and would wait for itself for ever. Pass"
+                " the lock to the inner function, or take it only there"
             )
+        return None
 
-    def _why_waiting(self, block: LockBlock) -> str:
-        queue = self.cluster.state.queues.get(block.name, ())
-        claims = [self.cluster.state.claims[fence] for fence in queue]
-        owners = [claim.owner for claim in claims if claim.request != block.request]
-        text = f"the lock {block.name} is not free"
-        if block.timeout:
-            text += f" after {block.timeout:g} s"
-        if owners:
-            text += f": {owners[0]} holds it"
-        if len(owners) > 1:
-            text += f", and {len(owners) - 1} others wait for it"
+    async def _why_waiting(self, hold: Hold, lease: Lease, holder: str | None) -> str:
+        queue = await self._claims.queue(hold.name, lease.fence, is_current=False)
+        text = f"{hold.label} is not free"
+        if hold.timeout:
+            text += f" after {hold.timeout:g} s"
+        if holder := (holder if queue is None else queue.holder):
+            text += f": {one_line(holder)} holds it"
+        if queue is not None and queue.others:
+            text += f", and {queue.others} others wait for it"
         return text
 
+    # -- holding
 
-class LockBlock(AbstractAsyncContextManager[Lock]):
-    """One `async with node.lock(...)`; see there.
+    def _check(self, hold: Hold) -> None:
+        """Cancel a block if its lock is lost. Otherwise look again when its lease would end."""
+        lease, now = hold.lease, read_clock()
+        if lease is None or not lease.is_held(now):
+            self._lose(hold)
+            return
+        seconds = min(lease.valid_until - now, _TIMER_SECONDS_MAX)
+        self._timers[hold] = asyncio.get_running_loop().call_later(seconds, self._check, hold)
 
-    Args:
-        keeper: takes the lock.
-        name: of the lock.
-        ttl: seconds after which others may take the lock from a process that is silent.
-        timeout: seconds to wait for the lock; None for as long as it takes.
+    def _lose(self, hold: Hold) -> None:
+        if (timer := self._timers.pop(hold, None)) is not None:
+            timer.cancel()
+        if hold.lease is not None:
+            self._leases.drop(hold.lease)
+        if hold.threads:
+            _log.warning(
+                "%s has lost %s, and another process may hold it now. A thread still works under"
+                " it: let long work check lock.cancelled, and use lock.fence",
+                self._owner,
+                hold.label,
+            )
+        _cancel(hold)
 
-    Raises:
-        ConfigError: `ttl` or `timeout` is too small.
-    """
+    def _lose_ended(self) -> None:
+        """Cancel the blocks whose leases have ended before their timers."""
+        now = read_clock()
+        for hold in [one for one in self._timers if not (one.lease and one.lease.is_held(now))]:
+            self._lose(hold)
 
-    def __init__(self, keeper: LockKeeper, name: str, ttl: float, timeout: float | None) -> None:
-        check_ttl(ttl)
-        check_timeout(timeout)
-        self.name, self.ttl, self.timeout = name, ttl, timeout
-        self.request = os.urandom(8).hex()
-        self._keeper = keeper
-        self._lease: Lease | None = None
-        self._task: asyncio.Task[Any] | None = None
-        self._cancelling = 0
-        self._is_cancelled = False
+    async def _renew_all(self, tasks: Supervisor) -> None:
+        while True:
+            self._must_look.clear()
+            now = read_clock()
+            if due := self._leases.due(now):
+                self._lose_ended()  # timers stand still while the machine is suspended
+            for first in range(0, len(due), FENCES_MAX):
+                tasks.start("sends a renewal", self._renew(due[first : first + FENCES_MAX], now))
+            self._look_at = self._leases.look_at(now)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(min(self._look_at - now, _TIMER_SECONDS_MAX)):
+                    await self._must_look.wait()
 
-    async def __aenter__(self) -> Lock:
-        if self._task is not None:
-            raise RuntimeError("write node.lock(...) in each `async with`: it cannot be used twice")
-        self._task = asyncio.current_task()
-        assert self._task is not None
+    async def _renew(self, leases: list[Lease], sent: float) -> None:
+        seconds = min(*(lease.ttl for lease in leases), _RENEW_SECONDS_MAX)
         try:
-            self._lease = lease = await self._keeper.take(self)
-        except BaseException:
-            self._keeper.give_back(self, None)
-            raise
-        self._cancelling = self._task.cancelling()
-        return Lock(self.name, lease.fence, lambda: not lease.is_held(read_clock()))
+            kept = await self._claims.renew(leases, seconds)
+        except BaseException as error:
+            self._leases.repeat(leases, read_clock())
+            self._look_soon()
+            if not isinstance(error, RaftError):
+                raise
+            return
+        before = sum(lease.is_removed for lease in leases)
+        self._leases.confirm(leases, kept, sent, read_clock())
+        if sum(lease.is_removed for lease in leases) > before:
+            self._lose_ended()
+            for lease in leases:
+                if lease.is_removed and lease in self._wakes:
+                    self._wakes[lease]()
 
-    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        assert self._lease is not None
-        assert self._task is not None
-        is_lost = self._is_cancelled or not self._lease.is_held(read_clock())
-        self._keeper.give_back(self, self._lease)
-        # As `asyncio.timeout` does: take the own cancellation back, and keep those of others.
-        if self._is_cancelled and self._task.uncancel() <= self._cancelling:
-            kind = None if kind is asyncio.CancelledError else kind
-        if is_lost and kind is None:
-            raise LockLostError(self._why_lost()) from None
-        # The same code in another process would not wait for the release.
-        if self.timeout == 0 and not is_lost and kind is not asyncio.CancelledError:
-            await self._keeper.wait_released(self.name)
+    def _look_soon(self) -> None:
+        if not (now := read_clock()) < self._look_at <= self._leases.look_at(now):
+            self._must_look.set()
 
-    def check(self, now: float) -> float:
-        """Cancel the block if its lock is lost. Otherwise return the seconds that are left."""
-        assert self._lease is not None
-        if self._lease.is_held(now):
-            return self._lease.valid_until - now
-        self.cancel()
-        return math.inf
+    # -- giving back
 
-    def cancel(self) -> None:
-        """Cancel the code of the block."""
-        assert self._task is not None
-        if not self._is_cancelled:
-            self._is_cancelled = True
-            self._task.cancel()
+    def _has_threads(self, hold: Hold) -> bool:
+        """Return whether a lock is kept for a thread, or its last thread has just returned."""
+        return hold in self._timers and (hold.threads > 0 or not hold.is_used)
 
-    def _why_lost(self) -> str:
-        if self._keeper.is_closed:
-            return f"the lock {self.name} was given back, because its node stopped"
-        return why_lost(self.name, self.ttl)
+    async def _wait_for_slow_threads(self) -> None:
+        holds = [hold for hold in self._timers if self._has_threads(hold)]
+        if not holds:
+            return
+        _log.warning(
+            "%s cannot stop yet: a thread still works under %s%s. The lock is kept until it"
+            " returns. Let long work check lock.cancelled",
+            self._owner,
+            holds[0].label,
+            f" and {len(holds) - 1} other locks" if holds[1:] else "",
+        )
+        for hold in holds:
+            hold.is_abandoned = True  # for a loop that only checks `Lock.lost`
+        await _until(lambda: not any(map(self._has_threads, holds)), math.inf)
+
+    async def _wait_released(self, seconds: float) -> None:
+        if releases := [one for some in self._releases.values() for one in some]:
+            await asyncio.wait(releases, timeout=seconds)
+
+    def _give_back_soon(self, loop: asyncio.AbstractEventLoop, hold: Hold) -> None:
+        with suppress(RuntimeError):  # the event loop has ended, and the claim expires
+            loop.call_soon_threadsafe(self.give_back, hold)
+
+    def _forget_release(self, name: str, release: asyncio.Future[None]) -> None:
+        releases = self._releases[name]
+        releases.remove(release)
+        if not releases:
+            del self._releases[name]
+
+
+def _cancel(hold: Hold) -> None:
+    if not hold.is_cancelled:
+        hold.is_cancelled = True
+        hold.on_lost()
+
+
+async def _until(condition: Callable[[], bool], seconds: float) -> None:
+    deadline, pause = read_clock() + seconds, 0.0
+    while not condition() and read_clock() < deadline:
+        await asyncio.sleep(pause)
+        pause = _CLOSE_LOOK_SECONDS
+
+
+def _not_taken(hold: Hold, error: RaftError) -> RaftError:
+    text = f"{hold.label} was not taken: {error}"
+    return type(error)(text, outcome=Outcome.DEFINITE, leader=error.leader)
+
+
+def _warn_of_nesting(hold: Hold, outer: Hold, seconds: float) -> None:
+    if outer.is_used:
+        _log.warning(
+            "a task or thread has waited %.0f s for %s, which is held by the block that started"
+            " it. If that block waits for it, both wait for ever: pass the lock on instead",
+            seconds,
+            hold.label,
+        )

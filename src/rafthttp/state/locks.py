@@ -1,15 +1,17 @@
 """`Locks`: who holds and awaits each lock.
 
 These are the rules that every copy of the state follows. They know no clock: a claim counts as
-abandoned when some process has counted one ttl without a renewal (`Leases`), and says so here.
+abandoned when some process has counted one ttl without a renewal (`Silences`), and says so here.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from dataclasses import dataclass
 from typing import Final
 
 from rafthttp.state.machine import StateMachine, command
+from rafthttp.state.turns import Turns
 
 _WITHDRAWN_MAX: Final = 10_000
 """Enough for a member that is paused for 10 s while clients take 1,000 locks a second."""
@@ -37,6 +39,20 @@ class Claim:
     since: int = 0
 
 
+class _Derived:
+    """What one copy has beside the state. It is in no snapshot.
+
+    Attributes:
+        fences: by the name and the request of each claim.
+        claims: for which `fences` was made. A snapshot replaces the whole dictionary.
+    """
+
+    def __init__(self) -> None:
+        self.turns = Turns()
+        self.fences: dict[tuple[str, str], int] = {}
+        self.claims: dict[int, Claim] | None = None
+
+
 class Locks(StateMachine):
     """The claims for all locks.
 
@@ -44,10 +60,12 @@ class Locks(StateMachine):
     have higher fences, also after a backup was restored.
     """
 
+    __slots__ = ("__dict__", "_derived")
+
     claims: dict[int, Claim]
     """By their fences."""
     queues: dict[str, list[int]]
-    """Fences for each lock, in the order of the requests. No queue is empty."""
+    """Fences for each lock, in the order of the requests, so rising. No queue is empty."""
     withdrawn: dict[str, None]
     """The last requests that `withdraw` was called for, the oldest first."""
 
@@ -60,11 +78,11 @@ class Locks(StateMachine):
         if request in self.withdrawn:
             return self.entry.index, False
         queue = self.queues.setdefault(name, [])
-        for fence in queue:
-            if self.claims[fence].request == request:
-                self.claims[fence].renewed = self.entry.index
-                return fence, fence == queue[0]
-        fence = self.entry.index
+        fences = self._fences()
+        if (fence := fences.get((name, request))) is not None:
+            self.claims[fence].renewed = self.entry.index
+            return fence, fence == queue[0]
+        fence = fences[name, request] = self.entry.index
         since = round(self.entry.time.timestamp() * 1000) if self.entry.version >= 3 else 0
         self.claims[fence] = Claim(name, owner, request, ttl, fence, since)
         queue.append(fence)
@@ -73,18 +91,17 @@ class Locks(StateMachine):
     @command
     def renew(self, fences: list[int]) -> list[int]:
         """Renew claims. Return those that still exist."""
-        kept = [fence for fence in fences if fence in self.claims]
+        claims, index = self.claims, self.entry.index
+        kept = [fence for fence in fences if fence in claims]
         for fence in kept:
-            self.claims[fence].renewed = self.entry.index
+            claims[fence].renewed = index
         return kept
 
     @command
     def release(self, name: str, request: str) -> None:
         """Give the claim of this request up, if there is one."""
-        for fence in self.queues.get(name, ()):
-            if self.claims[fence].request == request:
-                self._remove(fence)
-                return
+        if (fence := self.fence_of(name, request)) is not None:
+            self._remove(fence)
 
     @command
     def withdraw(self, name: str, request: str) -> None:
@@ -112,14 +129,47 @@ class Locks(StateMachine):
         self._remove(fence)
         return True
 
+    @command
+    def expire_all(self, fences: list[int], renewals: list[int]) -> None:
+        """Do the same as `expire` for many claims, each with its renewal."""
+        for fence, renewed in zip(fences, renewals, strict=False):
+            self.expire(fence, renewed)
+
+    @property
+    def turns(self) -> Turns:
+        """The waiters of this process."""
+        return self._derive().turns
+
+    def fence_of(self, name: str, request: str) -> int | None:
+        """Return the claim of a request, if there is one."""
+        return self._fences().get((name, request))
+
     def is_held(self, name: str, fence: int) -> bool:
         """Whether the claim with this fence holds the lock."""
         queue = self.queues.get(name)
         return queue is not None and queue[0] == fence
 
     def _remove(self, fence: int) -> None:
+        fences = self._fences()
         claim = self.claims.pop(fence)
+        del fences[claim.name, claim.request]
         queue = self.queues[claim.name]
-        queue.remove(fence)
+        del queue[place := bisect_left(queue, fence)]
         if not queue:
             del self.queues[claim.name]
+            return
+        self.turns.wake(fence)
+        if place == 0:
+            self.turns.hand_over(queue[0])
+
+    def _derive(self) -> _Derived:
+        if not hasattr(self, "_derived"):  # a state machine has no `__init__`
+            self._derived = _Derived()
+        return self._derived
+
+    def _fences(self) -> dict[tuple[str, str], int]:
+        derived, claims = self._derive(), self.claims
+        if derived.claims is not claims:
+            derived.fences = {(one.name, one.request): fence for fence, one in claims.items()}
+            derived.claims = claims
+        return derived.fences

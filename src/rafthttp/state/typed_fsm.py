@@ -329,6 +329,7 @@ class TypedFSM(FSM, Generic[_S]):
         self._adopt_rules(was_format_1=False)
         self.waiters.wake()
         self.cluster_waiters.wake()
+        self.cluster.turns.wake_all()
 
     def _adopt_rules(self, *, was_format_1: bool) -> None:
         """Apply later entries by the schemas that are active now."""

@@ -1,0 +1,150 @@
+"""`Lock`: what a block of code gets, and how it runs blocking code under its lock."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import inspect
+import logging
+import threading
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final, ParamSpec, TypeVar
+
+from rafthttp.raft.errors import one_line
+from rafthttp.state.hold import Hold
+
+_log: Final = logging.getLogger("rafthttp.locks")
+
+_P = ParamSpec("_P")
+_R = TypeVar("_R")
+
+
+class Lock:
+    """A lock that this process holds.
+
+    Args:
+        name: see below.
+        fence: see below.
+        is_lost: returns whether the lock is lost. By default it never is, as in a unit test.
+
+    Attributes:
+        name: of the lock.
+        fence: the fencing number, which is higher for each later holder of this lock. Pass it to
+            whatever you write to, and let that refuse numbers lower than the highest it has seen.
+    """
+
+    def __init__(self, name: str, fence: int, is_lost: Callable[[], bool] = lambda: False) -> None:
+        self.name = name
+        self.fence = fence
+        self._is_lost = is_lost
+        self._hold: Hold | None = None
+
+    @classmethod
+    def _of(cls, hold: Hold) -> Lock:
+        assert hold.lease is not None, "the lock was taken"
+        lock = cls(hold.name, hold.lease.fence, hold.is_lost)
+        lock._hold = hold
+        return lock
+
+    def __repr__(self) -> str:
+        return f"Lock({self.name!r}, fence={self.fence})"
+
+    @property
+    def lost(self) -> bool:
+        """Whether another process may hold the lock."""
+        return self._is_lost()
+
+    @property
+    def cancelled(self) -> bool:
+        """Whether a thread should return: its block was cancelled or has ended, or `lost` is true.
+
+        Nothing can cancel a thread, so long work in `to_thread` checks this now and then.
+        """
+        return self.lost or (self._hold is not None and self._hold.is_cancelled)
+
+    async def to_thread(
+        self, function: Callable[_P, _R], /, *args: _P.args, **kwargs: _P.kwargs
+    ) -> _R:
+        """Run blocking code on a thread of its own, and keep the lock until it has returned.
+
+            await lock.to_thread(send_invoice, 7)
+
+        A timeout or a stop cancels this call and its block, but not the thread. The lock is renewed
+        until the thread returns, and a node that stops waits for that.
+
+        Args:
+            function: a plain `def`. It sees the caller's context variables.
+            args: its positional arguments.
+            kwargs: its keyword arguments.
+
+        Raises:
+            BaseException: whatever the function raised.
+            LockLostError: the lock is no longer held, and the function was not called.
+            TypeError: the function is an `async def`.
+        """
+        if inspect.iscoroutinefunction(function):
+            raise TypeError("to_thread takes a plain def. Await an async def in the block itself")
+        call = _Call(partial(function, *args, **kwargs), one_line(self.name), self._hold)
+        result: _R = await call.run()
+        return result
+
+
+class _Call:
+    """One function on its thread.
+
+    It does not use the event loop's executor: jobs that run for ever would take all its threads.
+    """
+
+    def __init__(self, function: Callable[[], Any], name: str, hold: Hold | None) -> None:
+        self._function = function
+        self._name = name
+        self._hold = hold
+        self._ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._result: Any = None
+        self._error: BaseException | None = None
+
+    async def run(self) -> Any:
+        begin = None if self._hold is None else self._hold.add_thread()
+        context = contextvars.copy_context()
+        try:
+            name = f"rafthttp lock {self._name}"
+            threading.Thread(target=context.run, args=(self._work, begin), name=name).start()
+        except RuntimeError:  # the system has no more threads
+            if self._hold is not None:
+                self._hold.end_thread()
+            raise
+        try:
+            await self._ended
+        except asyncio.CancelledError:
+            if not self._ended.cancelled():
+                self._report()
+            raise
+        if self._error is not None:
+            raise self._error  # a future would not carry every exception
+        return self._result
+
+    def _work(self, begin: Callable[[], None] | None) -> None:
+        try:
+            if begin is not None:
+                begin()
+            self._result = self._function()
+        except BaseException as error:  # noqa: BLE001 - raised by `run`, or logged
+            self._error = error
+        if self._hold is not None:
+            self._hold.end_thread()
+        try:
+            self._ended.get_loop().call_soon_threadsafe(self._end)
+        except RuntimeError:  # the event loop has ended
+            self._report()
+
+    def _end(self) -> None:
+        if self._ended.cancelled():
+            self._report()
+        else:
+            self._ended.set_result(None)
+
+    def _report(self) -> None:
+        if self._error is not None:
+            text = "a thread under the lock %s failed after its caller was cancelled"
+            _log.error(text, self._name, exc_info=self._error)

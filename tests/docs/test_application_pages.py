@@ -8,7 +8,6 @@ import sqlite3
 import subprocess
 import sys
 from contextlib import closing
-from datetime import UTC, date, datetime
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Annotated, Any
@@ -99,16 +98,6 @@ async def test_a_database_refuses_the_fence_of_an_earlier_holder() -> None:
             invoices.execute("update invoices set fence = fence + 1000")  # a later holder
             await run_python(code, node=node, database=SimpleNamespace(execute=execute))
     assert changed == [1, 0]
-
-
-async def test_the_report_is_written_when_it_is_due() -> None:
-    code = block("docs/how-to/run-a-job.md", "write_report")
-    await run_python(code, node=Node(Empty))  # accepts the schedule
-    node, written = Node(Empty), asyncio.Queue[date]()
-    sooner = code.replace('cron="0 3 * * *"', "every=1")
-    await run_python(sooner, node=node, write_report=written.put)
-    async with node:
-        assert abs(await written.get() - datetime.now(UTC).date()).days <= 1
 
 
 async def test_a_repeated_payment_is_made_once() -> None:

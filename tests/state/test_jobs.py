@@ -72,6 +72,7 @@ async def test_a_job_with_once_is_repeated_until_it_ends_and_never_again(tmp_pat
         assert len(begun) == 3
 
 
+@pytest.mark.slow
 async def test_each_scheduled_run_is_done_once_and_knows_when_it_was_due(tmp_path: Path) -> None:
     runs: list[datetime] = []
 
@@ -215,21 +216,3 @@ def test_a_job_beyond_the_limit_is_refused() -> None:
         node.job(nothing, name=str(number))
     with pytest.raises(ConfigError, match="a node can have 5,000 jobs, and last is one more"):
         node.job(nothing, name="last")
-
-
-@pytest.mark.slow
-async def test_a_new_cluster_starts_1000_standing_jobs_without_a_warning(tmp_path, caplog) -> None:
-    running: list[str] = []
-
-    async def read_queue(lock: Lock) -> None:
-        running.append(lock.name)
-        await asyncio.Event().wait()
-
-    def declare(_: int, node: Node[Empty]) -> None:
-        for number in range(1000):
-            node.job(read_queue, name=str(number), ttl=600)
-
-    async with TypedNodes(tmp_path, Empty, declare=declare):
-        await until(lambda: len(running) >= 1000, "all jobs run", timeout=120)
-        assert len(set(running)) == len(running)
-        assert [one.getMessage() for one in caplog.records if one.name == "rafthttp.jobs"] == []

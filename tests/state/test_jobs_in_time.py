@@ -80,6 +80,7 @@ def cluster():
     with simulated(rng, "tests/state/test_jobs_in_time.py") as loop:
         logging.getLogger("rafthttp").setLevel(logging.WARNING)
         yield Cluster(loop, rng)
+        logging.getLogger("rafthttp").setLevel(logging.CRITICAL)  # the end kills every task
 
 
 async def fail():
@@ -275,3 +276,30 @@ def test_a_job_that_becomes_once_runs_once_and_never_again(cluster):
     dues = cluster.dues()
     assert None in dues
     assert len(dues) == len(set(dues))
+
+
+def test_a_new_cluster_starts_1000_standing_jobs_at_once_and_without_a_warning(cluster, caplog):
+    running = []
+
+    async def read_queue(lock):
+        running.append(lock.name)
+        await asyncio.Event().wait()
+
+    def program(host):
+        node = host.new_node(Empty)
+        for number in range(1000):
+            node.job(read_queue, name=str(number))
+        return node
+
+    async def main():
+        began = cluster.loop.now
+        for host in cluster.hosts.all:
+            host.program = program
+            host.start()
+        await cluster.hosts.until(lambda: len(running) >= 1000, "all jobs run")
+        assert cluster.loop.now - began < 3
+        assert len(set(running)) == len(running)
+        await asyncio.gather(*(host.spawn(host.node.job.stop()) for host in cluster.hosts.all))
+
+    cluster.loop.run(main())
+    assert lines(caplog) == []

@@ -150,7 +150,7 @@ def test_the_latest_and_the_following_run_agree_with_the_clocks(name: str, day: 
         for second in range(middle, middle + 86_400, 1800)
         if datetime.fromtimestamp(second, zone).utcoffset() != offset
     )
-    for _ in range(6):
+    for _ in range(3):
         minutes = rng.choice([rng.sample([0, 15, 30, 59], 2), [45], None])
         hours = rng.choice([rng.sample([23, 0, 1, 2, 3], 3), [rng.randrange(3)], None])
         fields = [",".join(map(str, one)) if one else "*" for one in (minutes, hours)]

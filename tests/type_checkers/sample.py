@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 from datetime import datetime, timedelta
+from functools import partial
 from typing import assert_type
 
 from rafthttp import (
@@ -9,6 +10,7 @@ from rafthttp import (
     AutopilotConfig,
     Client,
     Config,
+    Lock,
     Node,
     StateMachine,
     command,
@@ -83,3 +85,20 @@ async def with_an_async_client(client: AsyncClient) -> int:
     await client.call(Seats.book, "1", by="ada")  # mistake: the type of an argument
     await client.call_once("key", Seats.book, 1)  # mistake: a missing argument
     return client.call(Seats.book, 1, by="ada")  # mistake: no await
+
+
+def with_jobs(node: Node[Seats]) -> None:
+    async def report(lock: Lock, due: datetime) -> None: ...
+
+    async def sync(shop: str, lock: Lock, due: datetime) -> None: ...
+
+    def blocking(lock: Lock) -> int:
+        return lock.fence
+
+    node.job(cron="@daily", timezone="Europe/London", timeout=timedelta(hours=1))(report)
+    node.job(every=timedelta(minutes=10), name="north")(partial(sync, "north"))
+    assert_type(node.job(once=True)(blocking)(Lock("job", 1)), int)
+    node.job(blocking, name="other")
+    node.job(every=60)(blocking)  # mistake: it does not take `due`
+    node.job(once=True)(report)  # mistake: it takes `due`
+    node.job(every=60, timezone="Europe/London")  # mistake: a time zone without cron

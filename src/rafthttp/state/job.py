@@ -54,8 +54,6 @@ class Job:
         except TypeError:
             head = f"{'async def' if self.is_async else 'def'} {name_of(self.function)}"
             raise TypeError(f"write: {head}({', '.join(parameters)})") from None
-        if not self.is_async:
-            raise TypeError(f"write: async def {name_of(self.function)}({', '.join(parameters)})")
 
     @property
     def lock_name(self) -> str:

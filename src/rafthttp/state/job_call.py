@@ -67,7 +67,10 @@ class Call:
         arguments = (lock,) if self._due is None else (lock, self._due)
         try:
             with exits_as_errors():
-                result = job.function(*arguments)
+                if job.is_async:
+                    result = job.function(*arguments)
+                else:
+                    result = await lock.to_thread(job.function, *arguments)
                 if inspect.isawaitable(result):
                     result = await result
                 while inspect.iscoroutine(result):
@@ -85,7 +88,8 @@ class Call:
         deadline, following = loop.time() + job.timeout, math.inf
         if job.schedule is not None and self._due is not None:
             following = job.schedule.following(max(time.time(), self._due.timestamp()))
-        while not task.done() and (left := deadline - loop.time()) > 0:
+        left = job.timeout
+        while not task.done() and left > 0:
             if time.time() >= following:
                 following = math.inf
                 _log.warning(
@@ -96,6 +100,7 @@ class Call:
                 )
             seconds = min(left, following - time.time(), SLEEP_SECONDS_MAX)
             await asyncio.wait([task], timeout=seconds)
+            left = deadline - loop.time()
 
     async def _end(self, task: asyncio.Task[None]) -> None:
         """Cancel the function until it has ended, so that it never outlives the lock's block."""

@@ -14,7 +14,7 @@ import math
 import time
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Final, Protocol
 
@@ -22,6 +22,7 @@ from rafthttp.raft.errors import ConfigError, LockLostError, RaftError, describe
 from rafthttp.raft.supervisor import Supervisor
 from rafthttp.state.cluster import ClusterState
 from rafthttp.state.cluster_client import ClusterClient
+from rafthttp.state.hold import Hold
 from rafthttp.state.job import Job
 from rafthttp.state.job_call import SLEEP_SECONDS_MAX, Call
 from rafthttp.state.lock import Lock
@@ -65,6 +66,7 @@ class Shared:
             members of an earlier release, and the runners use `Runs.begin` and `Runs.end`.
         started: returns when this member's jobs were started, in seconds since 1970.
         remind_at: when the next warning may be logged that a job cannot begin.
+        holds: the lock of each job's latest attempt here, which a thread may still keep.
     """
 
     cluster: ClusterClient
@@ -73,6 +75,7 @@ class Shared:
     is_declared: asyncio.Event
     started: Callable[[], float]
     remind_at: float = -math.inf
+    holds: dict[str, Hold] = field(default_factory=dict)
 
 
 class JobRunner:
@@ -195,6 +198,8 @@ class JobRunner:
         A job that runs all the time is called again while there is nothing new to record.
         """
         job, self._failures = self.job, permit.failures
+        if lock._hold is not None:
+            self._shared.holds[job.name] = lock._hold
         while True:
             call, began = Call(job, lock, self._time_of(due, permit.zone)), time.monotonic()
             try:
@@ -257,6 +262,8 @@ class JobRunner:
                 effect += ", with the latest run that is due then"
         if call.ending == "timed out":
             text = "the job %s timed out after %g s, and was cancelled. %s"
+            if not job.is_async:
+                text += ". Nothing begins until its thread has returned"
             _log.error(text, job.name, job.timeout, effect, exc_info=error)
         elif isinstance(error, RaftError):
             _log.warning("the job %s failed: %s. %s", job.name, one_line(str(error)), effect)

@@ -22,6 +22,7 @@ from rafthttp.raft.supervisor import Supervisor
 from rafthttp.state.claims import check_ttl, read_clock
 from rafthttp.state.cluster import ClusterState
 from rafthttp.state.cluster_client import ClusterClient
+from rafthttp.state.hold import Hold
 from rafthttp.state.job import Job, check_name, name_of
 from rafthttp.state.job_runner import JobRunner, Shared, TakeLock
 from rafthttp.state.job_status import JobStatus, status_of
@@ -42,6 +43,9 @@ _RETRY_SECONDS: Final = 0.1
 
 _STOP_SECONDS_MAX: Final = 5.0
 """How long a stop waits for jobs that were cancelled."""
+
+_LOOK_SECONDS: Final = 0.02
+"""Between two looks at the threads that a stop waits for."""
 
 _STARTER: Final = "starts jobs"
 
@@ -169,8 +173,7 @@ class Jobs:
         if self._cluster is None:
             raise TypeError("jobs need a StateMachine; an FSM has no place for them in its log")
         schedule = _schedule_of(once, every, cron, timezone)
-        ttl = seconds_of(ttl, "ttl")
-        check_ttl(ttl)
+        ttl_seconds = check_ttl(ttl)
         seconds = math.inf if timeout is None else seconds_of(timeout, "timeout")
         if not seconds > 0:
             raise ConfigError(f"timeout is {timeout}; it must be more than 0, or None for no limit")
@@ -179,7 +182,7 @@ class Jobs:
 
         def declare(function: Any) -> Any:
             own_name = name_of(function)
-            self._add(Job(name or own_name, function, schedule, ttl, retry, seconds))
+            self._add(Job(name or own_name, function, schedule, ttl_seconds, retry, seconds))
             return function
 
         return declare if function is None else declare(function)
@@ -243,7 +246,11 @@ class Jobs:
         return self
 
     async def __aexit__(self, *_: object) -> None:
+        shared = self._shared
         await self.stop()
+        # The node waits for threads, too, but only after the application has closed what they use.
+        if shared is not None:
+            await _wait_for_threads(shared.holds)
 
     def _add(self, job: Job) -> None:
         if self._shared is not None:
@@ -289,6 +296,26 @@ class Jobs:
         shared.is_declared.set()
         await start_all()
         await asyncio.Event().wait()
+
+
+async def _wait_for_threads(holds: dict[str, Hold]) -> None:
+    """Wait until the threads of these jobs have returned, as long as their locks are renewed."""
+
+    def works(hold: Hold) -> bool:
+        return hold.threads > 0 and hold.lease is not None and hold.lease.is_held(read_clock())
+
+    warn_at = read_clock() + _STOP_SECONDS_MAX
+    while holds := {name: hold for name, hold in holds.items() if works(hold)}:
+        if read_clock() >= warn_at:
+            warn_at = math.inf
+            for name, hold in holds.items():
+                hold.is_abandoned = True  # for a loop that only checks `Lock.lost`
+                _log.warning(
+                    "the application cannot stop yet: a thread of the job %s still works. Its lock"
+                    " is kept until it returns. Let long work check lock.cancelled",
+                    name,
+                )
+        await asyncio.sleep(_LOOK_SECONDS)
 
 
 def _schedule_of(

@@ -1,0 +1,70 @@
+"""The code of the page about jobs runs on a real node, and does what the page says."""
+
+import asyncio
+import re
+from datetime import date, datetime
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from harness.pages import ROOT, block, run_python
+from harness.servers.typed_nodes import Empty
+from harness.waiting import until
+from rafthttp import Lock, Node
+from rafthttp.state import job, jobs, schedules
+
+PAGE = "docs/how-to/run-a-job.md"
+
+
+@pytest.fixture(autouse=True)
+def short_intervals(monkeypatch):
+    monkeypatch.setattr(schedules, "EVERY_SECONDS_MIN", 0.1)
+
+
+async def test_the_report_is_written_when_it_is_due():
+    code, node = block(PAGE, "write_report"), Node(Empty)
+    await run_python(code, node=node)
+    (status,) = node.job.status()
+    assert datetime.fromtimestamp(status.next_run, ZoneInfo("Europe/London")).hour == 3
+    node, written = Node(Empty), asyncio.Queue[date]()
+    await run_python(code.replace("0 3 * * *", "* * * * * *"), node=node, write_report=written.put)
+    async with node:
+        today = datetime.now(ZoneInfo("Europe/London")).date()
+        assert abs(await written.get() - today).days <= 1
+
+
+async def test_each_shop_is_a_job():
+    node, synced = Node(Empty), set()
+
+    async def sync_shop(shop, lock, due):
+        synced.add((shop, lock.name))
+
+    code = block(PAGE, "sync_shop").replace("minutes=10", "seconds=0.1")
+    await run_python(code, node=node, sync_shop=sync_shop)
+    async with node:
+        await until(lambda: len(synced) == 2)
+    assert synced == {("north", "job/sync-north"), ("south", "job/sync-south")}
+
+
+async def test_orders_are_imported_by_a_plain_function():
+    node, saved = Node(Empty), []
+    names = {"Lock": Lock, "read_old_orders": lambda: [1, 2], "save_order": saved.append}
+    await run_python(block(PAGE, "import_orders"), node=node, **names)
+    async with node:
+        await until(lambda: node.job.status()[0].outcome == "done")
+    assert saved == [1, 2]
+
+
+async def test_a_download_that_hangs_is_cancelled():
+    node = Node(Empty)
+    code = block(PAGE, "fetch_prices").replace("every=60, timeout=45", "every=0.1, timeout=0.01")
+    names = {"Lock": Lock, "datetime": datetime, "download_prices": asyncio.Event().wait}
+    await run_python(code, node=node, **names)
+    async with node:
+        await until(lambda: node.job.status()[0].error == "it took longer than 0.01 s")
+
+
+def test_the_page_has_the_limits_and_only_shorthands_that_exist():
+    text = (ROOT / PAGE).read_text("utf-8")
+    assert f"{jobs.JOBS_MAX:,} jobs, and a name {job.NAME_LENGTH_MAX} printable" in text
+    assert len({str(schedules.Cron(one)) for one in re.findall(r"`(@\w+)`", text)}) == 5

@@ -1,0 +1,300 @@
+"""What may be a job, and that nothing which a job raises or does to its task harms its node."""
+
+import asyncio
+import functools
+import sys
+import threading
+import time
+from contextlib import asynccontextmanager, suppress
+
+import anyio
+import pytest
+import uvloop
+from fastapi import FastAPI
+
+from harness.servers.typed_nodes import Empty
+from harness.waiting import until
+from rafthttp import Node
+from rafthttp.state import job_call, job_runner, jobs
+
+
+@pytest.fixture(autouse=True)
+def short_pauses(monkeypatch):
+    monkeypatch.setattr(job_runner, "PAUSE_SECONDS", 0.01)
+
+
+def status(node):
+    return node.job.status()[0]
+
+
+async def all_done(node):
+    await until(lambda: all(job.outcome == "done" for job in node.job.status()), "all are done")
+
+
+async def raises(error):
+    raise error
+
+
+async def in_a_group(error):
+    async with asyncio.TaskGroup() as group:
+        group.create_task(raises(error))
+
+
+async def in_a_group_of_anyio(error):
+    async with anyio.create_task_group() as group:
+        group.start_soon(raises, error)
+
+
+async def cancels_itself():
+    asyncio.current_task().cancel()
+    await asyncio.sleep(0)
+
+
+async def exits_in_a_task_of_a_task():
+    await asyncio.create_task(asyncio.wait_for(raises(SystemExit(1)), 60))
+
+
+class UnprintableError(Exception):
+    def __str__(self):
+        raise ValueError
+
+
+FAILURES = {
+    "exit": lambda _: raises(SystemExit(1)),
+    "interrupt": lambda _: raises(KeyboardInterrupt()),
+    "cancelled": lambda _: raises(asyncio.CancelledError()),
+    "group": lambda _: raises(BaseExceptionGroup("", [SystemExit(1)])),
+    "timeout": lambda _: raises(TimeoutError()),
+    "generator exit": lambda _: raises(GeneratorExit()),
+    "unprintable": lambda _: raises(UnprintableError()),
+    "cancels itself": lambda _: cancels_itself(),
+    "thread of asyncio": lambda _: asyncio.gather(asyncio.to_thread(sys.exit, 1)),
+    "thread of the lock": lambda lock: lock.to_thread(sys.exit, 1),
+    "gather": lambda _: asyncio.gather(raises(KeyboardInterrupt())),
+    "task group": lambda _: in_a_group(SystemExit(1)),
+    "anyio": lambda _: in_a_group_of_anyio(SystemExit(1)),
+    "task of a task": lambda _: exits_in_a_task_of_a_task(),
+}
+
+
+@pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop])
+@pytest.mark.parametrize("has_factory", [False, True])
+def test_whatever_a_job_raises_is_logged_and_tried_again(new_loop, has_factory, caplog):
+    node, seen, created = Node(Empty), {}, []
+
+    async def fail_once(name, lock):
+        if name not in seen:
+            seen[name] = None
+            await FAILURES[name](lock)
+        seen[name] = next(job for job in node.job.status() if job.name == name).failures
+
+    for name in FAILURES:
+        node.job(functools.partial(fail_once, name), name=name, once=True, timeout=600)
+
+    def factory(loop, work, **options):
+        created.append(getattr(work, "__qualname__", None))
+        return asyncio.Task(work, loop=loop, context=options.get("context"))
+
+    async def main():
+        own = factory if has_factory else None
+        asyncio.get_running_loop().set_task_factory(own)
+        async with node:
+            await all_done(node)
+            assert asyncio.get_running_loop().get_task_factory() is own
+
+    with asyncio.Runner(loop_factory=new_loop) as runner:
+        runner.run(main())
+    assert seen == dict.fromkeys(FAILURES, 1)
+    assert ("raises" in created) == has_factory
+    logged = [one for one in caplog.records if one.name in ("rafthttp.jobs", "rafthttp.tasks")]
+    assert sorted(one.getMessage() for one in logged if one.exc_info) == sorted(
+        f"the job {name} failed. It is tried again in 0.01 s" for name in FAILURES
+    )
+
+
+async def test_a_task_of_a_job_can_be_cancelled_before_it_begins():
+    node, begun = Node(Empty), []
+
+    async def helper():
+        begun.append(True)
+
+    @node.job(once=True)
+    async def work(lock):
+        task = asyncio.create_task(helper())
+        task.cancel()
+        await asyncio.wait([task])
+
+    async with node:
+        await all_done(node)
+    assert not begun
+
+
+async def test_every_kind_of_callable_runs_and_only_plain_code_on_a_thread():
+    node, on_thread = Node(Empty), {}
+
+    def plain(lock):
+        on_thread[lock.name] = threading.current_thread() is not threading.main_thread()
+
+    async def coroutine(lock):
+        plain(lock)
+
+    async def forgets_to_await(lock):
+        return coroutine(lock)
+
+    class Async:
+        async def __call__(self, lock):
+            plain(lock)
+
+    class Plain:
+        def __call__(self, lock):
+            plain(lock)
+
+    on_loop = [
+        functools.partial(coroutine),
+        Async(),
+        Async().__call__,
+        functools.partial(Async()),
+        functools.wraps(coroutine)(lambda lock: coroutine(lock)),
+        forgets_to_await,
+    ]
+    blocking = [plain, functools.partial(plain), Plain(), Plain().__call__]
+    for number, function in enumerate(on_loop + blocking):
+        node.job(function, once=True, name=str(number))
+    async with node:
+        await all_done(node)
+    found = [on_thread[f"job/{number}"] for number in range(len(on_thread))]
+    assert found == [False] * len(on_loop) + [True] * len(blocking)
+
+
+async def test_a_job_that_returns_a_generator_has_failed():
+    node = Node(Empty)
+    node.job(lambda lock: (letter for letter in lock.name), once=True, name="letters")
+    async with node:
+        assert "returned a generator" in await until(lambda: status(node).error)
+
+
+async def test_an_error_is_one_short_line_in_the_status():
+    node = Node(Empty)
+    node.job(lambda _: raises(ValueError("a\nb\x1b" + "c" * 10**6)), once=True, name="long")
+    async with node:
+        error = await until(lambda: status(node).error)
+    assert error.startswith(r"ValueError: a\nb")
+    assert error.isprintable()
+    assert len(error) == 200
+
+
+async def test_a_thread_that_has_timed_out_is_told_so_and_keeps_the_lock_until_it_returns():
+    node, events, may_return = Node(Empty), [], threading.Event()
+
+    @node.job(once=True, timeout=0.05)
+    def work(lock):
+        events.append(lock)
+        may_return.wait(60)
+        events.append("returned")
+
+    async with node:
+        try:
+            await until(lambda: events and events[0].cancelled, "the thread is told")
+            await until(lambda: status(node).outcome == "timed out")
+            assert status(node).runs_on == node.id
+            assert len(events) == 1
+        finally:
+            may_return.set()
+        await until(lambda: len(events) > 2, "the job begins again")
+    assert events[1] == "returned"
+
+
+@pytest.mark.parametrize("check", ["cancelled", "lost"])
+async def test_an_application_closes_what_it_opened_after_the_threads_of_its_jobs(
+    check, monkeypatch
+):
+    monkeypatch.setattr(jobs, "_STOP_SECONDS_MAX", 0.05)
+    node, events = Node(Empty), []
+
+    @node.job
+    def work(lock):
+        events.append("begun")
+        while not getattr(lock, check):
+            time.sleep(0.01)
+        time.sleep(0.02)
+        events.append("returned")
+
+    @asynccontextmanager
+    async def lifespan(_):
+        yield
+        events.append("closed")
+
+    app = node.mount(FastAPI(lifespan=lifespan))
+    async with app.router.lifespan_context(app):
+        await until(lambda: events)
+    assert events == ["begun", "returned", "closed"]
+
+
+async def test_a_job_that_swallows_its_timeout_has_timed_out_and_is_cancelled_again(monkeypatch):
+    monkeypatch.setattr(job_call, "CLEAN_UP_SECONDS", 0.01)
+    node, swallowed = Node(Empty), []
+
+    @node.job(once=True, timeout=0.01, retry=False)
+    async def work(lock):
+        while len(swallowed) < 3:
+            try:
+                await asyncio.Event().wait()
+            except asyncio.CancelledError:
+                swallowed.append(lock.lost)
+
+    async with node:
+        await until(lambda: status(node).outcome == "timed out")
+        assert swallowed == [False] * 3
+        assert status(node).error == "it took longer than 0.01 s"
+
+
+async def test_a_run_that_swallows_a_stop_is_not_done(tmp_path):
+    node, calls = Node(Empty, data_dir=tmp_path), []
+
+    @node.job(once=True)
+    async def work(lock):
+        calls.append(lock.fence)
+        if len(calls) == 1:
+            with suppress(asyncio.CancelledError):
+                await asyncio.Event().wait()
+
+    async with node:
+        await until(lambda: calls)
+    async with node:
+        await all_done(node)
+    assert len(calls) == 2
+
+
+async def test_a_run_that_ends_as_its_node_stops_is_recorded(tmp_path):
+    node, calls, has_ended = Node(Empty, data_dir=tmp_path), [], asyncio.Event()
+
+    @node.job(once=True)
+    async def work(lock):
+        calls.append(lock.fence)
+        has_ended.set()
+
+    async with node:
+        await has_ended.wait()
+    async with node:
+        await all_done(node)
+    assert len(calls) == 1
+
+
+async def test_a_stop_does_not_wait_for_ever_for_a_job(monkeypatch, caplog):
+    monkeypatch.setattr(jobs, "_STOP_SECONDS_MAX", 0.01)
+    node, may_end, locks = Node(Empty), asyncio.Event(), []
+
+    @node.job
+    async def stubborn(lock):
+        locks.append(lock)
+        while not may_end.is_set():
+            with suppress(asyncio.CancelledError):
+                await may_end.wait()
+
+    async with node:
+        await until(lambda: locks)
+        await node.job.stop()
+        assert "the job stubborn has not ended 0.01 s after it was cancelled" in caplog.text
+        assert status(node).runs_on == node.id
+        may_end.set()
+        await until(lambda: status(node).outcome == "interrupted")

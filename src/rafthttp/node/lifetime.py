@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack
 
 from rafthttp.raft.errors import ShutdownError
 
@@ -108,10 +108,3 @@ class Lifetime:
             if not task.cancelled() and (error := task.exception()) is not None:
                 text = "%s has stopped after an internal error, and must be started again"
                 _log.error(text, self._name, exc_info=error)
-
-
-async def cancel(task: asyncio.Task[None]) -> None:
-    """Cancel a background task and wait for its end."""
-    task.cancel()
-    with suppress(asyncio.CancelledError):
-        await task

@@ -19,7 +19,6 @@ from rafthttp.http.handler import ForwardResponse
 from rafthttp.http.layer import Layer
 from rafthttp.node.coordination import Coordination
 from rafthttp.node.health import ClusterHealth
-from rafthttp.node.lifetime import cancel
 from rafthttp.node.overview import Heard, Overview, make_overview, with_summaries
 from rafthttp.node.report import SAMPLE_SECONDS, Report, Reporter
 from rafthttp.node.summary import summarize
@@ -27,6 +26,7 @@ from rafthttp.raft.errors import RaftHttpError, ShutdownError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime.leader_history import LeaderTerm
 from rafthttp.raft.runtime.reachability import root_cause
+from rafthttp.raft.supervisor import Supervisor
 from rafthttp.raft.types import Leader, ServerAddress
 
 REPORT: Final = "report"
@@ -40,6 +40,8 @@ _WAIT_SECONDS: Final = 0.25
 _FIRST_WAIT_SECONDS: Final = 1.0
 # A report is current for this long, and a request is given up after it: two refreshes of a page.
 _CURRENT_SECONDS: Final = 2.5
+
+_ASKS: Final = "asks a member for its report"
 
 
 class _Answer(msgspec.Struct):
@@ -59,6 +61,7 @@ class Monitor:
         layer: sends requests to other members.
         address_of: returns the address at which to dial a member now.
         reporter: makes the reports of this node.
+        tasks: owns the requests.
     """
 
     def __init__(
@@ -67,7 +70,9 @@ class Monitor:
         layer: Layer,
         address_of: Callable[[Leader], ServerAddress],
         reporter: Reporter,
+        tasks: Supervisor,
     ) -> None:
+        self._tasks = tasks
         self.reporter = reporter
         self._raft = raft
         self._layer = layer
@@ -93,8 +98,7 @@ class Monitor:
     async def close(self) -> None:
         """End the requests in progress."""
         self._closed = True
-        for task in list(self._requests.values()):
-            await cancel(task)
+        await self._tasks.stop(_ASKS)
 
     def answer(self) -> ForwardResponse:
         """Answer a member that requests a report."""
@@ -147,7 +151,7 @@ class Monitor:
 
     def _request(self, member: Leader) -> asyncio.Task[None]:
         if member.id not in self._requests:
-            self._requests[member.id] = asyncio.create_task(self._ask(member))
+            self._requests[member.id] = self._tasks.start(_ASKS, self._ask(member))
         return self._requests[member.id]
 
     async def _ask(self, member: Leader) -> None:

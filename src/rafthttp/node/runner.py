@@ -221,8 +221,15 @@ class Runner:
         stack.callback(self._forget_running)
         self.running.start_tasks(stack)
         membership.start(raft, layer, transport, introduction, tasks, timeout=self._node.timeout)
+        stack.push_async_callback(self._abandon_work, self.running.coordination)
         if not self.is_mounted:
             self._jobs.start()
+
+    async def _abandon_work(self, coordination: Coordination | None) -> None:
+        """End locks and jobs if no `stop` has done so, as when `asyncio.run` cancels the node."""
+        if coordination is not None:
+            coordination.locks.abandon()
+        await self._jobs.stop()
 
     def _is_stopping(self) -> bool:
         """Return whether the node or its server stops, which ends the background tasks."""
@@ -307,6 +314,7 @@ class Runner:
                     self.settings.data_dir,
                     lambda: typed is not None and typed.fsm.rules.is_format_1,
                 ),
+                tasks,
             ),
             end_streams=self._end_changes,
             tasks=tasks,

@@ -29,6 +29,7 @@ The faults are those of `harness.simulator`, translated to streams and files:
   `Raft` cannot be readmitted after it lost its disk (docs/adr/0009).
 
 `locks` and `upgrades` run applications with a `StateMachine` on the same simulated servers.
+`locks` also raises errors in the tasks of its nodes (`task_faults`).
 
 Not simulated here: `duplicate_chance`, because TCP delivers nothing twice, and `go_followers`,
 `go_crash_rate` and `go_campaigns`, because tests/interop runs real members in Go.

@@ -1,8 +1,8 @@
 """Simulate locks and jobs on whole servers.
 
 All servers compete for one lock and have the same jobs. First the holder of the lock is killed,
-paused and cut off, and another server must take over in time. Then faults happen at random. In
-half of the runs, two dates are wrong by a year.
+paused and cut off, and another server must take over in time. Then the holder's own tasks fail.
+Then faults happen at random, in any task too. In half of the runs, two dates are wrong by a year.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from harness.server_simulator.application import RATE_ERROR_MAX, Host, Hosts
 from harness.server_simulator.loop import VirtualLoop
 from harness.server_simulator.run import TIMEOUT
 from harness.server_simulator.runs import simulated
+from harness.server_simulator.task_faults import InjectedError, TaskFaults
 from harness.simulator.faults import Faults
 from rafthttp import Lock, Node, RaftError, StateMachine, command
 
@@ -25,6 +26,7 @@ _TTL_SECONDS: Final = 1.0
 _USE_SECONDS: Final = 0.01
 _YEAR_SECONDS: Final = 365 * 24 * 3600
 _FAULTS_SECONDS: Final = 5.0
+_TASK_FAULT_RATE: Final = 6.0
 _FAULTS: Final = Faults(
     crash_rate=0.4,
     pause_rate=0.4,
@@ -65,7 +67,11 @@ class _Run:
     def __init__(self, loop: VirtualLoop, rng: random.Random) -> None:
         self.hosts = Hosts(loop, rng, self._program, self._compete)
         self._loop, self._rng = loop, rng
+        self._task_faults = TaskFaults(loop, rng, self.hosts.all, self.hosts.seen)
         self._last: dict[str, _Use] = {}
+        self._holders: set[str] = set()
+        self._is_long = False
+        """Whether the next block must outlast its ttl."""
         self._overlaps: list[str] = []
         self._written: set[str] = set()
         self._reminders: Counter[datetime] = Counter()
@@ -96,8 +102,10 @@ class _Run:
         while True:
             try:
                 async with node.lock("x", ttl=_TTL_SECONDS) as lock:
-                    await self._use(host, lock, self._rng.choice((0.05, 0.5, 3.0)))
-            except RaftError as error:
+                    self._holders.add(host.id)
+                    seconds = self._rng.choice((0.05, 0.5, 3.0))
+                    await self._use(host, lock, 4.0 if self._is_long else seconds)
+            except (RaftError, InjectedError) as error:  # a task may pass its error to a caller
                 self.hosts.seen[type(error).__name__] += 1
                 await asyncio.sleep(_USE_SECONDS)
 
@@ -144,6 +152,26 @@ class _Run:
         if not process.alive:
             holder.start()
 
+    async def _break_tasks_of_holder(self) -> None:
+        """Let the tasks that have to do with locks fail, while a long block has only just begun."""
+        await self.hosts.equal_state()
+        fence, self._is_long = (await self._next_use()).fence, True
+        await self.hosts.until(lambda: self._last["x"].fence > fence, "the next block begins")
+        holder, self._is_long = self._last["x"].host, False
+        kinds = [kind for kind in self._task_faults.kinds(holder) if "lock" in kind.lower()]
+        assert kinds, "a task renews the lock"
+        await self._task_faults.again_and_again(holder, kinds, 3 * _TTL_SECONDS)
+        self._check_holders()
+        await self._task_faults.restart_unhealthy()
+
+    async def _check_recovered(self) -> None:
+        """Check that each server, once it passes its probes, gets the lock again."""
+        await self._task_faults.restart_unhealthy()
+        self._holders.clear()
+        await self.hosts.until(
+            lambda: len(self._holders) == len(self.hosts.all), "each server has taken the lock"
+        )
+
     async def run(self) -> None:
         """Run all phases."""
         hosts = self.hosts
@@ -153,17 +181,21 @@ class _Run:
         await hosts.until(lambda: self._imports, "the job runs that runs once")
         for fault in self._rng.sample(("kill", "pause", "partition"), 3):
             await self._lose_holder(fault)
+        await self._break_tasks_of_holder()
         faults = hosts.inject(_FAULTS, pause_seconds_min=_TTL_SECONDS / 2)
-        await asyncio.sleep(_FAULTS_SECONDS)
+        await self._task_faults.at_random(_FAULTS_SECONDS, _TASK_FAULT_RATE)
         faults.stop()
-        await self._next_use()
+        await self._check_recovered()
         written = set(self._written)
         await hosts.until(lambda: self._written - written, "the scheduled job runs again")
         self._check(await hosts.equal_state(), written)
 
-    def _check(self, state: Reports, acknowledged: set[str]) -> None:
+    def _check_holders(self) -> None:
         if self._overlaps:
             raise InvariantError(f"two holders: {self._overlaps[0]}")
+
+    def _check(self, state: Reports, acknowledged: set[str]) -> None:
+        self._check_holders()
         if not acknowledged <= set(state.written) or set(state.written.values()) != {1}:
             raise InvariantError(f"jobs: not each run had its effect once: {state.written}")
         if self._imports != 1:

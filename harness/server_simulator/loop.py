@@ -77,6 +77,16 @@ class VirtualFuture(asyncio.Future[Any]):
     def __hash__(self) -> int:
         return self._number
 
+    def interrupt(self, error: Exception) -> None:
+        """Raise an error in the task that awaits this. To all other code, it was cancelled."""
+
+        def result() -> None:
+            del self.result
+            raise error
+
+        self.result = result  # type: ignore[method-assign] # the task calls it when it wakes up
+        self.cancel()
+
 
 class VirtualTask(asyncio.Task[Any]):
     """A task that knows its process, and whose hash does not depend on its memory address."""

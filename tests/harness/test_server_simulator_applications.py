@@ -5,7 +5,9 @@ import pytest
 from harness.invariants import InvariantError
 from harness.server_simulator.locks import simulate_locks
 from harness.server_simulator.upgrades import simulate_upgrade
+from rafthttp.raft.supervisor import Supervisor
 from rafthttp.state import leases
+from rafthttp.state.lock_keeper import LockKeeper
 from rafthttp.state.rules import ExactRules
 from rafthttp.state.values.writer import Writer
 
@@ -16,7 +18,9 @@ SEEDS = [0, 1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2,
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_lock_has_one_holder_and_each_run_of_a_job_counts_once(seed: int) -> None:
-    assert simulate_locks(seed)["LockLostError"]
+    seen = simulate_locks(seed)
+    assert seen["LockLostError"]
+    assert seen["task_fault"]
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -29,6 +33,29 @@ def test_a_holder_that_relies_on_its_lock_for_too_long_is_found(
 ) -> None:
     monkeypatch.setattr(leases, "RELIED_ON", 2.0)
     with pytest.raises(InvariantError, match="two holders"):
+        simulate_locks(0)
+
+
+def test_a_deadline_that_ends_with_the_renewing_task_is_found(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    renew_all = LockKeeper._renew_all
+
+    async def with_the_timers(keeper, tasks):
+        try:
+            await renew_all(keeper, tasks)
+        finally:
+            for timer in keeper._timers.values():
+                timer.cancel()
+
+    monkeypatch.setattr(LockKeeper, "_renew_all", with_the_timers)
+    with pytest.raises(InvariantError, match="two holders"):
+        simulate_locks(0)
+
+
+def test_a_task_that_ends_unseen_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Supervisor, "_is_expected", lambda *_: True)
+    with pytest.raises(InvariantError, match=r"seems healthy without .*renews locks"):
         simulate_locks(0)
 
 

@@ -98,6 +98,7 @@ nav:
       - Command line: reference/command-line.md
       - HTTP API: reference/key-value-api.md
       - reference/metrics-and-logs.md
+      - reference/tasks.md
       - reference/servers.md
       - reference/values.md
       - Session format: reference/sessions.md

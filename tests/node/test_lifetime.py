@@ -9,6 +9,7 @@ import sys
 import threading
 import warnings
 from collections.abc import Callable
+from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -17,6 +18,7 @@ from fastapi import FastAPI
 
 from harness.waiting import until
 from rafthttp import FSM, BytesSnapshot, Config, Log, Node, ServerID, SessionFSM, ShutdownError
+from rafthttp.node.lifetime import Lifetime
 
 
 class Counter(FSM):
@@ -270,3 +272,14 @@ def _run(call: Callable[[], Any]) -> Any:
         return await call()
 
     return asyncio.run(main())
+
+
+async def test_an_error_that_no_stop_waits_for_is_logged(caplog: pytest.LogCaptureFixture) -> None:
+    async def begin(stack: AsyncExitStack) -> None:
+        stack.callback(lambda: {}["planted"])
+
+    lifetime = Lifetime("the service", begin, asyncio.sleep)
+    await lifetime.start()
+    lifetime._task.cancel()
+    await until(lambda: "the service has stopped after an internal error" in caplog.text)
+    assert "KeyError: 'planted'" in caplog.text

@@ -57,8 +57,12 @@ class Acceptor:
     async def run(self, handler: RpcHandler) -> None:
         """Accept streams until the stream layer is closed. Called once."""
         self._handler = handler
+        has_failed = False
         while True:
             try:
+                if has_failed:
+                    await asyncio.sleep(_ACCEPT_AGAIN_SECONDS)
+                    has_failed = False
                 self._serve(await self._layer.accept(), handler)
             except TransportError as error:
                 if not self.is_closing:
@@ -72,7 +76,7 @@ class Acceptor:
                     _ACCEPT_AGAIN_SECONDS,
                     exc_info=True,
                 )
-                await asyncio.sleep(_ACCEPT_AGAIN_SECONDS)
+                has_failed = True
 
     def _serve(self, stream: Stream, handler: RpcHandler) -> None:
         if len(self.streams) >= _STREAMS_MAX:

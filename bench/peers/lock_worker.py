@@ -189,7 +189,10 @@ class Worker:
     def _end(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
         if not task.cancelled() and (error := task.exception()):
-            self._errors[type(error).__name__] += 1
+            kind = type(error).__name__
+            if kind not in self._errors:
+                print(f"the first {kind} of process {os.getpid()}: {error}", file=sys.stderr)
+            self._errors[kind] += 1
 
 
 async def serve() -> None:

@@ -17,7 +17,7 @@ from harness.release_clusters import TypedCluster
 from harness.servers.ports import free_ports
 from harness.waiting import wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.timeout(600)]
 
 
 class Depot(TypedCluster):

@@ -1,7 +1,5 @@
 """The FastAPI service whose processes are the members: `uvicorn service:app`."""
 
-import asyncio
-
 from fastapi import FastAPI
 from invoices import Invoices, write_invoice
 
@@ -15,5 +13,5 @@ app = node.mount(FastAPI())
 async def invoice(customer: str) -> dict[str, int]:
     async with node.lock("invoices") as lock:
         number = await node.call(Invoices.next_number)
-        await asyncio.to_thread(write_invoice, number, customer, lock.fence)
+        await lock.to_thread(write_invoice, number, customer, lock.fence)
     return {"number": number}

@@ -7,6 +7,7 @@ import logging
 import sqlite3
 import subprocess
 import sys
+import threading
 from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
@@ -81,6 +82,13 @@ async def test_the_invoice_is_sent_under_the_lock() -> None:
         code = block("docs/how-to/take-a-lock.md", "send_invoice")
         await run_python(code, node=node, send_invoice=send)
     assert sent == [7]
+
+
+async def test_the_report_is_rendered_on_a_thread() -> None:
+    async with Node(Empty) as node:
+        code = block("docs/how-to/take-a-lock.md", "render_report")
+        page = await run_python(code, node=node, render_report=lambda _: threading.get_ident())
+    assert page.pages != threading.get_ident()
 
 
 async def test_a_database_refuses_the_fence_of_an_earlier_holder() -> None:

@@ -1,6 +1,8 @@
 """`Node.lock` with real nodes: waiting in order, losing a lock, and giving it back."""
 
 import asyncio
+import io
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -82,6 +84,9 @@ async def test_the_block_is_cancelled_when_its_node_is_cut_off(tmp_path: Path) -
         held: list[Lock] = []
         holder = asyncio.create_task(hold(node, held, ttl=1))
         await until(lambda: held)
+        running = node._runner.check_running().coordination
+        assert running is not None
+        running.locks._sender.timeout = 0.1
         await nodes.stop(1)
         await nodes.stop(2)
         with pytest.raises(LockLostError, match=r"lost: it was not renewed for 0\.9 s") as lost:
@@ -89,9 +94,6 @@ async def test_the_block_is_cancelled_when_its_node_is_cut_off(tmp_path: Path) -
         assert held[0].lost
         assert lost.value.outcome is Outcome.UNKNOWN
         assert not holder.cancelling()
-        running = node._runner.check_running().coordination
-        assert running is not None
-        running.locks._sender.timeout = 0.1
         with pytest.raises(RaftError, match="the lock x was not taken: ") as refused:
             await node.lock("x").__aenter__()
         assert refused.value.outcome is Outcome.DEFINITE
@@ -206,3 +208,51 @@ async def test_a_lock_that_is_taken_again_is_released_first() -> None:
             pass
         async with node.lock("x") as again:
             assert again.fence == node.raft.last_index
+
+
+async def test_a_follower_keeps_the_order_of_its_waiters_and_hears_of_each_hand_over(
+    tmp_path: Path,
+) -> None:
+    async def use(number: int) -> None:
+        async with follower.lock("x", ttl=600):
+            served.append(number)
+
+    served: list[int] = []
+    async with TypedNodes(tmp_path, Empty, 2) as nodes:
+        for node in nodes.running.values():
+            await node._typed_calls().wait_active(60)
+        for node in nodes.running.values():  # no election and no timer tells it of a commit
+            driver = node.raft._driver
+            slow = {f"{one}_timeout": 5 for one in ("heartbeat", "election", "leader_lease")}
+            driver.reconfigure(replace(driver.config, commit_timeout=60, **slow))
+        await nodes.running[0].read()
+        follower = nodes.running[1 - nodes.leader]
+        await asyncio.gather(*map(use, range(20)))
+    assert served == list(range(20))
+
+
+async def test_waiters_get_an_error_when_their_node_stops_and_leave_the_queue() -> None:
+    async with Node(Empty) as node:
+        tasks = [asyncio.create_task(hold(node, [], ttl=600)) for _ in range(3)]
+        await has_claims(node, 3)
+        await node.stop(hand_over=60)
+        errors = await asyncio.gather(*tasks, return_exceptions=True)
+        assert {type(error) for error in errors[1:]} == {ShutdownError}
+        assert not claims(node)
+
+
+async def test_a_waiter_sees_its_turn_in_a_snapshot() -> None:
+    async with Node(Empty) as node:
+        held: list[Lock] = []
+        tasks = [asyncio.create_task(hold(node, held, ttl=600)) for _ in range(2)]
+        await has_claims(node, 2)
+        await node.read()
+        assert node._typed is not None
+        fsm, file = node._typed.fsm, io.BytesIO()
+        del fsm.cluster.claims[fsm.cluster.queues["x"].pop(0)]  # as the leader has it
+        fsm.snapshot().persist(file)
+        file.seek(0)
+        await asyncio.to_thread(fsm.restore, file)
+        await until(lambda: len(held) == 2)
+        for task in tasks:
+            task.cancel()

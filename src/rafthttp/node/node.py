@@ -345,7 +345,7 @@ class Node(Generic[M]):
             TimedOutError: the lock was not free in time.
             RaftError: no leader could be reached within the node's own timeout.
             LockLostError: see above.
-            OverloadedError: the cluster has 100,000 holders and waiters of locks.
+            OverloadedError: the cluster has 50,000 holders and waiters of locks.
             RuntimeError: this task holds the lock, and would wait for itself for ever.
             ConfigError: the name is too long, or `ttl` or `timeout` is too small.
             TypeError: the name is no text, or the node has no `StateMachine`.

@@ -19,15 +19,17 @@ TTL_SECONDS_MIN: Final = 0.5
 NAME_LENGTH_MAX: Final = 1024
 """Characters in the name of a lock: as many as the longest keys of object stores have."""
 
-CLAIMS_MAX: Final = 100_000
-"""Holders and waiters of all locks together. Every member renews and watches all of them."""
+CLAIMS_MAX: Final = 50_000
+"""Holders and waiters of all locks together. With twice as many tasks in one process, a
+full garbage collection takes as long as an election timeout."""
 
 FENCES_MAX: Final = 1000
 """Claims in one command. The answer to a renewal names them, and a repeated command gets its
 answer only if that has at most 16 KiB."""
 
-CHANGES_MAX: Final = 500
-"""Changes that a process sends at a time. Its renewals wait behind them, about 50 ms."""
+CHANGES_MAX: Final = 100
+"""Changes that a process sends at a time. A follower forwards so many in one request, which
+keeps their order."""
 
 
 class Asking(NamedTuple):

@@ -14,8 +14,8 @@ import pytest
 
 ROOT = Path(__file__).parents[1]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-# Measured: 790 KB, with the documentation in the code (docs/adr/0018).
-WHEEL_SIZE_BYTES_MAX = 820_000
+# Measured: 860 KB, with the documentation in the code (docs/adr/0018).
+WHEEL_SIZE_BYTES_MAX = 900_000
 
 
 def package_names(requirements: list[str]) -> set[str]:

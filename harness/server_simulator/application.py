@@ -20,6 +20,7 @@ from harness.server_simulator.run import HEAL_SECONDS, TIMEOUT
 from harness.server_simulator.watch import Watch
 from harness.simulator.faults import Faults
 from rafthttp import Config, Log, Node
+from rafthttp.raft.errors import ReplicaFailedError
 
 _T = TypeVar("_T")
 
@@ -43,7 +44,11 @@ class Host(NodeMember):
         return self.program(self)
 
     async def _open(self) -> None:
-        await super()._open()
+        try:
+            await super()._open()
+        except ReplicaFailedError:  # a release that is too old refuses to start
+            self.disk.seen["refused_start"] += 1
+            return
         assert self.node is not None
         try:
             await self.work(self, self.node)
@@ -93,7 +98,9 @@ class Hosts:
             trailing_logs=self.rng.choice((0, 3, 1000)),
         )
         rate = 1 + self.rng.uniform(-RATE_ERROR_MAX, RATE_ERROR_MAX)
-        return Host(self, number, config, Disk(self.loop, self.rng, self.seen), rate)
+        host = Host(self, number, config, Disk(self.loop, self.rng, self.seen), rate)
+        host.date_error = round(self.loop.now * (1 - rate))  # its date is right when the run begins
+        return host
 
     def on_applied(self, member: Member, machine: Registers, log: Log) -> None:
         """Do nothing: an application has no registers (`World`)."""

@@ -176,7 +176,7 @@ class _Run:
         """Run all phases."""
         hosts = self.hosts
         for host, years in zip(hosts.all, self._rng.sample((-1, 0, 1), 3), strict=True):
-            host.date_error = years * _YEAR_SECONDS * self._has_wrong_dates
+            host.date_error += years * _YEAR_SECONDS * self._has_wrong_dates
             host.start()
         await hosts.until(lambda: self._imports, "the job runs that runs once")
         for fault in self._rng.sample(("kill", "pause", "partition"), 3):

@@ -241,6 +241,8 @@ async def test_a_duration_may_be_a_timedelta_and_no_text(name, parameter, tmp_pa
         except (RaftHttpError, TimeoutError) as error:  # as with 0.02, which may be too short
             failure = str(error)
         assert "timedelta" not in failure
+        if parameter in ("ttl", "every"):  # too short, and the refusal shows the unit
+            assert f"{parameter} is 0.02" in failure
 
 
 def test_the_attributes_of_settings_are_seconds():

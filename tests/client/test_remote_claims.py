@@ -89,7 +89,7 @@ async def test_a_claim_far_back_in_its_queue_does_not_wait_at_a_member(monkeypat
 
 
 @pytest.mark.slow
-async def test_a_member_that_is_cut_off_sends_a_waiter_to_another(tmp_path):
+async def test_a_member_that_is_cut_off_answers_a_waiter_with_an_error(tmp_path):
     async with TypedNodes(tmp_path, Empty, 2) as nodes:
         await nodes.running[0].read()
         await nodes.stop(1)

@@ -27,6 +27,7 @@ from harness.waiting import until
 from rafthttp import Log, Node, SessionFSM, TimedOutError
 from rafthttp.http import new_secret, write_secret
 from rafthttp.raft import TCPStreamLayer
+from rafthttp.state import claims
 
 JOINING = "docs/explanation/how-a-node-joins.md"
 RETRY = "docs/how-to/retry-safely.md"
@@ -82,6 +83,13 @@ async def test_the_invoice_is_sent_under_the_lock() -> None:
         code = block("docs/how-to/take-a-lock.md", "send_invoice")
         await run_python(code, node=node, send_invoice=send)
     assert sent == [7]
+
+
+def test_the_page_about_locks_has_their_limits() -> None:
+    text = (ROOT / "docs/how-to/take-a-lock.md").read_text("utf-8")
+    assert f"at most {claims.NAME_LENGTH_MAX:,} characters" in text
+    assert f"| {claims.CLAIMS_MAX:,} |" in text
+    assert f"at least {claims.TTL_SECONDS_MIN} seconds" in text
 
 
 async def test_the_report_is_rendered_on_a_thread() -> None:

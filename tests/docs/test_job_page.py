@@ -66,5 +66,5 @@ async def test_a_download_that_hangs_is_cancelled():
 
 def test_the_page_has_the_limits_and_only_shorthands_that_exist():
     text = (ROOT / PAGE).read_text("utf-8")
-    assert f"{jobs.JOBS_MAX:,} jobs, and a name {job.NAME_LENGTH_MAX} printable" in text
+    assert f"{jobs.JOBS_MAX:,} jobs. A name can have {job.NAME_LENGTH_MAX} printable" in text
     assert len({str(schedules.Cron(one)) for one in re.findall(r"`(@\w+)`", text)}) == 5

@@ -147,6 +147,7 @@ class Depot(TypedCluster):
             if after["due"] == before["due"] and before is not last_runs[before["pid"]]:
                 repeated[before["due"]] += 1
         failures = [line for line in self.log_lines("patrol") if " INFO " not in line]
+        failures = [line for line in failures if "is still busy" not in line]
         assert repeated.total() <= len(failures), repeated
 
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import functools
+import gc
 import sys
 import threading
 import time
@@ -15,7 +16,7 @@ from fastapi import FastAPI
 from harness.servers.typed_nodes import Empty
 from harness.waiting import until
 from rafthttp import Node
-from rafthttp.state import job_call, job_runner, jobs
+from rafthttp.state import job_call, job_runner, jobs, lock_keeper
 
 
 @pytest.fixture(autouse=True)
@@ -126,6 +127,7 @@ async def test_a_task_of_a_job_can_be_cancelled_before_it_begins():
 
     async with node:
         await all_done(node)
+    gc.collect()  # a coroutine that was never awaited warns now, which fails this test
     assert not begun
 
 
@@ -208,7 +210,7 @@ async def test_a_thread_that_has_timed_out_is_told_so_and_keeps_the_lock_until_i
 async def test_an_application_closes_what_it_opened_after_the_threads_of_its_jobs(
     check, monkeypatch
 ):
-    monkeypatch.setattr(jobs, "_STOP_SECONDS_MAX", 0.05)
+    monkeypatch.setattr(lock_keeper, "_CLOSE_SECONDS", 0.05)
     node, events = Node(Empty), []
 
     @node.job
@@ -298,3 +300,19 @@ async def test_a_stop_does_not_wait_for_ever_for_a_job(monkeypatch, caplog):
         assert status(node).runs_on == node.id
         may_end.set()
         await until(lambda: status(node).outcome == "interrupted")
+
+
+async def test_a_thread_that_returns_because_its_lock_is_lost_has_not_done_its_run(caplog):
+    node, calls = Node(Empty), []
+
+    @node.job(once=True)
+    def work(lock):
+        calls.append(lock)
+        if len(calls) == 1:
+            lock._hold.lease.valid_until = 0  # as after a pause, before the timer has fired
+            assert lock.cancelled
+
+    async with node:
+        await all_done(node)
+    assert len(calls) == 2
+    assert "the job work was cancelled, because its lock was lost" in caplog.text

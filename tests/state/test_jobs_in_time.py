@@ -261,6 +261,24 @@ def test_a_run_that_a_release_interrupts_begins_again_with_the_same_due(cluster)
     assert {f"{one.due}" for one in cluster.attempts} == {"2023-11-15 07:30:02+09:00"}
 
 
+def test_a_run_that_has_failed_ends_with_its_schedule(cluster):
+    async def fail():
+        raise KeyError
+
+    async def main():
+        cluster.work = fail
+        await cluster.release(every=2)
+        await cluster.has_attempts(2)
+        await asyncio.sleep(0.2)
+        await cluster.stop()
+        cluster.attempts.clear()
+        await cluster.release(cron="@daily")
+        await asyncio.sleep(10)
+
+    cluster.loop.run(main())
+    assert cluster.attempts == []
+
+
 def test_a_job_that_becomes_once_runs_once_and_never_again(cluster):
     async def main():
         for _ in range(2):

@@ -145,3 +145,31 @@ async def test_more_threads_than_the_executor_has_work_at_once():
 
     async with Node(Empty) as node:
         assert len(set(await asyncio.gather(*(meet(str(one)) for one in range(40))))) == 40
+
+
+async def test_a_thread_reaches_its_node():
+    async def nested():
+        async with node.lock("x"):
+            pass
+
+    async with Node(Empty) as node, node.lock("x", ttl=600) as lock:
+        assert await lock.to_thread(lambda: lock.from_thread(node.read())) is node.state
+        with pytest.raises(RuntimeError, match="would wait for itself"):
+            await lock.to_thread(lambda: lock.from_thread(nested()))
+        with pytest.raises(RuntimeError, match="In an async def, await the call"):
+            lock.from_thread(node.read())
+
+
+async def test_an_application_closes_what_it_opened_after_the_thread_of_a_cancelled_request():
+    @asynccontextmanager
+    async def lifespan(_):
+        yield
+        assert work.may_end.is_set()
+
+    node, work = Node(Empty), Work()
+    app = node.mount(FastAPI(lifespan=lifespan))
+    async with app.router.lifespan_context(app):
+        block = await work.start(node)
+        block.cancel()
+        await asyncio.wait({block})
+        asyncio.get_running_loop().call_later(0.1, work.may_end.set)

@@ -179,7 +179,7 @@ def test_a_ttl_may_be_infinite():
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_cancelled_requests_leave_their_locks_free_and_no_lock_has_two_holders(seed):
+def test_cancelled_requests_leave_their_locks_free_also_without_a_leader(seed):
     async def scenario(cluster):
         rng, inside = cluster.rng, set()
 

@@ -141,12 +141,12 @@ class Client(_BaseClient):
                 write_invoice(7, fence=lock.fence)
 
         The arguments are those of `Node.lock`. Nothing can cancel a thread, so a long block should
-        check `lock.lost`.
+        check `lock.cancelled`.
 
         Raises:
             TimedOutError: the lock was not free in time, or the cluster did not answer.
             LockLostError: at the end of the block, if the lock was lost while it ran.
-            RuntimeError: this thread holds the lock, and would wait for itself for ever.
+            Exception: the other errors of `Node.lock`.
         """
         hold, background = self._hold(name, ttl, timeout)
         try:

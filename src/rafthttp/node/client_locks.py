@@ -19,8 +19,8 @@ _WAITING_MAX: Final = 512
 accepts from clients."""
 
 _NEAR: Final = 256
-"""Only a claim with at most so many before it waits at a member. So there is room for the next
-holder, however long the queue is."""
+"""Only a claim with at most so many before it waits at a member. So one long queue does not
+take all places."""
 
 _HAND_OVER_SECONDS: Final = 0.005
 """A client that is further back asks again after this time for each claim before it."""

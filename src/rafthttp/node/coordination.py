@@ -35,7 +35,7 @@ class Coordination:
 
     def start(self, tasks: Supervisor) -> None:
         """Start the background tasks, which `tasks` must end before the server is shut down."""
-        self.jobs.attach(tasks, self._raft.id)
+        self.jobs.attach(tasks, self.locks)
         self.locks.start(tasks)
         self.cluster.state.turns.on_hand_over = self._announce
         tasks.keep(

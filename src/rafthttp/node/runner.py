@@ -137,7 +137,8 @@ class Runner:
             raise RuntimeError(
                 f"{self._name} runs on another event loop, and nothing was done. From another"
                 " thread, use asyncio.run_coroutine_threadsafe(call, loop_of_the_node).result(), or"
-                " in a synchronous FastAPI endpoint anyio.from_thread.run(node.apply, command)"
+                " in a synchronous FastAPI endpoint anyio.from_thread.run(node.apply, command). In"
+                " a job that is a plain def, use lock.from_thread(call)"
             )
         return running
 

@@ -6,7 +6,7 @@ A task that ends unexpectedly is logged with its traceback. What follows depends
     start      nothing, because its owner does not depend on it.
     depend_on  `failure` says so for good.
 
-A name completes "the task that …", as "renews locks" does. Knows tasks; not what they do.
+A name completes "the task that …", as "renews locks" does.
 """
 
 from __future__ import annotations

@@ -10,8 +10,8 @@ and versions are parts of it. To add a part:
    application can have.
 2. Use it through `ClusterClient`, which `Node` creates:
 
-       fence = await cluster.call_within(5.0, ClusterState.acquire, "invoice/7", holder)
-       await cluster.wait_until(lambda state: state.is_first("invoice/7", fence))
+       fence, _ = await cluster.call_within(5.0, ClusterState.acquire, name, owner, request, ttl)
+       await cluster.wait_until(lambda state: state.is_held(name, fence))
 
    `call_within` applies a command once on every member, and returns its result. `wait_until` waits
    for a condition on this process's copy, without any request.

@@ -1,4 +1,4 @@
-"""`Hold`: one wish for a lock, from the request until the last code that uses it has ended.
+"""`Hold`: one use of a lock, from its request until its block and its threads have ended.
 
 Three parties share it, perhaps on three threads: the block of code, the threads of
 `Lock.to_thread`, and the `LockKeeper`. It also knows inside which other blocks it was made.
@@ -38,14 +38,14 @@ class Hold:
         answered: how many of them cannot arrive any more.
         is_given_back: whether its release has begun.
         is_cancelled: whether its block was cancelled by the keeper, or has ended.
-        is_abandoned: whether the code must take the lock for lost, whatever the lease says.
+        is_abandoned: whether the code must treat the lock as lost, whatever the lease says.
         on_lost: cancels the block. The keeper calls it once, on its own event loop.
         give_back: begins the release, from any thread. The keeper sets it.
         client: that renews the lock, and must not be collected while a thread works.
         threads: how many threads of `Lock.to_thread` work under the lock.
 
     Raises:
-        TypeError: the name is no text, or a duration is none.
+        TypeError: the name is no text, or `ttl` or `timeout` is no duration.
         ConfigError: the name is too long, or a duration too small.
     """
 

@@ -59,7 +59,7 @@ class Call:
         if not task.done():
             self.ending = "timed out"
             await self._end(task)
-        elif self.ending is None:  # other code has cancelled the task before it began
+        elif self.ending is None and not self._lock.cancelled:  # cancelled before it began
             self.ending, self.error = "failed", asyncio.CancelledError()
 
     async def _call(self) -> None:
@@ -79,7 +79,8 @@ class Call:
                 self.error = TypeError("the job returned a generator, whose code has not run")
         except BaseException as error:  # noqa: BLE001 - the job's failure, which is logged
             self.error = error
-        if not self._is_cancelled:
+        # A thread sees the loss of its lock, and may return, before its block is cancelled.
+        if not self._is_cancelled and not lock.cancelled:
             self.ending = "done" if self.error is None else "failed"
 
     async def _watch(self, task: asyncio.Task[None]) -> None:

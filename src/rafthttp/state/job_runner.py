@@ -14,7 +14,7 @@ import math
 import time
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from datetime import datetime
 from typing import Final, Protocol
 
@@ -22,7 +22,6 @@ from rafthttp.raft.errors import ConfigError, LockLostError, RaftError, describe
 from rafthttp.raft.supervisor import Supervisor
 from rafthttp.state.cluster import ClusterState
 from rafthttp.state.cluster_client import ClusterClient
-from rafthttp.state.hold import Hold
 from rafthttp.state.job import Job
 from rafthttp.state.job_call import SLEEP_SECONDS_MAX, Call
 from rafthttp.state.lock import Lock
@@ -66,7 +65,6 @@ class Shared:
             members of an earlier release, and the runners use `Runs.begin` and `Runs.end`.
         started: returns when this member's jobs were started, in seconds since 1970.
         remind_at: when the next warning may be logged that a job cannot begin.
-        holds: the lock of each job's latest attempt here, which a thread may still keep.
     """
 
     cluster: ClusterClient
@@ -75,7 +73,6 @@ class Shared:
     is_declared: asyncio.Event
     started: Callable[[], float]
     remind_at: float = -math.inf
-    holds: dict[str, Hold] = field(default_factory=dict)
 
 
 class JobRunner:
@@ -138,9 +135,11 @@ class JobRunner:
         if is_scheduled and may_begin(job.lock_name, due, now, again=job.retry):
             return due
         # A run of another schedule has not ended, perhaps because a release stopped its member.
-        run = state.runs.get(job.lock_name)
+        run, last = state.runs.get(job.lock_name), state.attempts.get(job.lock_name)
         if run is None or run.is_done or not (job.retry and job.has_times):
             return None
+        if last is not None and last.ending is not None and last.began < self.since:
+            return None  # it has failed before the release, and ends with its schedule
         return run.due if 0 < run.due <= (now + CLOCK_SECONDS_MAX) * 1000 else None
 
     async def _use(self, lock: Lock) -> str:
@@ -198,8 +197,6 @@ class JobRunner:
         A job that runs all the time is called again while there is nothing new to record.
         """
         job, self._failures = self.job, permit.failures
-        if lock._hold is not None:
-            self._shared.holds[job.name] = lock._hold
         while True:
             call, began = Call(job, lock, self._time_of(due, permit.zone)), time.monotonic()
             try:

@@ -22,11 +22,11 @@ from rafthttp.raft.supervisor import Supervisor
 from rafthttp.state.claims import check_ttl, read_clock
 from rafthttp.state.cluster import ClusterState
 from rafthttp.state.cluster_client import ClusterClient
-from rafthttp.state.hold import Hold
 from rafthttp.state.job import Job, check_name, name_of
 from rafthttp.state.job_runner import JobRunner, Shared, TakeLock
 from rafthttp.state.job_status import JobStatus, status_of
 from rafthttp.state.lock import Lock
+from rafthttp.state.lock_keeper import LockKeeper
 from rafthttp.state.schedules import Cron, Every, Once, Schedule, zone_of
 
 _log: Final = logging.getLogger("rafthttp.jobs")
@@ -43,9 +43,6 @@ _RETRY_SECONDS: Final = 0.1
 
 _STOP_SECONDS_MAX: Final = 5.0
 """How long a stop waits for jobs that were cancelled."""
-
-_LOOK_SECONDS: Final = 0.02
-"""Between two looks at the threads that a stop waits for."""
 
 _STARTER: Final = "starts jobs"
 
@@ -72,7 +69,7 @@ class Jobs:
         self._take_lock = take_lock
         self._jobs: dict[str, Job] = {}
         self._node_tasks = Supervisor("this node")
-        self._member = self._node_tasks.owner
+        self._keeper: LockKeeper | None = None
         self._shared: Shared | None = None
         """None unless the jobs are started."""
         self._running: dict[str, asyncio.Task[None]] = {}
@@ -159,7 +156,7 @@ class Jobs:
             timezone: of `cron` and of `due`; UTC by default.
             name: identifies the job, so it stays the same in later releases. By default it is the
                 name of the function.
-            retry: whether a scheduled run that did not end is begun again.
+            retry: whether a run that did not end is begun again.
             timeout: the time after which an attempt is cancelled, and counts as failed.
             ttl: the time after which another process takes over from one that is silent.
 
@@ -194,9 +191,9 @@ class Jobs:
         state, now = self._cluster.state, time.time()
         return [status_of(job, state, now) for job in self._jobs.values()]
 
-    def attach(self, tasks: Supervisor, member: str) -> None:
-        """Take the supervisor and the id of the node, each time that it starts."""
-        self._node_tasks, self._member = tasks, member
+    def attach(self, tasks: Supervisor, keeper: LockKeeper) -> None:
+        """Take the supervisor and the locks of the node, each time that it starts."""
+        self._node_tasks, self._keeper = tasks, keeper
 
     def start(self) -> None:
         """Run all jobs in the background."""
@@ -204,7 +201,7 @@ class Jobs:
             return
         wall, clock = time.time(), read_clock()
         # The node waits for all its tasks when it stops, but must not wait for a job without end.
-        tasks = Supervisor(self._member, lambda: self._shared is not shared)
+        tasks = Supervisor(self._node_tasks.owner, lambda: self._shared is not shared)
         self._shared = shared = Shared(
             self._cluster,
             self._take_lock,
@@ -246,11 +243,10 @@ class Jobs:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        shared = self._shared
         await self.stop()
         # The node waits for threads, too, but only after the application has closed what they use.
-        if shared is not None:
-            await _wait_for_threads(shared.holds)
+        if self._keeper is not None:
+            await self._keeper.wait_for_threads(cancels_blocks=False)
 
     def _add(self, job: Job) -> None:
         if self._shared is not None:
@@ -296,26 +292,6 @@ class Jobs:
         shared.is_declared.set()
         await start_all()
         await asyncio.Event().wait()
-
-
-async def _wait_for_threads(holds: dict[str, Hold]) -> None:
-    """Wait until the threads of these jobs have returned, as long as their locks are renewed."""
-
-    def works(hold: Hold) -> bool:
-        return hold.threads > 0 and hold.lease is not None and hold.lease.is_held(read_clock())
-
-    warn_at = read_clock() + _STOP_SECONDS_MAX
-    while holds := {name: hold for name, hold in holds.items() if works(hold)}:
-        if read_clock() >= warn_at:
-            warn_at = math.inf
-            for name, hold in holds.items():
-                hold.is_abandoned = True  # for a loop that only checks `Lock.lost`
-                _log.warning(
-                    "the application cannot stop yet: a thread of the job %s still works. Its lock"
-                    " is kept until it returns. Let long work check lock.cancelled",
-                    name,
-                )
-        await asyncio.sleep(_LOOK_SECONDS)
 
 
 def _schedule_of(

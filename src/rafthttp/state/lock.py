@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import asyncio
-import contextvars
 import inspect
 import logging
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
+from contextvars import ContextVar, copy_context
 from functools import partial
-from typing import Any, Final, ParamSpec, TypeVar
+from typing import Any, Final, ParamSpec, TypeAlias, TypeVar
 
 from rafthttp.raft.errors import one_line
 from rafthttp.state.hold import Hold
 
 _log: Final = logging.getLogger("rafthttp.locks")
+
+_Caller: TypeAlias = tuple[threading.Thread, asyncio.AbstractEventLoop]
+_caller: Final[ContextVar[_Caller | None]] = ContextVar("rafthttp_lock_loop", default=None)
+"""In a thread of `Lock.to_thread`: that thread, and the event loop that has started it."""
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")
@@ -24,8 +28,8 @@ class Lock:
     """A lock that this process holds.
 
     Args:
-        name: see below.
-        fence: see below.
+        name: of the lock.
+        fence: its fencing number.
         is_lost: returns whether the lock is lost. By default it never is, as in a unit test.
 
     Attributes:
@@ -52,7 +56,7 @@ class Lock:
 
     @property
     def lost(self) -> bool:
-        """Whether another process may hold the lock."""
+        """Whether another process may hold the lock; also true once a stop has waited 5 s."""
         return self._is_lost()
 
     @property
@@ -89,6 +93,24 @@ class Lock:
         result: _R = await call.run()
         return result
 
+    def from_thread(self, call: Coroutine[Any, Any, _R], /) -> _R:
+        """Run a coroutine on the block's event loop, from a plain `def` job or from `to_thread`.
+
+            lock.from_thread(node.call(Reports.write, due))
+
+        Raises:
+            Exception: whatever the coroutine raised.
+            RuntimeError: this is no thread of `to_thread`, and the coroutine has not begun.
+        """
+        caller = _caller.get()
+        if caller is None or caller[0] is not threading.current_thread():
+            call.close()
+            raise RuntimeError(
+                "from_thread is for a job that is a plain def, or a function of lock.to_thread."
+                " In an async def, await the call"
+            )
+        return asyncio.run_coroutine_threadsafe(call, caller[1]).result()
+
 
 class _Call:
     """One function on its thread.
@@ -106,7 +128,7 @@ class _Call:
 
     async def run(self) -> Any:
         begin = None if self._hold is None else self._hold.add_thread()
-        context = contextvars.copy_context()
+        context = copy_context()
         try:
             name = f"rafthttp lock {self._name}"
             threading.Thread(target=context.run, args=(self._work, begin), name=name).start()
@@ -125,6 +147,7 @@ class _Call:
         return self._result
 
     def _work(self, begin: Callable[[], None] | None) -> None:
+        _caller.set((threading.current_thread(), self._ended.get_loop()))
         try:
             if begin is not None:
                 begin()

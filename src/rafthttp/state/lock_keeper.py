@@ -28,6 +28,9 @@ _log: Final = logging.getLogger("rafthttp.locks")
 _CLOSE_SECONDS: Final = 5.0
 """How long a stop waits for cancelled blocks of code to end. Later their locks expire."""
 
+_RELEASE_SECONDS: Final = 1.0
+"""How long a stop then waits for the releases. Without a quorum, the locks expire."""
+
 _CLOSE_LOOK_SECONDS: Final = 0.005
 
 _RENEW_SECONDS_MAX: Final = 60.0
@@ -137,23 +140,28 @@ class LockKeeper:
         for wake in self._wakes.values():
             wake()
         await _until(lambda: not self._timers, _CLOSE_SECONDS)
-        await self._wait_for_slow_threads()
+        await self._wait_for_slow_threads(list(self._timers))
         for hold in [one for one in self._holds if not one.is_cancelled]:  # they still ask
             self.give_back(hold)
         await self._wait_released(release_seconds)
         self.abandon()
 
-    async def wait_for_threads(self) -> None:
-        """Cancel the blocks that have threads, and wait until these have returned."""
-        if holds := [hold for hold in self._timers if hold.threads]:
+    async def wait_for_threads(self, *, cancels_blocks: bool) -> None:
+        """Wait for the threads whose blocks have ended, and for the release of their locks.
+
+        Args:
+            cancels_blocks: whether to cancel the other blocks that have threads, and wait, too.
+        """
+        holds = [one for one in self._timers if self._has_threads(one)]
+        if holds := [one for one in holds if cancels_blocks or one.is_cancelled]:
             for hold in holds:
                 _cancel(hold)
             await _until(lambda: not any(map(self._has_threads, holds)), _CLOSE_SECONDS)
-            await self._wait_for_slow_threads()
-            await self._wait_released(_CLOSE_SECONDS)
+            await self._wait_for_slow_threads(holds)
+            await self._wait_released(_RELEASE_SECONDS)
 
     def abandon(self) -> None:
-        """Take all locks for lost, and end all requests. The claims expire."""
+        """Treat all locks as lost, and end all requests. The claims are left to expire."""
         self.is_closed = True
         self._sender.close(ShutdownError(f"{self._owner} is stopping"))
         for hold in list(self._timers):
@@ -320,8 +328,8 @@ class LockKeeper:
         """Return whether a lock is kept for a thread, or its last thread has just returned."""
         return hold in self._timers and (hold.threads > 0 or not hold.is_used)
 
-    async def _wait_for_slow_threads(self) -> None:
-        holds = [hold for hold in self._timers if self._has_threads(hold)]
+    async def _wait_for_slow_threads(self, holds: list[Hold]) -> None:
+        holds = [hold for hold in holds if self._has_threads(hold)]
         if not holds:
             return
         _log.warning(

@@ -1,7 +1,7 @@
 """`Locks`: who holds and awaits each lock.
 
 These are the rules that every copy of the state follows. They know no clock: a claim counts as
-abandoned when some process has counted one ttl without a renewal (`Silences`), and says so here.
+abandoned when the leader has counted one ttl without a renewal (`Silences`), and sends `expire`.
 """
 
 from __future__ import annotations

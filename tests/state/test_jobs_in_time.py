@@ -33,7 +33,7 @@ class Cluster:
         self.options, self.attempts = {}, []
         self.work = lambda: asyncio.sleep(0)
         for host in self.hosts.all:
-            host._rate = 1.0
+            host._rate, host.date_error = 1.0, 0
 
     def _program(self, host):
         node = host.new_node(Empty)

@@ -9,7 +9,7 @@ from fastapi import FastAPI
 from harness.servers.in_process import address_of, loopback_listener, served
 from harness.servers.typed_nodes import Empty, TypedNodes
 from harness.waiting import until
-from rafthttp import AsyncClient, Node, Outcome, OverloadedError, RaftError
+from rafthttp import AsyncClient, Node, Outcome, OverloadedError, RaftError, ShutdownError
 from rafthttp.client import remote_claims
 from rafthttp.node import client_locks
 from rafthttp.node.client_locks import ClientLocks
@@ -112,3 +112,23 @@ async def test_claims_beyond_the_limit_are_refused_at_once(monkeypatch):
                         assert error.outcome is Outcome.DEFINITE
         await until(lambda: not state(node).claims)
         await take(client, "a", [])
+
+
+async def test_a_client_that_is_closed_gives_up_its_places():
+    async with node_and_client() as (node, client), node.lock("x", ttl=600):
+        waiter = asyncio.create_task(take(client, "x", []))
+        await until(lambda: len(state(node).claims) == 2)
+        await client.close()
+        with pytest.raises(ShutdownError):
+            await waiter
+        await until(lambda: len(state(node).claims) == 1, "the release, long before the ttl")
+
+
+async def test_a_lock_of_a_client_is_also_a_decorator():
+    async with node_and_client() as (node, client):
+
+        @client.lock("x", ttl=600)
+        async def work():
+            return list(state(node).queues)
+
+        assert [await work(), await work()] == [["x"], ["x"]]

@@ -5,7 +5,7 @@ import contextvars
 import enum
 import uuid
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager, contextmanager
 from datetime import timedelta
 
 import pytest
@@ -94,8 +94,14 @@ async def test_a_thread_that_asks_for_its_own_lock_gets_an_error():
         with pytest.raises(RuntimeError, match=NESTED), client.lock("x"):
             pass
 
+    @contextmanager
+    def guard():
+        with ExitStack() as stack:
+            yield stack.enter_context(client.lock("x", ttl=600))
+
     def hold_and_ask():
-        with client.lock("x", ttl=600):
+        client.lock("x", ttl=600)(ask)()
+        with guard():
             ask()
             with pytest.raises(RuntimeError, match=NESTED):
                 asyncio.run(take(other))
@@ -115,11 +121,38 @@ async def test_a_task_that_a_block_has_started_waits_and_is_logged(caplog):
         assert (await child).name == "x"
 
 
-async def test_a_thread_of_a_pool_may_wait_for_a_lock_that_it_took_for_another_request():
+async def test_a_task_that_would_block_the_event_loop_of_the_holder_gets_an_error():
+    async def view(client):
+        with client.lock("x", ttl=600):
+            await asyncio.sleep(0)
+
+    async def two_views():
+        with Client([node.address]) as client:
+            return await asyncio.gather(view(client), view(client), return_exceptions=True)
+
+    async with serving_node() as node:
+        first, second = await asyncio.to_thread(asyncio.run, two_views())
+    assert first is None
+    assert NESTED in str(second)
+
+
+async def test_a_task_that_a_thread_starts_without_waiting_for_it_may_wait_for_the_lock():
+    loop = asyncio.get_running_loop()
+    async with Node(Empty) as node:
+        async with node.lock("x", ttl=600) as lock:
+            later = await lock.to_thread(asyncio.run_coroutine_threadsafe, take(node), loop)
+            await until(lambda: len(claims(node)) == 2)
+            await node.read()
+        assert (await asyncio.wrap_future(later)).fence > lock.fence
+
+
+@pytest.mark.parametrize("has_context", [True, False])
+async def test_a_thread_of_a_pool_may_wait_for_a_lock_that_it_took_for_another_request(has_context):
     """FastAPI enters and leaves a dependency on threads of a pool, in the request's context."""
 
     def run(function, *args):
-        return asyncio.wrap_future(pool.submit(contextvars.copy_context().run, function, *args))
+        context = [contextvars.copy_context().run] if has_context else []
+        return asyncio.wrap_future(pool.submit(*context, function, *args))
 
     async with serving_node() as node:
         with Client([node.address]) as client, ThreadPoolExecutor(1) as pool:

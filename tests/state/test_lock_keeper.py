@@ -6,7 +6,9 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+import httpx
 import pytest
+import uvicorn
 
 from harness.servers.typed_nodes import Empty, EmptyFSM, TypedNodes
 from harness.waiting import PROMPT_SECONDS_MAX, until
@@ -256,3 +258,30 @@ async def test_a_waiter_sees_its_turn_in_a_snapshot() -> None:
         await until(lambda: len(held) == 2)
         for task in tasks:
             task.cancel()
+
+
+@pytest.mark.slow
+async def test_a_waiter_gets_its_lock_while_its_web_server_drains(tmp_path, monkeypatch) -> None:
+    def patient(*arguments, **options):
+        return config(*arguments, **options | {"timeout_graceful_shutdown": 30})
+
+    config = uvicorn.Config
+    monkeypatch.setattr(uvicorn, "Config", patient)
+    async with TypedNodes(tmp_path, Empty) as nodes, httpx.AsyncClient(timeout=60) as http:
+        await nodes.running[0].read()
+        number = (nodes.leader + 1) % 3
+        follower, other = nodes.running[number], nodes.running[(number + 1) % 3]
+
+        @nodes.apps[number].get("/work")
+        async def work() -> int:
+            async with follower.lock("x", ttl=600) as lock:
+                return lock.fence
+
+        async with other.lock("x", ttl=600) as first:
+            request = asyncio.create_task(http.get(f"http://{follower.address}/work"))
+            await has_claims(other, 2)
+            nodes._listeners[number].close()
+            stopping = asyncio.create_task(nodes.stop(number))
+            await until(lambda: follower.leader is None, "it gets no more entries")
+        assert (await request).json() > first.fence
+        await stopping

@@ -1,9 +1,10 @@
 """`LockKeeper` in virtual time, with a cluster that is slow, silent, or raises what it must not."""
 
 import asyncio
+import logging
 import math
 import random
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 
 import pytest
 
@@ -87,6 +88,7 @@ def simulate(scenario, seed=0):
 
     rng = random.Random(seed)
     with simulated(rng, f"{scenario.__name__} with the seed {seed}") as loop:
+        logging.getLogger("rafthttp").setLevel(logging.WARNING)
         loop.run(run())
 
 
@@ -107,6 +109,39 @@ def test_a_block_is_cancelled_at_its_deadline_whatever_has_happened_to_the_renew
         assert read_clock() - began == pytest.approx(9.0, abs=0.001)
 
     simulate(scenario)
+
+
+def test_a_block_that_swallows_its_cancellation_is_cancelled_again(caplog):
+    async def scenario(cluster):
+        began, cluster.renewal_error = read_clock(), RaftError("no leader")
+        with pytest.raises(LockLostError):  # noqa: PT012 - the fault happens in the block
+            async with cluster.lock("x"):
+                for _ in range(2):
+                    with suppress(asyncio.CancelledError):
+                        await asyncio.Future()
+                await asyncio.Future()
+        assert read_clock() - began == pytest.approx(11.0, abs=0.01)
+        assert not asyncio.current_task().cancelling()
+
+    simulate(scenario)
+    assert caplog.text.count("the block of the lock x goes on without the lock") == 1
+
+
+def test_a_block_is_cancelled_although_other_tasks_have_entered_its_locks(caplog):
+    async def scenario(cluster):
+        async def enter():
+            await stack.enter_async_context(cluster.lock("c"))
+
+        cluster.renewal_error = RaftError("no leader")
+        with pytest.raises(LockLostError):  # noqa: PT012 - the fault happens in the block
+            async with AsyncExitStack() as stack:
+                locks = [stack.enter_async_context(cluster.lock(name)) for name in "ab"]
+                await asyncio.gather(*locks, enter())
+                await asyncio.sleep(60)
+        assert not asyncio.current_task().cancelling()
+
+    simulate(scenario)
+    assert "the lock c is no longer held, and its block cannot be cancelled" in caplog.text
 
 
 def test_a_renewal_that_was_refused_is_repeated_in_time():

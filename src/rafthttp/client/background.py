@@ -77,7 +77,7 @@ class Background:
         """End all calls and connections, after the threads of `Lock.to_thread` have returned."""
         if self._running is not None and not works_under_lock():
             with suppress(ShutdownError):
-                self.submit(lambda _: self.locks.wait_for_threads(cancels_blocks=True)).result()
+                self.submit(lambda _: self.locks.close_client()).result()
         with self._mutex:
             self.stop()
         if self._running is not None:

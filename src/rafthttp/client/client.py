@@ -11,7 +11,7 @@ import os
 import weakref
 from collections.abc import AsyncGenerator, Callable, Generator, Mapping, Sequence
 from concurrent.futures import Future
-from contextlib import asynccontextmanager, contextmanager, suppress
+from contextlib import _AsyncGeneratorContextManager, asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
@@ -23,8 +23,9 @@ from rafthttp.http.tls_files import TLSFiles
 from rafthttp.http.validation import parse_path
 from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import ConfigError, ShutdownError
-from rafthttp.state.hold import Hold
+from rafthttp.state.hold import Hold, current_task
 from rafthttp.state.lock import Lock
+from rafthttp.state.lock_block import Canceller
 from rafthttp.state.lock_keeper import LockKeeper
 
 P = ParamSpec("P")
@@ -63,10 +64,12 @@ class _BaseClient:
             return self._background().submit(lambda sender: sender.send(call, sender.timeout))
         return self._background().submit(lambda sender: sender.send_in_session(call))
 
-    def _hold(self, name: str, ttl: Duration, timeout: Duration | None) -> tuple[Hold, Background]:
+    def _hold(
+        self, name: str, ttl: Duration, timeout: Duration | None, *, blocks: bool
+    ) -> tuple[Hold, Background]:
         hold, background = Hold(name, ttl, timeout), self._background()
         hold.client = self
-        hold.enter()
+        hold.enter(blocks=blocks)
         return hold, background
 
     def _close(self) -> None:
@@ -148,7 +151,7 @@ class Client(_BaseClient):
             LockLostError: at the end of the block, if the lock was lost while it ran.
             Exception: the other errors of `Node.lock`.
         """
-        hold, background = self._hold(name, ttl, timeout)
+        hold, background = self._hold(name, ttl, timeout, blocks=True)
         try:
             _result(background.submit(lambda _: background.locks.take(hold)))
             yield Lock._of(hold)
@@ -198,38 +201,36 @@ class AsyncClient(_BaseClient):
         result: R = call.result(await asyncio.wrap_future(self._send(call)))
         return result
 
-    @asynccontextmanager
-    async def lock(
+    def lock(
         self, name: str, *, ttl: Duration = 10.0, timeout: Duration | None = None
-    ) -> AsyncGenerator[Lock]:
+    ) -> _AsyncGeneratorContextManager[Lock]:
         """Run a block of code under a lock, and cancel it if the lock is lost; see `Node.lock`."""
-        loop = asyncio.get_running_loop()
-        block = asyncio.timeout(None)
-        is_running = False
+        return self._lock(name, ttl, timeout, current_task())
 
-        def cancel_block() -> None:
-            if is_running:
-                block.reschedule(loop.time())
+    @asynccontextmanager
+    async def _lock(
+        self, name: str, ttl: Duration, timeout: Duration | None, creator: asyncio.Task[Any] | None
+    ) -> AsyncGenerator[Lock]:
+        loop = asyncio.get_running_loop()
+        hold, background = self._hold(name, ttl, timeout, blocks=False)
+        canceller = Canceller(hold, creator)
 
         def on_lost() -> None:
             with suppress(RuntimeError):  # the application's event loop has ended
-                loop.call_soon_threadsafe(cancel_block)
+                loop.call_soon_threadsafe(canceller.cancel)
 
-        hold, background = self._hold(name, ttl, timeout)
         hold.on_lost = on_lost
         try:
             await asyncio.wrap_future(background.submit(lambda _: background.locks.take(hold)))
             _check(hold)
-            is_running = True
-            try:
-                async with block:
-                    yield Lock._of(hold)
-            except TimeoutError:
-                if not block.expired():
-                    raise
+            yield Lock._of(hold)
             _check(hold)
+        except asyncio.CancelledError:
+            if not canceller.end():
+                raise
+            raise hold.lost_error() from None
         finally:
-            is_running = False
+            canceller.end()
             if hold.leave():
                 with suppress(ShutdownError):
                     release = background.submit(lambda _: _release(background.locks, hold))
@@ -253,7 +254,8 @@ def _check(hold: Hold) -> None:
 
 async def _release(keeper: LockKeeper, hold: Hold) -> None:
     """Release a lock, and wait for that unless the cluster is silent: the program may end next."""
-    if (released := keeper.give_back(hold)) is not None:
+    released = keeper.give_back(hold)
+    if released is not None and (hold.lease is not None or not keeper.is_silent):
         await asyncio.wait({released}, timeout=min(hold.ttl, keeper.timeout) / 2)
 
 

@@ -86,9 +86,8 @@ class ClientLocks:
                 pause = min(
                     max(_PAUSE_SECONDS_MIN, before * _HAND_OVER_SECONDS), _PAUSE_SECONDS_MAX
                 )
-            elif wait:
-                await self._wait_for_change(fences, wait)
-                found = look()
+            elif wait and await self._wait_for_change(fences, wait):
+                return *look(), 0.0
         if not any(found):
             # If this member is cut off, the error sends the client to another one.
             await self._cluster.read_index(timeout=seconds)
@@ -100,7 +99,8 @@ class ClientLocks:
         claim = state.claims.get(fence)  # this copy may be behind
         return 0 if claim is None else bisect_left(state.queues.get(claim.name, ()), fence)
 
-    async def _wait_for_change(self, fences: list[int], seconds: float) -> None:
+    async def _wait_for_change(self, fences: list[int], seconds: float) -> bool:
+        """Return whether a claim may have changed in time, or the web server stops."""
         turns, changed = self._cluster.state.turns, asyncio.Event()
         for fence in fences:
             turns.watch(fence, changed.set)
@@ -113,6 +113,7 @@ class ClientLocks:
             self._waiting -= 1
             for fence in fences:
                 turns.unwatch(fence, changed.set)
+        return changed.is_set()
 
 
 def _changes(requests: Sequence[messages.Acquire | messages.Release]) -> list[Asking | Leaving]:

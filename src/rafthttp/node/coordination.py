@@ -31,12 +31,16 @@ class Coordination:
         self._raft = raft
         self.cluster = cluster
         self.jobs = jobs
-        self.locks = LockKeeper(MemberClaims(cluster, raft.id), raft.id, timeout)
+        self._claims = MemberClaims(cluster, raft.id)
+        self.locks = LockKeeper(self._claims, raft.id, timeout)
 
     def start(self, tasks: Supervisor) -> None:
         """Start the background tasks, which `tasks` must end before the server is shut down."""
         self.jobs.attach(tasks, self.locks)
         self.locks.start(tasks)
+        tasks.keep(
+            "asks the leader whose turn it is", lambda: self._claims.ask_for_turns(self._has_leader)
+        )
         self.cluster.state.turns.on_hand_over = self._announce
         tasks.keep(
             "removes abandoned claims",

@@ -347,6 +347,7 @@ class Runner:
     def _end_changes(self) -> None:
         if self._typed is not None:
             self._typed.changes.end()
+            self._typed.cluster.state.turns.wake_all()  # ends the requests of waiting clients
 
     async def _hand_over(self, seconds: float) -> None:
         await self._jobs.stop()

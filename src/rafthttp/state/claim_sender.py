@@ -46,6 +46,8 @@ class ClaimSender:
 
     def __init__(self, claims: Claims, timeout: float) -> None:
         self.timeout = timeout
+        self.is_silent = False
+        """Whether nothing of the last batch succeeded."""
         self._claims = claims
         self._queue: deque[_Change] = deque()
         self._batch: list[_Change] = []
@@ -125,7 +127,9 @@ class ClaimSender:
             change.hold.answered += not change.is_release
             if not change.answer.done():
                 change.answer.set_result(None if change.is_release else (sent, answer))
-        if has_progress := len(failed) < len(batch):
+        has_progress = len(failed) < len(batch)
+        self.is_silent = not has_progress
+        if has_progress:
             self._answered_at = read_clock()
         for change, failure in failed:
             if isinstance(failure, OverloadedError) and not change.is_release:

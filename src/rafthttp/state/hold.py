@@ -7,11 +7,13 @@ Three parties share it, perhaps on three threads: the block of code, the threads
 from __future__ import annotations
 
 import asyncio
+import inspect
 import os
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextvars import ContextVar
-from typing import Final
+from types import FrameType
+from typing import Any, Final
 
 from rafthttp.raft.durations import Duration
 from rafthttp.raft.errors import LockLostError, one_line
@@ -20,8 +22,11 @@ from rafthttp.state.leases import RELIED_ON, Lease
 
 _innermost: Final[ContextVar[Hold | None]] = ContextVar("rafthttp_lock", default=None)
 
-_works_for: Final[ContextVar[tuple[object, ...]]] = ContextVar("rafthttp_lock_thread", default=())
-"""In a thread of `Lock.to_thread`: the tasks and threads that wait for it."""
+_works_for: Final[ContextVar[tuple[object, ...]]] = ContextVar("rafthttp_lock_worker", default=())
+"""A task or thread, and after it all that wait for its end. Tasks that it starts inherit the
+variable, but are not its first item."""
+
+_ENTERING: Final = frozenset({"__enter__", "enter_context"})
 
 
 def _nothing() -> None:
@@ -66,7 +71,11 @@ class Hold:
         self._pid = os.getpid()
         self._outer: Hold | None = None
         self._askers: tuple[object, ...] = ()
-        """The task or else the thread that asks, and all that cannot go on until it does."""
+        """What asks, and then all that cannot go on until it does. That is a task, or else the
+        frame with the `with`: the thread of a pool may go on to other work, and keep the lock."""
+        self._thread: threading.Thread | None = None
+        """Set if a task asks."""
+        self._blocks_loop = False
 
     @property
     def label(self) -> str:
@@ -94,12 +103,20 @@ class Hold:
 
     # -- the block
 
-    def enter(self) -> None:
-        """Note which code asks. Call it there, before the lock is taken."""
-        self._askers = _askers()
+    def enter(self, *, blocks: bool = False) -> None:
+        """Note which code asks. Call it there, before the lock is taken.
+
+        Args:
+            blocks: whether the thread waits for the lock, and not only its task.
+        """
         self._outer = outer = _in_use(_innermost.get())
-        if outer is not None:  # locks may be given back in another order than they were taken
-            outer._outer = _in_use(outer._outer)
+        task = current_task()
+        self._askers = (task or _entering_frame(), *_waiting())
+        if task is not None:
+            self._thread, self._blocks_loop = threading.current_thread(), blocks
+        if outer is not None:
+            self._askers += tuple(_frames())
+            outer._outer = _in_use(outer._outer)  # locks may be given back in any order
         self._is_in_block = True
         _innermost.set(self)
 
@@ -111,20 +128,28 @@ class Hold:
         with self._mutex:
             self._is_in_block = False
             is_last = not self.threads
+        self._askers = (None,)  # frames would keep their variables
         if _innermost.get() is self:
             _innermost.set(self._outer)
         return is_last
 
-    def enclosing(self) -> Iterator[tuple[Hold, bool]]:
+    def enclosing(self, held: Iterable[Hold]) -> Iterator[tuple[Hold, bool]]:
         """Yield the blocks around this one that have the same name, and hold their lock.
 
         With each comes whether it is certain that it cannot end before this one. A task that the
         block has created may be awaited or not.
+
+        Args:
+            held: the other locks of this client. No task goes on while its event loop is blocked.
         """
+        for other in held if self._blocks_loop else ():
+            if other.name == self.name and other._thread is self._thread and other._is_in_block:
+                yield other, True
         outer = self._outer
         while outer is not None:
             if outer.name == self.name and not outer.is_lost():
-                yield outer, any(one is outer._askers[0] for one in self._askers)
+                asker = outer._askers[0]
+                yield outer, any(one is asker for one in self._askers if one is not None)
             outer = outer._outer
 
     # -- its threads
@@ -139,10 +164,14 @@ class Hold:
             if self.is_lost():
                 raise LockLostError(f"{self.label} is no longer held, and no thread was started")
             self.threads += 1
-        askers = (*_askers(), self._askers[0])
+        return self.lend()
+
+    def lend(self) -> Callable[[], None]:
+        """Return what a new task or thread calls first, if this code and the block wait for it."""
+        waiting = [one for one in (current_task(), *_waiting(), self._askers[0]) if one is not None]
 
         def begin() -> None:
-            _works_for.set(askers)
+            _works_for.set((current_task() or threading.current_thread(), *waiting))
             _innermost.set(_innermost.get() or self)
 
         return begin
@@ -157,17 +186,42 @@ class Hold:
 
 
 def works_under_lock() -> bool:
-    """Return whether this code runs in a thread of `Lock.to_thread`."""
-    return bool(_works_for.get())
+    """Return whether this code runs in a thread of `Lock.to_thread`, or for one."""
+    return bool(_waiting())
 
 
-def _askers() -> tuple[object, ...]:
-    thread = threading.current_thread()
+def current_task() -> asyncio.Task[Any] | None:
+    """Return the task that runs, or None; also on a thread without an event loop."""
     try:
-        task = asyncio.current_task()
-    except RuntimeError:  # no event loop runs on this thread
-        task = None
-    return (thread, *_works_for.get()) if task is None else (task, thread, *_works_for.get())
+        return asyncio.current_task()
+    except RuntimeError:
+        return None
+
+
+def _waiting() -> tuple[object, ...]:
+    """Return what waits for the end of this task or thread, as far as `Hold.lend` has said."""
+    worker, *waiting = _works_for.get() or (None,)
+    is_worker = worker is not None and worker in (current_task(), threading.current_thread())
+    return tuple(waiting) if is_worker else ()
+
+
+def _frames() -> Iterator[FrameType]:
+    frame = inspect.currentframe()
+    assert frame is not None
+    frame = frame.f_back
+    while frame is not None:
+        yield frame
+        frame = frame.f_back
+
+
+def _entering_frame() -> FrameType | None:
+    """Return the caller's frame that runs until the block ends, behind all context managers."""
+    for frame in _frames():
+        code = frame.f_code
+        is_inside = code.co_name in _ENTERING or code.co_flags & inspect.CO_GENERATOR
+        if not is_inside and not frame.f_globals.get("__name__", "").startswith("rafthttp."):
+            return frame
+    return None
 
 
 def _in_use(hold: Hold | None) -> Hold | None:

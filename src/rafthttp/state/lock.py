@@ -109,7 +109,14 @@ class Lock:
                 "from_thread is for a job that is a plain def, or a function of lock.to_thread."
                 " In an async def, await the call"
             )
-        return asyncio.run_coroutine_threadsafe(call, caller[1]).result()
+        begin = None if self._hold is None else self._hold.lend()
+
+        async def run() -> _R:
+            if begin is not None:
+                begin()
+            return await call
+
+        return asyncio.run_coroutine_threadsafe(run(), caller[1]).result()
 
 
 class _Call:

@@ -70,6 +70,11 @@ class LockKeeper:
         self._must_look = asyncio.Event()
         self._look_at = math.inf
 
+    @property
+    def is_silent(self) -> bool:
+        """Whether the last requests and releases got no answer."""
+        return self._sender.is_silent
+
     def start(self, tasks: Supervisor) -> None:
         """Start the background tasks."""
         tasks.keep("asks for locks and releases them", self._sender.run)
@@ -137,13 +142,25 @@ class LockKeeper:
         self.is_closed = True
         for hold in list(self._timers):
             _cancel(hold)
-        for wake in self._wakes.values():
-            wake()
+        self._end_requests()
         await _until(lambda: not self._timers, _CLOSE_SECONDS)
         await self._wait_for_slow_threads(list(self._timers))
-        for hold in [one for one in self._holds if not one.is_cancelled]:  # they still ask
-            self.give_back(hold)
+        if holds := [one for one in self._holds if one.threads]:
+            _log.warning(
+                "%s stops, but its process cannot exit until a thread returns that has lost %s. If"
+                " the thread hangs, kill the process",
+                self._owner,
+                holds[0].label,
+            )
         await self._wait_released(release_seconds)
+        self.abandon()
+
+    async def close_client(self) -> None:
+        """Do the same as `close`, but let the locks of blocks expire: a thread may be in one."""
+        self.is_closed = True
+        self._end_requests()
+        await self.wait_for_threads(cancels_blocks=True)
+        await self._wait_released(_RELEASE_SECONDS)
         self.abandon()
 
     async def wait_for_threads(self, *, cancels_blocks: bool) -> None:
@@ -179,6 +196,7 @@ class LockKeeper:
         try:
             sent, (fence, holder) = await self._sender.ask(hold)
         except RaftError as error:
+            self._check_wanted(hold)
             raise _not_taken(hold, error) from error
         self._check_wanted(hold)
         answer = fence, holder is None
@@ -232,7 +250,7 @@ class LockKeeper:
         """Raise if the code that asks holds the lock. Return a block for which that is unknown."""
         if hold.timeout is not None and hold.timeout < math.inf:
             return None
-        for outer, is_certain in hold.enclosing():
+        for outer, is_certain in hold.enclosing(self._timers):
             if outer not in self._holds:  # of another node or client, perhaps of another cluster
                 queue = await self._claims.queue(hold.name, lease.fence, is_current=True)
                 if queue is None or outer.lease is None or queue.fence != outer.lease.fence:
@@ -324,23 +342,31 @@ class LockKeeper:
 
     # -- giving back
 
+    def _end_requests(self) -> None:
+        """Give up the places of all who have not got their lock."""
+        for wake in self._wakes.values():
+            wake()
+        for hold in list(self._holds):
+            if hold not in self._timers and not hold.is_cancelled:
+                self.give_back(hold)
+
     def _has_threads(self, hold: Hold) -> bool:
         """Return whether a lock is kept for a thread, or its last thread has just returned."""
         return hold in self._timers and (hold.threads > 0 or not hold.is_used)
 
     async def _wait_for_slow_threads(self, holds: list[Hold]) -> None:
+        for hold in holds:
+            hold.is_abandoned = True  # no new thread begins, and a loop on `Lock.lost` ends
         holds = [hold for hold in holds if self._has_threads(hold)]
         if not holds:
             return
         _log.warning(
             "%s cannot stop yet: a thread still works under %s%s. The lock is kept until it"
-            " returns. Let long work check lock.cancelled",
+            " returns. If it hangs, kill the process, and let long work check lock.cancelled",
             self._owner,
             holds[0].label,
             f" and {len(holds) - 1} other locks" if holds[1:] else "",
         )
-        for hold in holds:
-            hold.is_abandoned = True  # for a loop that only checks `Lock.lost`
         await _until(lambda: not any(map(self._has_threads, holds)), math.inf)
 
     async def _wait_released(self, seconds: float) -> None:

@@ -135,6 +135,12 @@ class Locks(StateMachine):
         for fence, renewed in zip(fences, renewals, strict=False):
             self.expire(fence, renewed)
 
+    @command
+    def find_holders(self, fences: list[int]) -> list[int]:
+        """Return the claims that hold their locks. It is for a member that gets no entries."""
+        claims = self.claims
+        return [one for one in fences if one in claims and self.is_held(claims[one].name, one)]
+
     @property
     def turns(self) -> Turns:
         """The waiters of this process."""

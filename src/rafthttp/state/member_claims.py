@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Final
 
 from rafthttp.raft.errors import CommandError, Outcome, RaftError
 from rafthttp.state import claims
-from rafthttp.state.claims import Asking, Leaving, Place, Queue
+from rafthttp.state.claims import FENCES_MAX, Asking, Leaving, Place, Queue
 from rafthttp.state.cluster import ClusterState
 from rafthttp.state.cluster_client import ClusterClient
 from rafthttp.state.leases import Lease
 
 _READ_SECONDS: Final = 2.0
 """To make this copy current; more than an election takes."""
+
+_ASK_SECONDS: Final = 0.2
+"""Between two commands of a member that asks whose turn it is."""
 
 
 class MemberClaims:
@@ -71,6 +75,26 @@ class MemberClaims:
     def unwatch(self, lease: Lease) -> None:
         """Undo `watch`."""
         self._cluster.state.turns.unwatch(lease.fence, self._watched.pop(lease))
+
+    async def ask_for_turns(self, has_leader: Callable[[], bool]) -> None:
+        """Ask the leader whose turn it is while this copy gets no entries, until cancelled.
+
+        A member whose web server has closed its port can still send. It renews its claims, so a
+        waiter that never heard of its turn would block the lock for everybody.
+        """
+        cluster = self._cluster
+        while True:
+            await asyncio.sleep(_ASK_SECONDS * (1 + len(self._watched) // FENCES_MAX))
+            if has_leader() or not cluster.is_active(ClusterState.find_holders):
+                continue
+            leases = list(self._watched)
+            with suppress(RaftError, CommandError):  # perhaps there really is no leader
+                for first in range(0, len(leases), FENCES_MAX):
+                    some = {lease.fence: lease for lease in leases[first : first + FENCES_MAX]}
+                    find = ClusterState.find_holders
+                    for fence in await cluster.call_within(_READ_SECONDS, find, list(some)):
+                        some[fence].is_first = True
+                        cluster.state.turns.wake(fence)
 
     def is_first(self, fence: int) -> bool | None:
         """Return whether this copy shows a claim as the holder, or None if it shows its removal."""

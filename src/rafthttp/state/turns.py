@@ -43,7 +43,7 @@ class Turns:
             self.on_hand_over()
 
     def wake_all(self) -> None:
-        """Wake up everybody, because a snapshot has replaced the state. Any thread may call it."""
+        """Wake up everybody, as after a snapshot has replaced the state. Any thread may call it."""
         if self._loop is not None:
             with suppress(RuntimeError):  # the event loop has ended
                 self._loop.call_soon_threadsafe(self._wake_all)

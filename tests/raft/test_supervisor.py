@@ -194,8 +194,12 @@ def test_failures_that_are_far_apart_do_not_add_up(caplog):
 
 def test_ctrl_c_in_a_task_still_ends_the_program():
     async def main():
-        Supervisor("n1").keep("counts", lambda: fail(KeyboardInterrupt()))
-        await for_ever()
+        tasks = Supervisor("n1")
+        tasks.keep("counts", lambda: fail(KeyboardInterrupt()))
+        try:
+            await for_ever()
+        finally:
+            await tasks.close()
 
     with pytest.raises(KeyboardInterrupt):
         asyncio.run(main())

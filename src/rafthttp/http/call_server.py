@@ -27,6 +27,7 @@ from rafthttp.http.carriers import OwnStream
 from rafthttp.http.messages import NOTHING_DONE, ForwardResponse
 from rafthttp.http.servers.answering import STOP_SECONDS
 from rafthttp.raft.errors import RaftHttpError, RequestRefusedError
+from rafthttp.raft.tasks import start_task
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.types import ServerID
 
@@ -70,7 +71,7 @@ class CallServer:
     def serve(self, stream: Stream, answer: _Answer, timeout: float) -> None:
         """Pass operation and body of each call to `answer`. It has `timeout` seconds to arrive."""
         served = _ServedStream(stream, self._budget, timeout)
-        task = asyncio.create_task(self._run(served, answer))
+        task = start_task(self._run(served, answer))
         self._streams[served] = task
         task.add_done_callback(lambda _: self._streams.pop(served))
         if isinstance(stream, OwnStream):

@@ -29,6 +29,7 @@ from rafthttp.raft.errors import (
     TransportError,
     UnknownLeaderError,
 )
+from rafthttp.raft.tasks import start_task
 from rafthttp.raft.types import (
     Configuration,
     Index,
@@ -280,7 +281,7 @@ async def handle_change_requests(
                 request = await anext(requests)
             except StopAsyncIteration:
                 return
-            task = loop.create_task(handle(request))
+            task = start_task(handle(request))
             tasks[task] = request
             task.add_done_callback(ended)
             # If the handler is closed or the client has left, free the slot at once, even if `raft`

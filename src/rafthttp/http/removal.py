@@ -7,6 +7,7 @@ from contextlib import suppress
 from typing import Protocol
 
 from rafthttp.raft.errors import ConfigurationChangeError, RemoteError, TransportError
+from rafthttp.raft.tasks import start_task
 from rafthttp.raft.transport.protocols import NO_STATE
 from rafthttp.raft.types import Configuration, Server, ServerID
 
@@ -39,7 +40,7 @@ async def check_quorum_without(
     def has_quorum() -> bool:
         return 2 * len(silent - {leaving.id}) < len(voters) - 1
 
-    dials = {asyncio.create_task(dial(voter)) for voter in voters if voter.id in silent}
+    dials = {start_task(dial(voter)) for voter in voters if voter.id in silent}
     try:
         pending = dials
         while pending and not has_quorum():

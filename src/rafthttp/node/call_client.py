@@ -33,6 +33,7 @@ from rafthttp.http.messages import NOTHING_DONE, ForwardResponse
 from rafthttp.node.forward_messages import APPLY
 from rafthttp.raft.errors import ForwardError, HandshakeError, Outcome, TransportError
 from rafthttp.raft.runtime.timeouts import Timeouts
+from rafthttp.raft.tasks import start_task
 from rafthttp.raft.types import Leader
 
 FRESH_SECONDS: Final = 4.0
@@ -90,9 +91,7 @@ class CallClient:
         now, idle = self._loop.time(), self._idle
         if idle and idle[-1].is_open and now - idle[-1].idle_since < FRESH_SECONDS:
             return self._send(idle.pop(), op, body, now + timeout, answer_bytes_max)
-        return self._loop.create_task(
-            self._open_and_call(member, op, body, now + timeout, answer_bytes_max)
-        )
+        return start_task(self._open_and_call(member, op, body, now + timeout, answer_bytes_max))
 
     def take_receipt(self, receipt: Receipt) -> None:
         """End the stream that a receipt names, and answer its call."""

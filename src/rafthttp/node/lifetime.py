@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 
 from rafthttp.raft.errors import ShutdownError
+from rafthttp.raft.tasks import start_task
 
 _log = logging.getLogger("rafthttp.tasks")
 
@@ -58,7 +59,7 @@ class Lifetime:
             raise RuntimeError(f"{self._name} is running")
         loop = asyncio.get_running_loop()
         self._started, self._stop = loop.create_future(), loop.create_future()
-        self._task = task = loop.create_task(self._run(), name="starts and stops the node")
+        self._task = task = start_task(self._run(), name="starts and stops the node")
         task.add_done_callback(self._forget)
         try:
             await asyncio.wait({task, self._started}, return_when=asyncio.FIRST_COMPLETED)

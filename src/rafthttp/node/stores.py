@@ -17,6 +17,7 @@ from rafthttp.raft.storage.memory import MemorySnapshotStore, MemoryStore
 from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
 from rafthttp.raft.storage.snapshot_files import FileSnapshotStore
 from rafthttp.raft.storage.sqlite import SqliteStore
+from rafthttp.raft.tasks import start_task
 from rafthttp.raft.types import ServerID
 
 SNAPSHOTS: Final = "snapshots"
@@ -82,9 +83,7 @@ async def open_stores(
     if data_dir is None:
         store = MemoryStore()
         return Stores(store, MemorySnapshotStore(), "memory"), server_id or id_if_new
-    opening = asyncio.ensure_future(
-        asyncio.to_thread(_open_directory, data_dir, server_id, id_if_new)
-    )
+    opening = start_task(asyncio.to_thread(_open_directory, data_dir, server_id, id_if_new))
     try:
         await asyncio.wait({opening})  # `shield` would log a later error, from Python 3.14 on
         return opening.result()

@@ -36,6 +36,7 @@ from rafthttp.raft.runtime.proposals import check_command
 from rafthttp.raft.runtime.startup import restore_and_load
 from rafthttp.raft.status import LatestConfiguration, PeerProgress
 from rafthttp.raft.storage.protocols import LogStore, SnapshotMeta, SnapshotStore
+from rafthttp.raft.tasks import start_task
 from rafthttp.raft.transport.protocols import Transport
 from rafthttp.raft.types import (
     Configuration,
@@ -704,5 +705,5 @@ class Raft:
     def _begin_shutdown(self, failure: Exception | None = None) -> asyncio.Task[None]:
         self._calls.close(failure)
         if self._stop is None:
-            self._stop = asyncio.get_running_loop().create_task(self._shutdown())
+            self._stop = start_task(self._shutdown())
         return self._stop

@@ -20,6 +20,7 @@ from rafthttp.raft.runtime.fsm_calls import apply_entries, configuration_store
 from rafthttp.raft.runtime.snapshot_bytes import Progress, Target
 from rafthttp.raft.status import LatestConfiguration
 from rafthttp.raft.storage.protocols import LogStore, SnapshotMeta, SnapshotStore
+from rafthttp.raft.tasks import start_task
 from rafthttp.raft.types import Configuration, Index, LogPosition, Term
 from rafthttp.raft.wire.entries import decode_records
 
@@ -84,9 +85,7 @@ async def recover_cluster(
         raise ConfigError(f"local_id {config.local_id!r} is not in the configuration")
     for server in configuration:
         check_advertised(server.address)
-    work = asyncio.create_task(
-        asyncio.to_thread(_recover, fsm, log_store, snapshot_store, configuration)
-    )
+    work = start_task(asyncio.to_thread(_recover, fsm, log_store, snapshot_store, configuration))
     try:
         await asyncio.wait({work})  # `shield` would log a later error, from Python 3.14 on
         return work.result()

@@ -20,6 +20,7 @@ from functools import partial
 from typing import Any, Final
 
 from rafthttp.raft.errors import ShutdownError
+from rafthttp.raft.tasks import start_task
 
 _log: Final = logging.getLogger("rafthttp.tasks")
 
@@ -153,7 +154,7 @@ class Supervisor:
     def _start(
         self, name: str, work: Coroutine[Any, Any, None], *, is_needed: bool
     ) -> asyncio.Task[None]:
-        task = asyncio.create_task(self._run_once(name, work, is_needed), name=name)
+        task = start_task(self._run_once(name, work, is_needed), name=name)
         self._tasks[task] = None
         task.add_done_callback(partial(self._end_once, work, is_needed))
         return task
@@ -192,7 +193,7 @@ class Supervisor:
     # -- work that is kept running
 
     def _keep(self, kept: _Kept) -> asyncio.Task[None]:
-        task = asyncio.create_task(self._repeat(kept), name=kept.name)
+        task = start_task(self._repeat(kept), name=kept.name)
         self._tasks[task] = kept
         task.add_done_callback(partial(self._end_kept, kept))
         return task

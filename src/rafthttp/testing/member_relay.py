@@ -12,6 +12,8 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from typing import Any, Final
 
+from rafthttp.raft.tasks import start_task
+
 _HEAD_BYTES_MAX: Final = 1 << 16
 CHUNK_BYTES: Final = 1 << 18
 """The most bytes that are copied at once."""
@@ -58,7 +60,7 @@ class MemberRelay:
         await asyncio.gather(*tasks, return_exceptions=True)
 
     def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        task = asyncio.create_task(self._serve(reader, writer))
+        task = start_task(self._serve(reader, writer))
         self._connections[task] = ""
         task.add_done_callback(self._connections.pop)
 
@@ -92,7 +94,7 @@ async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> No
 
 async def until_one_ends(*copying: Coroutine[Any, Any, None]) -> None:
     """Run both directions of a connection until one of them ends."""
-    tasks = [asyncio.create_task(one) for one in copying]
+    tasks = [start_task(one) for one in copying]
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     finally:

@@ -34,6 +34,7 @@ from rafthttp.node.agreement import STATE, WHOLE
 from rafthttp.node.form_cluster import form_cluster
 from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import RaftHttpError
+from rafthttp.raft.tasks import start_task
 from rafthttp.state.whole_state import WholeState
 from rafthttp.testing.member_relay import MemberRelay
 
@@ -200,7 +201,7 @@ class TestCluster:
             process_group=0,
         )
         member.paused = False
-        member.reading = asyncio.create_task(self._read(member, process))
+        member.reading = start_task(self._read(member, process))
 
     async def kill(self, member_id: str) -> None:
         """End a member's process as a crash does (SIGKILL)."""

@@ -14,6 +14,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+from rafthttp.raft.tasks import start_task
+
 if sys.platform != "win32":
     import resource
 
@@ -168,7 +170,7 @@ class Acceptor:
             loop.remove_reader(self.listening)
             loop.call_later(_PAUSE_SECONDS, self._listen)
             return False
-        task = loop.create_task(self._open(connection))
+        task = start_task(self._open(connection))
         self._opening[task] = connection
         task.add_done_callback(self._opening.pop)
         return True

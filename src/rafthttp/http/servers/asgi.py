@@ -23,6 +23,7 @@ from rafthttp.http.messages import (
 )
 from rafthttp.http.servers.answering import Answer, Handle
 from rafthttp.http.servers.asgi_websocket import AsgiStream
+from rafthttp.raft.tasks import start_task
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.transport.socket_stream import TransportStream
 
@@ -134,9 +135,9 @@ async def _serve_websocket(handle: Handle, scope: Scope, receive: Receive, send:
     request.subprotocols = tuple(scope.get("subprotocols") or ())
     # Before the response, the next message can only be the end of the connection; uvicorn also
     # sends it when it stops. After an accept, it is the first message of the stream.
-    waiting = asyncio.ensure_future(_awaited(receive()))
+    waiting = start_task(_awaited(receive()))
     unread = [waiting]
-    answering = asyncio.ensure_future(_awaited(handle(request)))
+    answering = start_task(_awaited(handle(request)))
     try:
         await asyncio.wait({answering, waiting}, return_when=asyncio.FIRST_COMPLETED)
         if not answering.done() and not _is_message(waiting):

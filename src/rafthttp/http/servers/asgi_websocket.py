@@ -23,6 +23,7 @@ from rafthttp.http.websocket import (
     proof_message,
 )
 from rafthttp.raft.errors import PeerUnreachableError
+from rafthttp.raft.tasks import start_task
 from rafthttp.raft.transport.protocols import StreamReceiver
 from rafthttp.raft.transport.socket_stream import LINGER_SECONDS
 from rafthttp.raft.types import ServerID
@@ -135,10 +136,9 @@ class AsgiStream:
 
     async def run(self) -> None:
         """Accept the WebSocket, and pass on bytes until the stream has ended."""
-        loop = asyncio.get_running_loop()
-        sending = loop.create_task(self._send_all())
-        receiving = loop.create_task(self._receive_all())
-        aborted = loop.create_task(self._aborted.wait())
+        sending = start_task(self._send_all())
+        receiving = start_task(self._receive_all())
+        aborted = start_task(self._aborted.wait())
         tasks: set[asyncio.Task[Any]] = {sending, receiving, aborted}
         try:
             await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)

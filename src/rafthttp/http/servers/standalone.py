@@ -24,6 +24,7 @@ from rafthttp.http.messages import Headers, Request, Response, text_response
 from rafthttp.http.servers.accepting import Acceptor, Client
 from rafthttp.http.validation import parse_path
 from rafthttp.raft.errors import RequestRefusedError
+from rafthttp.raft.tasks import start_task
 from rafthttp.raft.transport.socket_stream import TransportStream
 
 log: Final = logging.getLogger("rafthttp.http")
@@ -139,7 +140,7 @@ class Listener:
         self._streams.add(stream)
         stream.add_lost_callback(lambda: self._lost(stream))
         connection = _Connection(stream, self._handler, self._path)
-        task = asyncio.get_running_loop().create_task(connection.run())
+        task = start_task(connection.run())
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 

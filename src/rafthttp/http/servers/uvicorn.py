@@ -89,6 +89,7 @@ class HandOver(_Base):
         self._held: bytearray | None = None
         self._tail = b""
         self._client: Client | None = None
+        self._is_parsing = False
         self._shutting_down = False
         self._on_stop: Callable[[], object] | None = None
 
@@ -96,7 +97,14 @@ class HandOver(_Base):
         scope.setdefault("extensions", {})[EXTENSION] = _Connection(self)
         cycle: Any = self.cycle
         cycle.transport = self._writes
+        if self._is_parsing:
+            return self._run_after_parsing(scope, receive, send)
         return self._application(scope, receive, send)
+
+    async def _run_after_parsing(self, scope: Any, receive: Any, send: Any) -> Any:
+        """Let the parser finish first: with an eager task factory, a request begins inside it."""
+        await asyncio.sleep(0)
+        return await self._application(scope, receive, send)
 
     # -- the connection
 
@@ -147,10 +155,17 @@ class HandOver(_Base):
             return
         if self._is_ordinary(data):
             self._tail = data[-3:]
-            super().data_received(data)
+            self._parse(data)
             self._note_progress()
             return
         self._parse_in_pieces(data)
+
+    def _parse(self, data: bytes) -> None:
+        self._is_parsing = True
+        try:
+            super().data_received(data)
+        finally:
+            self._is_parsing = False
 
     def _parse_in_pieces(self, data: bytes) -> None:
         """Parse each head by itself, and a body in slices."""
@@ -170,7 +185,7 @@ class HandOver(_Base):
             if self._is_too_much(len(piece)):
                 self._refuse_head()
                 return
-            super().data_received(piece)
+            self._parse(piece)
             if self.transport.is_closing():
                 return
             if self._is_too_much(0):
@@ -211,7 +226,11 @@ class HandOver(_Base):
     def on_response_complete(self) -> None:
         """Continue with the bytes kept, if the application refused an upgrade."""
         self._writes.flush()
-        super().on_response_complete()
+        self._is_parsing = True  # uvicorn goes on with a pipelined request
+        try:
+            super().on_response_complete()
+        finally:
+            self._is_parsing = False
         self._note_progress()
         if self._held is not None:
             self.loop.call_soon(self._release_held)

@@ -13,6 +13,7 @@ from http import HTTPStatus
 from typing import Any, Final, TypeAlias
 
 from rafthttp.http.servers.uvicorn import HandOver
+from rafthttp.raft.tasks import start_task
 
 Headers: TypeAlias = list[tuple[bytes, bytes]]
 Response: TypeAlias = tuple[int, Headers, bytes]
@@ -89,7 +90,7 @@ class SmallRequests(HandOver):
         elif (response := self._offer(data)) is not None:
             self._held, self._is_answering = bytearray(), True
             if self._next is None or self._next.done():
-                task = self.loop.create_task(self._respond(response))
+                task = start_task(self._respond(response))
                 self.tasks.add(task)
                 task.add_done_callback(self.tasks.discard)
             else:

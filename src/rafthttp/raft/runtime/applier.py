@@ -20,6 +20,7 @@ from rafthttp.raft.runtime.cache import LogCache
 from rafthttp.raft.runtime.fsm_calls import apply_entries, configuration_store
 from rafthttp.raft.runtime.metrics import Histogram
 from rafthttp.raft.runtime.proposals import Pending
+from rafthttp.raft.tasks import start_task
 from rafthttp.raft.types import Index, Log
 from rafthttp.raft.wire.entries import decode_records
 
@@ -168,7 +169,7 @@ class Applier:
         try:
             while self.applied < self._target and not self._holder.locked() and not self.ended:
                 if not self._ready and not self._take():
-                    self._task = self._loop.create_task(self._read_disk())
+                    self._task = start_task(self._read_disk())
                     return
                 self._apply(ends)
                 began, now = now, time.perf_counter()

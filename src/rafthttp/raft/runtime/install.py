@@ -19,6 +19,7 @@ from rafthttp.raft.runtime.snapshot_bytes import Progress, Target, write_chunks
 from rafthttp.raft.runtime.snapshots import Snapshots
 from rafthttp.raft.runtime.state_restorer import StateRestorer
 from rafthttp.raft.runtime.worker import Worker
+from rafthttp.raft.tasks import start_task
 from rafthttp.raft.transport.protocols import SnapshotReader
 from rafthttp.raft.types import Configuration
 from rafthttp.raft.wire.configuration import decode_configuration
@@ -152,7 +153,7 @@ class Installer:
             # Refuse it here: a task that was cancelled before its first step does not.
             self._refuse(before)
             previous = before.task
-        job.task = asyncio.get_running_loop().create_task(self._run(job, previous))
+        job.task = start_task(self._run(job, previous))
         job.task.add_done_callback(self._ended)
 
     async def close(self) -> None:

@@ -20,6 +20,7 @@ from rafthttp.raft.runtime.number_limits import is_plausible_term
 from rafthttp.raft.runtime.peer_sender import PeerSender
 from rafthttp.raft.runtime.reachability import Reachability
 from rafthttp.raft.runtime.send_snapshot import SnapshotSender
+from rafthttp.raft.tasks import start_task
 from rafthttp.raft.transport.protocols import Transport
 from rafthttp.raft.types import Index, Leader, ServerID, State, Term
 from rafthttp.raft.wire.records import (
@@ -269,7 +270,7 @@ class Outbound:
             self._owner.wake()
 
     def _spawn(self, coroutine: Coroutine[Any, Any, None]) -> None:
-        task: asyncio.Task[None] = asyncio.get_running_loop().create_task(coroutine)
+        task: asyncio.Task[None] = start_task(coroutine)
         self._tasks.add(task)
         task.add_done_callback(self._on_task_done)
 

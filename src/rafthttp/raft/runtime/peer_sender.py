@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from rafthttp.raft.core.messages import Heartbeat, Send
 from rafthttp.raft.errors import PeerUnreachableError
 from rafthttp.raft.runtime.cache import LogCache, size_of
+from rafthttp.raft.tasks import start_task
 from rafthttp.raft.transport.outbound import AppendFrame
 from rafthttp.raft.transport.protocols import AppendPipeline, Transport
 from rafthttp.raft.types import Index, Server, ServerID
@@ -78,7 +79,6 @@ class PeerSender:
         self._beats: deque[Heartbeat] = deque()
         self._beat_works = False  # whether this stream has carried a reply
         self._unheard = 0  # heartbeats since the last reply
-        self._loop = asyncio.get_running_loop()
         self.epoch = 0
         self._closed = False
 
@@ -138,7 +138,7 @@ class PeerSender:
             records: list[bytes] = []
             if send.last >= first:
                 if not self._cache.holds(first):
-                    self._reading = self._loop.create_task(self._read_on())
+                    self._reading = start_task(self._read_on())
                     return
                 records = self._cache.get(first, send.last)
             self._outbox.popleft()

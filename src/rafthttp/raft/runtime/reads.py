@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable
 
 from rafthttp.raft.core.messages import ReadId
 from rafthttp.raft.errors import ForwardError, Outcome, RaftError, describe_error
+from rafthttp.raft.tasks import start_task
 from rafthttp.raft.types import Index, Leader
 
 
@@ -86,7 +87,7 @@ class FollowerReads:
         future: asyncio.Future[Index] = asyncio.get_running_loop().create_future()
         self._waiting.append(future)
         if self._task is None:
-            self._task = asyncio.get_running_loop().create_task(self._run(leader, timeout))
+            self._task = start_task(self._run(leader, timeout))
         return await future
 
     def close(self, error: RaftError) -> None:

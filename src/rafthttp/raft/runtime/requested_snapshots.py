@@ -18,6 +18,7 @@ import math
 from typing import TYPE_CHECKING, Final
 
 from rafthttp.raft.runtime.snapshot_bytes import Progress, Target, write_chunks
+from rafthttp.raft.tasks import start_task
 from rafthttp.raft.transport.protocols import InboundRpc, SnapshotReader
 from rafthttp.raft.types import Configuration, Index, State
 from rafthttp.raft.wire.records import (
@@ -147,7 +148,7 @@ class RequestedSnapshots:
                 self._snapshots.replaced(target.index, request.last_log_term)
                 await self._snapshots.compact(target.index)
 
-        self._task = asyncio.get_running_loop().create_task(run())
+        self._task = start_task(run())
         self._task.add_done_callback(self._ended)
 
     async def close(self) -> None:

@@ -19,6 +19,7 @@ from rafthttp.raft.runtime.snapshots import Snapshots
 from rafthttp.raft.runtime.worker import Worker, forget
 from rafthttp.raft.storage.protocols import SnapshotMeta
 from rafthttp.raft.storage.snapshots import open_checking
+from rafthttp.raft.tasks import start_task
 from rafthttp.raft.transport.protocols import Transport
 from rafthttp.raft.types import Server, ServerID
 from rafthttp.raft.wire.configuration import encode_configuration
@@ -121,7 +122,7 @@ class SnapshotSender:
     def send(self, server: Server, ask: SendSnapshot) -> None:
         """Start to send a snapshot. The core gets the result in any case."""
         self._cancel(server.id)
-        task = asyncio.get_running_loop().create_task(self._run(server, ask))
+        task = start_task(self._run(server, ask))
         self._tasks[server.id] = _Sending(server, ask.epoch, task)
 
     def keep(self, wanted: dict[ServerID, Server]) -> None:
@@ -220,9 +221,7 @@ class SnapshotSender:
         )
         timeout = _TIMEOUT_S * max(1, meta.size // _TIMEOUT_SIZE_BYTES)
         try:
-            sending = asyncio.get_running_loop().create_task(
-                self._transport.install_snapshot(server, request, source, timeout)
-            )
+            sending = start_task(self._transport.install_snapshot(server, request, source, timeout))
             try:
                 return meta, await _while_moving(sending, progress)
             finally:

@@ -32,6 +32,7 @@ from rafthttp.raft.runtime.requested_snapshots import RequestedSnapshots
 from rafthttp.raft.runtime.snapshot_bytes import Progress, Target
 from rafthttp.raft.runtime.worker import Worker, Workers, forget
 from rafthttp.raft.storage.protocols import LogStore, SnapshotMeta, SnapshotStore
+from rafthttp.raft.tasks import start_task
 from rafthttp.raft.types import Index, Term
 
 _log = logging.getLogger("rafthttp.raft.snapshots")
@@ -150,7 +151,7 @@ class Snapshots:
         """Take snapshots when they are due, from now on."""
         if self.store is not None:
             self._owner.applier.on_applied = self._log_size.applied
-            self._schedule = asyncio.get_running_loop().create_task(self._run())
+            self._schedule = start_task(self._run())
             self._schedule.add_done_callback(self._schedule_ended)
 
     def reconfigure(self, config: Config) -> None:
@@ -307,7 +308,7 @@ class Snapshots:
     def _begin(self) -> _Taking:
         self._log_size.attempted()
         taking = self._taking = _Taking()
-        taking.task = asyncio.get_running_loop().create_task(self._take(taking))
+        taking.task = start_task(self._take(taking))
         taking.task.add_done_callback(lambda _: self._ended(taking))
         return taking
 

@@ -47,6 +47,7 @@ from rafthttp.raft.runtime.snapshots import DiskCalls, Snapshots
 from rafthttp.raft.runtime.stored_state import REPLACING
 from rafthttp.raft.runtime.worker import Worker
 from rafthttp.raft.storage.protocols import LogStore, SnapshotMeta
+from rafthttp.raft.tasks import start_task
 from rafthttp.raft.types import Index, Leader, LogType, Term
 
 _log = logging.getLogger("rafthttp.raft.snapshots")
@@ -273,9 +274,7 @@ class StateRestorer:
             )
         index = owner.core.snapshots.begin_restore(meta.index, owner.now_ns())
         self._copying = Progress(index, meta.size)
-        self._task = asyncio.get_running_loop().create_task(
-            self._run(index, owner.core.term, source, self._copying)
-        )
+        self._task = start_task(self._run(index, owner.core.term, source, self._copying))
         self._task.add_done_callback(self._ended)
         return self._task
 

@@ -20,6 +20,8 @@ from concurrent.futures import Future
 from functools import lru_cache
 from typing import Any, Final, TypeVar
 
+from rafthttp.raft.tasks import start_task
+
 _P = TypeVar("_P", bound=asyncio.Protocol)
 
 LOOKUPS_MAX: Final = 64
@@ -68,7 +70,7 @@ class Connector:
                 if untried:
                     tried.add(untried[0])
                     attempt = loop.create_connection(factory, untried[0], port, **options)
-                    attempts[loop.create_task(attempt)] = untried[0]
+                    attempts[start_task(attempt)] = untried[0]
                 waiting: set[asyncio.Future[Any]] = {*attempts}
                 if not lookup.done():
                     waiting.add(lookup)

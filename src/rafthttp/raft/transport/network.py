@@ -20,6 +20,7 @@ from rafthttp.raft.errors import (
     RemoteError,
     TransportError,
 )
+from rafthttp.raft.tasks import start_task
 from rafthttp.raft.transport.acceptor import Acceptor
 from rafthttp.raft.transport.bounded_log import BoundedLog
 from rafthttp.raft.transport.client import CallStream, check_sender
@@ -123,7 +124,7 @@ class NetworkTransport:
         self._is_started = True
         self._header = header
         self._encoder = AppendEncoder(header)
-        self._keep_task(asyncio.get_running_loop().create_task(self._acceptor.run(handler)))
+        self._keep_task(start_task(self._acceptor.run(handler)))
 
     # -- outbound
 

@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final, cast
 
 from rafthttp.raft.errors import PeerUnreachableError, RemoteError, TransportError
+from rafthttp.raft.tasks import start_task
 from rafthttp.raft.transport.client import KEEPALIVE_SECONDS, ClientStream, check_sender
 from rafthttp.raft.transport.outbound import AppendFrame
 from rafthttp.raft.transport.protocols import Stream
@@ -90,7 +91,7 @@ class Pipeline:
         Args:
             dial: Opens a stream. May only raise `TransportError`.
         """
-        self._dialing = self._loop.create_task(self._open(dial))
+        self._dialing = start_task(self._open(dial))
         return self._dialing
 
     def send(self, frame: AppendFrame) -> None:

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any, Final, Protocol, TypeAlias, TypeVar
 
 from rafthttp.raft.errors import Outcome, RaftError, SessionExpiredError, TimedOutError
+from rafthttp.raft.tasks import start_task
 from rafthttp.state.sessions.envelope import (
     ID_SIZE_BYTES,
     Payload,
@@ -200,7 +201,7 @@ class OnceClient:
         """Wait for a new session, which all waiting calls share."""
         while True:
             if self._opening is None:
-                self._opening = asyncio.create_task(self._open_for_all())
+                self._opening = start_task(self._open_for_all())
                 # Marks its error as seen, in case no call is waiting.
                 self._opening.add_done_callback(lambda task: task.cancelled() or task.exception())
             opening = self._opening

@@ -1,0 +1,63 @@
+"""`start_task`: creates a task that begins only after its creator has returned to the event loop.
+
+With `asyncio.eager_task_factory`, `create_task` runs the coroutine up to its first wait, and
+perhaps to its end. The creator has not stored the task by then, and may be in the middle of a
+change that the coroutine must not see. The loop and its factory belong to the application, so the
+library creates its tasks here.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Coroutine
+from typing import Any, TypeVar
+
+_T = TypeVar("_T")
+
+
+def start_task(work: Coroutine[Any, Any, _T], *, name: str | None = None) -> asyncio.Task[_T]:
+    """Create a task with the running loop's factory. `work` has not begun when this returns."""
+    loop = asyncio.get_running_loop()
+    try:
+        factory = loop.get_task_factory()
+    except NotImplementedError:  # an event loop need not have task factories
+        factory = None
+    if factory is None:
+        return loop.create_task(work, name=name)
+    held = _Held(work)
+    task = loop.create_task(held, name=name)
+    held.may_begin = True
+    return task
+
+
+class _Held(Coroutine[Any, Any, _T]):
+    """A coroutine that looks like the one it wraps, and yields to the loop until `may_begin`.
+
+    An `async def` would never start the inner coroutine if its task is cancelled at once, and
+    Python would warn of that.
+    """
+
+    def __init__(self, inner: Coroutine[Any, Any, _T]) -> None:
+        self._inner = inner
+        self.may_begin = False
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._inner, name)
+
+    def __await__(self) -> Any:
+        return self
+
+    def __iter__(self) -> Any:
+        return self
+
+    def __next__(self) -> Any:
+        return self.send(None)
+
+    def send(self, value: Any, /) -> Any:
+        return self._inner.send(value) if self.may_begin else None
+
+    def throw(self, *error: Any) -> Any:
+        return self._inner.throw(*error)
+
+    def close(self) -> None:
+        self._inner.close()

@@ -118,8 +118,8 @@ class Pipeline:
     async def _open(self, dial: Callable[[], Awaitable[Stream]]) -> None:
         try:
             self._begin(await dial())
-        except TransportError as error:
-            self.fail(error)
+        except TransportError as failure:
+            self.fail(failure)
         except Exception as error:  # noqa: BLE001 - a task's top; the caller must not wait for ever
             address = self._target.address
             _log.exception("Cannot send entries to %s after an internal error.", address)

@@ -1,8 +1,9 @@
 """The code of the page about jobs runs on a real node, and does what the page says."""
 
+import ast
 import asyncio
 import re
-from datetime import date, datetime
+from datetime import UTC, date, datetime
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -68,3 +69,27 @@ def test_the_page_has_the_limits_and_only_shorthands_that_exist():
     text = (ROOT / PAGE).read_text("utf-8")
     assert f"{jobs.JOBS_MAX:,} jobs. A name can have {job.NAME_LENGTH_MAX} printable" in text
     assert len({str(schedules.Cron(one)) for one in re.findall(r"`(@\w+)`", text)}) == 5
+
+
+def test_a_week_begins_on_thursday_and_the_first_of_six_fields_is_the_second():
+    week, six = schedules.Every(7 * 24 * 3600), schedules.Cron("0 3 * * * *")
+    assert f"{datetime.fromtimestamp(week.following(2e9), UTC):%w %H:%M}" == "4 00:00"
+    assert six.following(3600) == 3600 + 3 * 60
+
+
+def test_the_source_has_each_line_about_locks_and_jobs_that_the_troubleshooting_page_shows():
+    page = (ROOT / "docs/how-to/troubleshoot.md").read_text("utf-8")
+    section = page.split("## A lock or a job has a problem\n")[1].split("\n## ")[0]
+    modules = "state/job_runner", "state/job_call", "state/lock_keeper", "raft/supervisor"
+    # The values of the examples, and what is left out, stand where the source has placeholders.
+    texts = [
+        re.sub(r"%(s|g|\.0f)", "…", node.value)
+        for module in modules
+        for node in ast.walk(ast.parse((ROOT / f"src/rafthttp/{module}.py").read_text("utf-8")))
+        if isinstance(node, ast.Constant) and isinstance(node.value, str)
+    ]
+    lines = re.findall(r"(?m)^\| `(.*?)` \|", section)
+    assert lines
+    for line in lines:
+        beginning = re.sub(r"report|n1|renews locks|\d+", "…", line.removesuffix("…"))
+        assert any(text.startswith(beginning) for text in texts), line

@@ -15,8 +15,8 @@ from fastapi import FastAPI
 
 from harness.servers.typed_nodes import Empty
 from harness.waiting import until
-from rafthttp import Node
-from rafthttp.state import job_call, job_runner, jobs, lock_keeper
+from rafthttp import LockLostError, Node
+from rafthttp.state import job_call, job_runner, jobs, lock_keeper, schedules
 
 
 @pytest.fixture(autouse=True)
@@ -185,7 +185,7 @@ async def test_an_error_is_one_short_line_in_the_status():
     assert len(error) == 200
 
 
-async def test_a_thread_that_has_timed_out_is_told_so_and_keeps_the_lock_until_it_returns():
+async def test_a_thread_that_has_timed_out_is_told_so_and_keeps_the_lock_until_it_returns(caplog):
     node, events, may_return = Node(Empty), [], threading.Event()
 
     @node.job(once=True, timeout=0.05)
@@ -198,8 +198,10 @@ async def test_a_thread_that_has_timed_out_is_told_so_and_keeps_the_lock_until_i
         try:
             await until(lambda: events and events[0].cancelled, "the thread is told")
             await until(lambda: status(node).outcome == "timed out")
-            assert status(node).runs_on == node.id
+            assert (status(node).runs_on, status(node).next_run) == (node.id, None)
             assert len(events) == 1
+            assert "until its thread has returned, which is at:" in caplog.text
+            assert "CancelledError" not in caplog.text
         finally:
             may_return.set()
         await until(lambda: len(events) > 2, "the job begins again")
@@ -316,3 +318,154 @@ async def test_a_thread_that_returns_because_its_lock_is_lost_has_not_done_its_r
         await all_done(node)
     assert len(calls) == 2
     assert "the job work was cancelled, because its lock was lost" in caplog.text
+
+
+@pytest.mark.parametrize("fails", [False, True])
+async def test_an_attempt_lasts_until_the_thread_that_it_has_left_behind_returns(fails):
+    node, locks, calls, may_return = Node(Empty), [], [], threading.Event()
+
+    @node.job
+    async def poll(lock):
+        calls.append((may_return.is_set(), lock.cancelled))
+        locks.append(lock)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(0):
+                await lock.to_thread(may_return.wait, 60)
+        if fails:
+            raise KeyError
+
+    async with node:
+        try:
+            await until(lambda: locks and locks[0].cancelled, "the thread is told")
+            await asyncio.sleep(5 * job_runner.PAUSE_SECONDS)  # time for a call that must not come
+            assert (status(node).outcome, locks[0].lost) == ("running", False)
+            with pytest.raises(LockLostError, match="has ended, and no thread was started"):
+                await locks[0].to_thread(print)
+        finally:
+            may_return.set()
+        await until(lambda: len(calls) > 1, "the job is called again")
+    assert calls[:2] == [(False, False), (True, False)]
+
+
+async def test_the_log_shows_where_a_thread_hangs_and_advises_no_timeout(monkeypatch, caplog):
+    monkeypatch.setattr(schedules, "EVERY_SECONDS_MIN", 0.01)
+    node, hangs, may_return = Node(Empty), threading.Event(), threading.Event()
+
+    def wait_for_the_partner():
+        hangs.set()
+        may_return.wait(60)
+
+    @node.job(every=0.02, timeout=0.05)
+    async def work(lock, due):
+        # The event loop stands still until the thread is there, so that no line comes earlier.
+        asyncio.get_running_loop().call_soon(hangs.wait, 60)
+        await lock.to_thread(wait_for_the_partner)
+
+    async with node:
+        try:
+            await until(lambda: status(node).outcome == "timed out")
+            assert "in wait_for_the_partner" in caplog.text
+            assert "Nothing can end its thread" in caplog.text
+            assert "timeout= ends" not in caplog.text
+        finally:
+            may_return.set()
+
+
+async def test_a_task_that_outlives_its_run_cannot_end_the_event_loop():
+    node, tasks, may_exit = Node(Empty), [], asyncio.Event()
+
+    async def later():
+        await may_exit.wait()
+        await asyncio.gather(raises(SystemExit(1)))
+
+    @node.job(once=True)
+    async def work(lock):
+        tasks.append(asyncio.create_task(later()))
+
+    async with node:
+        await all_done(node)
+        may_exit.set()
+        with pytest.raises(RuntimeError, match="a task of the job raised SystemExit"):
+            await tasks[0]
+        await until(lambda: asyncio.get_running_loop().get_task_factory() is None)
+
+
+@pytest.mark.skipif(sys.version_info < (3, 12), reason="it has no eager tasks")
+def test_anyio_works_with_eager_tasks_while_a_job_runs():
+    node, errors, ended = Node(Empty), [], []
+
+    async def child():
+        with anyio.fail_after(60):
+            await anyio.sleep(0.001)
+        ended.append(True)
+
+    @node.job
+    async def work(lock):
+        try:
+            await in_a_group_of_anyio(SystemExit(1))
+        except* RuntimeError as group:
+            errors.append(group)
+        await asyncio.Event().wait()
+
+    async def main():
+        async with node:
+            await node.job.stop()
+            asyncio.get_running_loop().set_task_factory(asyncio.eager_task_factory)
+            errors.clear()
+            node.job.start()
+            await until(lambda: errors)
+            async with anyio.create_task_group() as group:
+                group.start_soon(child)
+
+    asyncio.run(main())
+    assert ended == [True]
+
+
+async def test_a_decorator_may_supply_an_argument_and_be_of_the_other_kind():
+    node, got = Node(Empty), []
+
+    def plain(lock, database):
+        got.append(database)
+
+    async def coroutine(lock, database):
+        got.append(database)
+
+    @functools.wraps(coroutine)
+    def around_coroutine(lock):
+        return coroutine(lock, "first")
+
+    @functools.wraps(plain)
+    async def around_plain(lock):
+        plain(lock, "second")
+
+    node.job(around_coroutine, once=True)
+    node.job(around_plain, once=True)
+    async with node:
+        await all_done(node)
+    assert sorted(got) == ["first", "second"]
+
+
+@pytest.mark.parametrize("cancels_first", [False, True])
+async def test_a_second_stop_waits_for_the_jobs_too(cancels_first):
+    node, events, may_end = Node(Empty), [], asyncio.Event()
+
+    @node.job
+    async def work(lock):
+        try:
+            events.append("begun")
+            await asyncio.Event().wait()
+        finally:
+            events.append("cancelled")
+            await may_end.wait()
+            events.append("ended")
+
+    async with node:
+        await until(lambda: events)
+        first = asyncio.create_task(node.job.stop())
+        await until(lambda: "cancelled" in events)
+        if cancels_first:
+            first.cancel()
+        asyncio.get_running_loop().call_later(0.01, may_end.set)
+        await node.job.stop()
+        assert events == ["begun", "cancelled", "ended"]
+        await asyncio.wait([first])

@@ -6,7 +6,8 @@ The simulation begins on 14 November 2023 at 22:30:00 UTC.
 import asyncio
 import logging
 import random
-from datetime import datetime
+import time
+from datetime import datetime, timedelta
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -38,7 +39,7 @@ class Cluster:
     def _program(self, host):
         node = host.new_node(Empty)
 
-        @node.job(ttl=1, **self.options[host])
+        @node.job(**{"ttl": 1, **self.options[host]})
         async def job(lock, due=None):
             self.attempts.append(Attempt(host, self.loop.now, due))
             await self.work()
@@ -106,7 +107,8 @@ def test_the_pauses_hold_for_the_whole_cluster_although_clocks_differ(cluster, o
     assert len({one.host for one in cluster.attempts}) > 1
     assert (status.outcome, status.failures, status.runs_on) == ("failed", 4, None)
     assert status.error == "ConnectionError: the partner is down"
-    assert status.next_run == pytest.approx(status.last_run + 8, abs=0.1)
+    # By the leader's clock, the pause may be over before this clock's present time.
+    assert status.next_run == pytest.approx(max(status.last_run + 8, time.time()), abs=0.1)
     assert [line.split(",")[0] for line in lines(caplog)] == [
         f"the job job failed. It is tried again in {seconds} s" for seconds in (1, 2, 4, 8)
     ]
@@ -277,6 +279,111 @@ def test_a_run_that_has_failed_ends_with_its_schedule(cluster):
 
     cluster.loop.run(main())
     assert cluster.attempts == []
+
+
+EARLY = {"cron": "2 30 * * * *"}
+
+
+def hang():
+    return asyncio.Event().wait()
+
+
+@pytest.mark.parametrize(
+    ("work", "releases"),
+    [
+        (fail, [EARLY, {**EARLY, "retry": False}]),
+        (fail, [{**EARLY, "retry": False}, EARLY]),
+        (hang, [{**EARLY, "retry": False}, EARLY]),
+        (fail, [{**EARLY, "retry": False}, {"cron": "@daily"}]),
+        (fail, [{"once": True, "retry": False}, {"once": True}]),
+        (fail, [EARLY, {"cron": "@daily"}, EARLY]),
+        (fail, [EARLY, {"once": True}, {"cron": "@daily"}]),
+        (hang, [EARLY, {"once": True}, {"cron": "@daily"}]),
+        (hang, [EARLY, {"cron": "@weekly", "retry": False}, {"cron": "@daily"}]),
+    ],
+)
+def test_a_release_begins_no_run_that_was_given_up_and_shows_none_as_next(cluster, work, releases):
+    async def main():
+        cluster.work = work
+        for options in releases:
+            await cluster.stop()
+            cluster.attempts.clear()
+            await cluster.release(**options)
+            await asyncio.sleep(4)
+        await asyncio.sleep(4)
+        return await cluster.status()
+
+    next_run = cluster.loop.run(main()).next_run
+    assert cluster.attempts == []
+    assert next_run is None or next_run % 3600 in (0, 1802)
+
+
+def test_a_run_that_fails_during_a_rolling_release_is_left_to_the_old_schedule(cluster):
+    async def main():
+        cluster.work = fail
+        await cluster.release(**EARLY)
+        await cluster.release(*cluster.hosts.all[:2], cron="@daily")
+        await cluster.has_attempts(4)
+
+    cluster.loop.run(main())
+    assert {one.host for one in cluster.attempts} == {cluster.hosts.all[2]}
+
+
+def test_a_run_that_a_release_interrupts_is_tried_until_it_is_done(cluster):
+    async def main():
+        cluster.work = hang
+        await cluster.release(**EARLY)
+        await cluster.has_attempts(1)
+        await cluster.stop()
+        cluster.work = fail
+        await cluster.release(cron="@daily")
+        await cluster.has_attempts(4)
+
+    cluster.loop.run(main())
+    assert cluster.dues() == ["30:02"] * 4
+
+
+@pytest.mark.parametrize("every", [timedelta(days=36500), timedelta.max])
+def test_an_interval_that_is_longer_than_the_time_since_1970_waits(cluster, every):
+    async def main():
+        await cluster.release(every=every)
+        await asyncio.sleep(2)
+        return await cluster.status()
+
+    status = cluster.loop.run(main())
+    assert (status.outcome, status.next_run) == (None, every.total_seconds())
+
+
+def test_a_server_that_has_restarted_does_not_show_its_old_attempt_as_running(cluster):
+    async def main():
+        cluster.work = hang
+        await cluster.release(ttl=10)
+        await cluster.has_attempts(1)
+        host = cluster.attempts[0].host
+        host.crash()
+        host.start()
+        await asyncio.sleep(3)
+        return host.node.job.status()[0]
+
+    status = cluster.loop.run(main())
+    assert (len(cluster.attempts), status.outcome, status.runs_on) == (1, "interrupted", None)
+
+
+def test_the_next_attempt_is_shown_when_a_new_leader_has_begun_the_pause_again(cluster):
+    async def main():
+        cluster.work = fail
+        await cluster.release(once=True)
+        await cluster.has_attempts(4)
+        await asyncio.sleep(6)
+        await cluster.stop()
+        await cluster.release(once=True)
+        await asyncio.sleep(4)
+        before = await cluster.status()
+        await cluster.has_attempts(5)
+        return before, await cluster.status()
+
+    before, after = cluster.loop.run(main())
+    assert before.next_run == pytest.approx(after.last_run, abs=0.2)
 
 
 def test_a_job_that_becomes_once_runs_once_and_never_again(cluster):

@@ -1,5 +1,7 @@
 """The rules by which every copy of the state lets runs of jobs begin."""
 
+import math
+
 import pytest
 
 from harness.servers.typed_nodes import Empty
@@ -7,7 +9,10 @@ from harness.typed_members import Members
 from rafthttp import Log, VersionError
 from rafthttp.raft.types import LogType
 from rafthttp.state.cluster import ClusterState
-from rafthttp.state.runs import Runs
+from rafthttp.state.job import Job
+from rafthttp.state.job_status import status_of
+from rafthttp.state.runs import Run, Runs
+from rafthttp.state.schedules import Every, Once
 
 YEAR_MS = 365 * 24 * 3600 * 1000
 
@@ -118,3 +123,19 @@ def test_the_next_attempt_waits_for_the_rest_of_the_pause() -> None:
         ("pause", 1),
         ("begun", 0),
     ]
+
+
+def test_the_status_shows_what_is_known_of_a_run_of_the_earlier_release() -> None:
+    state = Runs()
+    state.acquire("job/report", "n1", "request", 10.0)
+
+    def status(schedule, run, now):
+        state.runs["job/report"] = run
+        job = Job("report", lambda *_: None, schedule, 10.0, retry=True, timeout=math.inf)
+        found = status_of(job, state, now, "n2", None)
+        return found.outcome, found.runs_on, found.is_overdue
+
+    assert status(Once(), Run(0, is_done=True), 70) == ("done", None, False)
+    assert status(Once(), Run(0, is_done=False), 70) == (None, "n1", False)
+    assert status(Every(60), Run(60_000, is_done=False), 70) == (None, "n1", False)
+    assert status(Every(60), Run(60_000, is_done=False), 130) == (None, "n1", True)

@@ -163,3 +163,35 @@ def test_the_latest_and_the_following_run_agree_with_the_clocks(name: str, day: 
         for now in (*near, jump - 1, jump, min(one for one in times if one > jump)):
             assert schedule.latest(now) == 1000 * max(one for one in times if one <= now), schedule
             assert schedule.following(now) == min(one for one in times if one > now), schedule
+
+
+@pytest.mark.parametrize(
+    ("weekdays", "same"),
+    [("MON-SUN", "*"), ("sat-sun", "6,0"), ("5-0,TUE", "0,2,5,6"), ("SUN-SUN", "0")],
+)
+def test_a_range_of_weekdays_may_end_with_sunday(weekdays: str, same: str) -> None:
+    days = [at("2026-03-01 12:00") + day * 86400 for day in range(7)]
+    given, meant = Cron(f"0 0 * * {weekdays}"), Cron(f"0 0 * * {same}")
+    assert list(map(given.following, days)) == list(map(meant.following, days))
+    assert str(given) == f"0 0 * * {weekdays} UTC"
+
+
+def test_the_refusal_of_a_range_that_wraps_around_says_what_to_write() -> None:
+    with pytest.raises(ConfigError, match="write 22-23,0-2 for 22-2, or FRI-SUN,MON for FRI-MON"):
+        Cron("0 0 * * fri-mon")
+    assert Cron("0 22-23,0-2 * * FRI-SUN,MON").following(0) == 24 * 3600
+
+
+@pytest.mark.parametrize(
+    ("expression", "warns"),
+    [
+        ("*/90 * * * *", True),
+        ("0 */36 * * *", True),
+        ("*/90 * * * * *", True),
+        ("*/60 */24 * * *", False),
+        ("0 */36 * * * *", False),
+    ],
+)
+def test_a_step_that_is_longer_than_its_field_warns(expression: str, warns: bool, caplog) -> None:
+    Cron(expression)
+    assert ("For an interval, write every=" in caplog.text) == warns

@@ -48,7 +48,8 @@ class Job:
             )
         parameters = ["lock", "due"] if self.has_times else ["lock"]
         try:
-            inspect.signature(self.function).bind(*parameters)
+            # A decorator may supply arguments, so the function inside it says nothing.
+            inspect.signature(self.function, follow_wrapped=False).bind(*parameters)
         except ValueError:  # a function in C need not have a signature
             pass
         except TypeError:

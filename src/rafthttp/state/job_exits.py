@@ -2,8 +2,8 @@
 
 asyncio lets `SystemExit` and `KeyboardInterrupt` of any task out of the loop, before whoever awaits
 the task sees them. The job would stop one member after the other. Only a task factory sees a task
-before it runs, so the loop has one while a job runs. It passes every task on to the application's
-own factory, and changes only those that are created in the context of a job.
+before it runs, so the loop has one while a job or one of its tasks runs. It passes every task on to
+the application's own factory, and changes only those that are created in the context of a job.
 """
 
 from __future__ import annotations
@@ -12,11 +12,16 @@ import asyncio
 from collections.abc import Callable, Coroutine, Generator
 from contextlib import contextmanager
 from contextvars import ContextVar
+from functools import partial
+from types import CellType
 from typing import Any, Final
 
 from rafthttp.raft.errors import describe_error
 
 _is_in_job: Final = ContextVar("is_in_job", default=False)
+
+_EAGER_CODE: Final = getattr(getattr(asyncio, "eager_task_factory", None), "__code__", None)
+"""None before Python 3.12."""
 
 
 @contextmanager
@@ -36,31 +41,47 @@ def exits_as_errors() -> Generator[None]:
     try:
         yield
     finally:
-        factory.users -= 1
-        if factory.users == 0 and factory.loop is not None and loop.get_task_factory() is factory:
-            loop.set_task_factory(factory.inner)
+        factory.release()
 
 
 class _Factory:
     """A task factory in front of another one, or of asyncio's default.
 
+    anyio's tasks must not start eagerly. It recognises asyncio's eager factory by `__code__`, and
+    then calls the task constructor in `__closure__`. In front of that factory, this one has both.
+
     Attributes:
         loop: on which it was set.
-        users: how many jobs need it.
+        users: how many jobs, and tasks of jobs, need it.
     """
 
-    def __init__(self, inner: Callable[..., Any] | None) -> None:
+    def __init__(self, inner: Any) -> None:
         self.inner = inner
         self.loop: asyncio.AbstractEventLoop | None = None
         self.users = 0
+        if _EAGER_CODE is not None and getattr(inner, "__code__", None) is _EAGER_CODE:
+            constructor = partial(self._create, inner.__closure__[0].cell_contents)
+            self.__code__, self.__closure__ = _EAGER_CODE, (CellType(constructor),)
 
     def __call__(self, loop: asyncio.AbstractEventLoop, work: Any, /, **options: Any) -> Any:
-        if _is_in_job.get() and isinstance(work, Coroutine):
-            work = _WithoutExit(work)
         if self.inner is not None:
-            return self.inner(loop, work, **options)
+            return self._create(partial(self.inner, loop), work, **options)
         given = {name: value for name, value in options.items() if value is not None}
-        return asyncio.Task(work, loop=loop, **given)
+        return self._create(asyncio.Task, work, loop=loop, **given)
+
+    def release(self, _: object = None) -> None:
+        """Count one user less. After the last one, the loop has its own factory again."""
+        self.users -= 1
+        if self.users == 0 and self.loop is not None and self.loop.get_task_factory() is self:
+            self.loop.set_task_factory(self.inner)
+
+    def _create(self, create: Callable[..., Any], work: Any, /, **options: Any) -> Any:
+        if not (_is_in_job.get() and isinstance(work, Coroutine)):
+            return create(work, **options)
+        task = create(_WithoutExit(work), **options)
+        self.users += 1  # the task may outlive the run, and create others then
+        task.add_done_callback(self.release)
+        return task
 
 
 class _WithoutExit(Coroutine[Any, Any, Any]):

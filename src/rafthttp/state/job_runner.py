@@ -64,6 +64,7 @@ class Shared:
         is_declared: set when the cluster has this member's schedules. Until then, it may have
             members of an earlier release, and the runners use `Runs.begin` and `Runs.end`.
         started: returns when this member's jobs were started, in seconds since 1970.
+        locks: the lock that each job has taken last in this process, by the name of the job.
         remind_at: when the next warning may be logged that a job cannot begin.
     """
 
@@ -72,6 +73,7 @@ class Shared:
     tasks: Supervisor
     is_declared: asyncio.Event
     started: Callable[[], float]
+    locks: dict[str, Lock]
     remind_at: float = -math.inf
 
 
@@ -102,6 +104,7 @@ class JobRunner:
                 continue
             try:
                 async with self._shared.take_lock(job.lock_name, ttl=job.ttl) as lock:
+                    self._shared.locks[job.name] = lock
                     answer = await self._use(lock)
             except RaftError as error:
                 self._report_waiting(error)
@@ -131,16 +134,15 @@ class JobRunner:
         assert job.schedule is not None
         due = job.schedule.latest(now)
         may_begin = state.may_attempt if self._shared.is_declared.is_set() else state.may_begin
-        is_scheduled = due == 0 or due >= min(self.since, self._shared.started() * 1000)
+        # An interval that is longer than the time since 1970 has had no run yet.
+        first = max(min(self.since, self._shared.started() * 1000), 1)
+        is_scheduled = not job.has_times or due >= first
         if is_scheduled and may_begin(job.lock_name, due, now, again=job.retry):
             return due
-        # A run of another schedule has not ended, perhaps because a release stopped its member.
-        run, last = state.runs.get(job.lock_name), state.attempts.get(job.lock_name)
-        if run is None or run.is_done or not (job.retry and job.has_times):
+        left = state.unfinished(job.lock_name, job.schedule_text)
+        if left is None or not (job.retry and job.has_times):
             return None
-        if last is not None and last.ending is not None and last.began < self.since:
-            return None  # it has failed before the release, and ends with its schedule
-        return run.due if 0 < run.due <= (now + CLOCK_SECONDS_MAX) * 1000 else None
+        return left if left <= (now + CLOCK_SECONDS_MAX) * 1000 else None
 
     async def _use(self, lock: Lock) -> str:
         """Make an attempt if one is due. Return `Permit.answer`, or "failed"."""
@@ -259,8 +261,12 @@ class JobRunner:
                 effect += ", with the latest run that is due then"
         if call.ending == "timed out":
             text = "the job %s timed out after %g s, and was cancelled. %s"
-            if not job.is_async:
-                text += ". Nothing begins until its thread has returned"
+            if call.stack is not None:
+                effect += (
+                    f". Nothing begins until its thread has returned, which is at:\n{call.stack}"
+                )
+                if not job.is_async and isinstance(error, asyncio.CancelledError):
+                    error = None  # it only shows the wait for the thread
             _log.error(text, job.name, job.timeout, effect, exc_info=error)
         elif isinstance(error, RaftError):
             _log.warning("the job %s failed: %s. %s", job.name, one_line(str(error)), effect)
@@ -272,7 +278,8 @@ class JobRunner:
         self, call: Call, lock: Lock, due: int | None, pause: float, is_recorded: bool
     ) -> None:
         """Record how an attempt has ended, even if the member stops: it must not run again."""
-        if call.ending is None or (not is_recorded and (call.ending != "done" or due is None)):
+        is_last = due is not None and (call.ending == "done" or not self.job.retry)
+        if call.ending is None or not (is_recorded or is_last):
             return
         task = self._shared.tasks.start(
             f"records the end of the job {self.job.name}",

@@ -73,6 +73,9 @@ class Jobs:
         self._shared: Shared | None = None
         """None unless the jobs are started."""
         self._running: dict[str, asyncio.Task[None]] = {}
+        self._locks: dict[str, Lock] = {}
+        self._stop: _Stop | None = None
+        """The latest one."""
 
     @overload
     def __call__(
@@ -151,8 +154,8 @@ class Jobs:
             once: run it to its end once in the life of the cluster.
             every: the time between two runs. They are counted from 1970, so the runs of
                 `every=3600` are at full hours.
-            cron: a cron expression, or a shorthand such as `@daily`. If several runs were missed,
-                only the latest is made up for.
+            cron: a cron expression, or a shorthand such as `@daily`. With six fields, the first is
+                the second. If several runs were missed, only the latest is made up for.
             timezone: of `cron` and of `due`; UTC by default.
             name: identifies the job, so it stays the same in later releases. By default it is the
                 name of the function.
@@ -188,8 +191,11 @@ class Jobs:
         """Return the status of each job that this process has declared, by its own copy."""
         if self._cluster is None:
             return []
-        state, now = self._cluster.state, time.time()
-        return [status_of(job, state, now) for job in self._jobs.values()]
+        state, now, member = self._cluster.state, time.time(), self._node_tasks.owner
+        return [
+            status_of(job, state, now, member, self._locks.get(name))
+            for name, job in self._jobs.items()
+        ]
 
     def attach(self, tasks: Supervisor, keeper: LockKeeper) -> None:
         """Take the supervisor and the locks of the node, each time that it starts."""
@@ -208,35 +214,20 @@ class Jobs:
             tasks,
             asyncio.Event(),
             started=lambda: min(wall, time.time() - (read_clock() - clock)),  # it may be set back
+            locks=self._locks,
         )
         if self._jobs:
             runners = [JobRunner(job, shared) for job in self._jobs.values()]
             self._node_tasks.keep(_STARTER, partial(self._start_runners, shared, runners))
 
     async def stop(self) -> None:
-        """Cancel all jobs and wait for their end. Idempotent."""
-        shared, self._shared = self._shared, None
-        running, self._running = self._running, {}
-        if shared is None:
-            return
-        # A runner that was started again has a new task.
-        runners = {task.get_name(): name for name, task in running.items()}
-        tasks = [task for task in shared.tasks.tasks if task.get_name() in runners]
-        for task in tasks:
-            task.cancel()
-        await self._node_tasks.stop(_STARTER)
-        if tasks:
-            await asyncio.wait(tasks, timeout=_STOP_SECONDS_MAX)
-        for task in shared.tasks.tasks:
-            if task.get_name() not in runners:
-                task.cancel()
-                continue
-            _log.warning(
-                "the job %s has not ended %g s after it was cancelled. The node stops without"
-                " waiting for it, and another process may begin it again",
-                runners[task.get_name()],
-                _STOP_SECONDS_MAX,
-            )
+        """Cancel all jobs and wait for their end. A second caller waits for the same end."""
+        if self._shared is not None:
+            self._stop = _Stop(self._shared.tasks, self._running)
+            self._shared, self._running = None, {}
+        if (stop := self._stop) is not None:
+            await self._node_tasks.stop(_STARTER)
+            await stop.wait()
 
     async def __aenter__(self) -> Self:
         self.start()
@@ -292,6 +283,41 @@ class Jobs:
         shared.is_declared.set()
         await start_all()
         await asyncio.Event().wait()
+
+
+class _Stop:
+    """Cancels the runners of one start. Any number of callers may wait for their end."""
+
+    def __init__(self, tasks: Supervisor, running: dict[str, asyncio.Task[None]]) -> None:
+        self._tasks = tasks
+        # A runner that was started again has a new task.
+        self._jobs = {task.get_name(): name for name, task in running.items()}
+        self._deadline = asyncio.get_running_loop().time() + _STOP_SECONDS_MAX
+        self._has_ended = False
+        for task in self._runners():
+            task.cancel()
+
+    async def wait(self) -> None:
+        """Wait until the jobs have ended or have had their time."""
+        if not self._has_ended and (runners := self._runners()):
+            await asyncio.wait(runners, timeout=self._deadline - asyncio.get_running_loop().time())
+        if self._has_ended:
+            return
+        self._has_ended = True
+        for task in self._tasks.tasks:
+            if task.get_name() not in self._jobs:
+                task.cancel()
+                continue
+            _log.warning(
+                "the job %s has not ended %g s after it was cancelled. The node stops without"
+                " waiting for it, and another process may begin it again. This process may not exit"
+                " until the job ends",
+                self._jobs[task.get_name()],
+                _STOP_SECONDS_MAX,
+            )
+
+    def _runners(self) -> list[asyncio.Task[None]]:
+        return [task for task in self._tasks.tasks if task.get_name() in self._jobs]
 
 
 def _schedule_of(

@@ -31,7 +31,7 @@ class Run:
 
     Attributes:
         due: when it was due, in milliseconds since 1970; 0 for a job that runs once.
-        is_done: whether it has ended.
+        is_done: whether it has ended, or was begun by `begin_attempt` as its only attempt.
         earlier: when the runs before it were due, the newest first. Members whose dates differ
             take turns, so that a run may become due again after another one.
     """
@@ -64,18 +64,21 @@ class Attempt:
     Attributes:
         member: id of the member that made it.
         fence: of the claim under which it was made.
+        due: as for `Run`; None for a job that runs all the time.
         zone: name of the time zone in which the job got `due`.
         began: when it began.
         failures: how many attempts in a row have failed or timed out.
         error: why the last of those did.
         ending: None until its end is recorded.
-        ended: when that was.
+        ended: when that was, by the clock of the last leader that counted the pause.
         term: of the leader whose clock gave `ended`.
         pause: seconds from its end to the next attempt.
+        changes: how often the job has got another schedule since it began.
     """
 
     member: str
     fence: int
+    due: int | None
     zone: str
     began: int
     failures: int
@@ -84,6 +87,7 @@ class Attempt:
     ended: int = 0
     term: int = 0
     pause: float = 0.0
+    changes: int = 0
 
     def is_steady(self, now: float) -> bool:
         """Return whether it began `STEADY_SECONDS` before a time in seconds, and has not failed."""
@@ -196,7 +200,8 @@ class Runs(Locks):
             due: as for `Run`; None for a job that runs all the time.
             schedule: as for `Plan`.
             zone: as for `Attempt`.
-            again: as for `begin`.
+            again: as for `begin`. A run that begins without it is never begun again, whatever a
+                later release asks for.
             has_paused: whether the holder has waited as long as an earlier answer said.
         """
         if not self.is_held(job, fence):
@@ -207,19 +212,22 @@ class Runs(Locks):
         if due is not None and not self.may_attempt(job, due, now / 1000, again=again):
             return Permit("done")
         if last is not None and not has_paused and (seconds := self._pause_left(last)) > 0:
+            ended = now - round((last.pause - seconds) * 1000)
+            self.attempts[job] = replace(last, ended=ended, term=self._term())
             return Permit("pause", seconds)
         self._follow(job, schedule, now)
         if due == 0:
-            self.plans[job] = replace(self.plans[job], once="begun")
+            self.plans[job] = replace(self.plans[job], once="begun" if again else "done")
         elif run is not None and run.due == due:
-            zone = zone if last is None else last.zone
+            zone = last.zone if last is not None and last.due == due else zone
         elif due is not None:
             earlier = () if run is None else (run.due, *run.earlier)[:_EARLIER_RUNS_MAX]
-            self.runs[job] = Run(due, is_done=False, earlier=earlier)
+            self.runs[job] = Run(due, is_done=not again, earlier=earlier)
         if due is None and last is not None and last.is_steady(now / 1000):
             last = None
         failures, error = (0, None) if last is None else (last.failures, last.error)
-        self.attempts[job] = Attempt(self.claims[fence].owner, fence, zone, now, failures, error)
+        member = self.claims[fence].owner
+        self.attempts[job] = Attempt(member, fence, due, zone, now, failures, error)
         return Permit("begun", zone=zone, failures=failures)
 
     @command
@@ -278,6 +286,19 @@ class Runs(Locks):
             return due not in last.earlier
         return due == last.due and again and not last.is_done
 
+    def unfinished(self, job: str, schedule: str) -> int | None:
+        """Return a run that a member with this schedule begins again, though it may lack its time.
+
+        A run that was interrupted outlasts one change of the schedule. A run that has failed ends
+        with the schedule under which it failed.
+        """
+        run, last = self.runs.get(job), self.attempts.get(job)
+        if run is None or last is None or run.is_done or not last.due or last.due != run.due:
+            return None
+        if last.ending is None:
+            return run.due if last.changes <= 1 else None
+        return run.due if last.changes == 0 and self.plans[job].schedule == schedule else None
+
     def _once(self, job: str) -> Literal["not begun", "begun", "done"]:
         """Return `Plan.once`, also for a run that `begin` and `end` have recorded."""
         plan, run = self.plans.get(job), self.runs.get(job)
@@ -293,6 +314,8 @@ class Runs(Locks):
         plan = self.plans.get(job)
         if plan is not None and plan.schedule == schedule:
             since = plan.since
+        elif (last := self.attempts.get(job)) is not None:
+            self.attempts[job] = replace(last, changes=last.changes + 1)
         self.plans[job] = Plan(schedule, since, self._once(job))
 
     def _pause_left(self, last: Attempt) -> float:

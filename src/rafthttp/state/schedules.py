@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import logging
 import math
+import re
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Final, Protocol
@@ -11,6 +13,8 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 from cronsim import CronSim, CronSimError
 
 from rafthttp.raft.errors import ConfigError
+
+_log: Final = logging.getLogger("rafthttp.jobs")
 
 EVERY_SECONDS_MIN: Final = 1.0
 """The shortest interval. A run needs several log entries, and clocks differ by milliseconds."""
@@ -25,6 +29,9 @@ _SHORTHANDS: Final = {
     "@annually": "0 0 1 1 *",
 }
 """Those of crontab(5)."""
+
+_FIELDS: Final = {"second": 60, "minute": 60, "hour": 24, "day": 31, "month": 12, "weekday": 7}
+"""How many values each has. An expression with five fields lacks the first."""
 
 _SEARCH_YEARS: Final = 50
 """How far to look for a time that the clocks do not skip. cronsim looks as far for any time."""
@@ -109,7 +116,8 @@ class Cron:
 
     def __init__(self, expression: str, zone: tzinfo = UTC) -> None:
         self.zone = zone
-        self._expression = _without_shorthand(expression)
+        self._text = _without_shorthand(expression)
+        self._expression = _with_sunday_last(self._text)
         try:
             CronSim(self._expression, _EPOCH)
             minute, hour = self._expression.split()[-5:-3]
@@ -118,10 +126,15 @@ class Cron:
             """Two due times in a row. A status asks for the same ones every second."""
         except (CronSimError, ValueError) as error:
             text = f"cron is {expression!r:.200}, which is no schedule: {error}"
+            if "-" in expression:
+                text += (
+                    ". A range goes upwards: write 22-23,0-2 for 22-2, or FRI-SUN,MON for FRI-MON"
+                )
             raise ConfigError(text) from None
+        _warn_of_long_steps(self._text)
 
     def __str__(self) -> str:
-        return f"{self._expression} {self.zone}"
+        return f"{self._text} {self.zone}"
 
     def latest(self, now: float) -> int:
         """See `Schedule`."""
@@ -206,6 +219,25 @@ def zone_of(timezone: object) -> tzinfo:
             " 'Europe/London'. If the name is right, the machine lacks the database of time zones:"
             " pip install tzdata"
         ) from None
+
+
+def _with_sunday_last(expression: str) -> str:
+    """Write 7 for a Sunday that ends a range of weekdays. cronsim takes SUN for 0."""
+    head, space, weekdays = expression.upper().rpartition(" ")
+    return head + space + re.sub(r"\b(MON|TUE|WED|THU|FRI|SAT|[1-6])-(SUN|0)\b", r"\1-7", weekdays)
+
+
+def _warn_of_long_steps(expression: str) -> None:
+    for field, name in zip(reversed(expression.split()), reversed(_FIELDS), strict=False):
+        for step in re.findall(r"/(\d+)", field):
+            if int(step) > _FIELDS[name]:
+                _log.warning(
+                    "cron is %r, but a step cannot be longer than its field: /%s matches only the"
+                    " first %s, so the job runs too often. For an interval, write every=",
+                    expression,
+                    step,
+                    name,
+                )
 
 
 def _without_shorthand(expression: object) -> str:

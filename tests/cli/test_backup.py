@@ -86,8 +86,7 @@ async def test_fences_jobs_changes_and_versions_survive_a_restore(tmp_path: Path
         runs.append("later")
 
     def finished(node: Node[Ledger]) -> int:
-        assert node._typed is not None
-        return sum(one.is_done for one in node._typed.fsm.cluster.runs.values())
+        return sum(job.outcome == "done" for job in node.job.status())
 
     async with TypedNodes(tmp_path, Ledger, 1, declare) as nodes:
         old = nodes.running[0]

@@ -408,11 +408,8 @@ def test_anyio_works_with_eager_tasks_while_a_job_runs():
         await asyncio.Event().wait()
 
     async def main():
+        asyncio.get_running_loop().set_task_factory(asyncio.eager_task_factory)
         async with node:
-            await node.job.stop()
-            asyncio.get_running_loop().set_task_factory(asyncio.eager_task_factory)
-            errors.clear()
-            node.job.start()
             await until(lambda: errors)
             async with anyio.create_task_group() as group:
                 group.start_soon(child)

@@ -132,3 +132,21 @@ async def test_a_lock_of_a_client_is_also_a_decorator():
             return list(state(node).queues)
 
         assert [await work(), await work()] == [["x"], ["x"]]
+
+
+async def test_a_hand_over_does_not_ask_about_all_other_locks_again(monkeypatch):
+    async def count(self, claims, fences, *arguments):
+        sizes.append(len(fences))
+        return await real(self, claims, fences, *arguments)
+
+    names, served, sizes, real = [str(one) for one in range(20)], [], [], ClientLocks._wait
+    monkeypatch.setattr(ClientLocks, "_wait", count)
+    monkeypatch.setattr(remote_claims, "_GROUP_MIN", 4)
+    async with node_and_client() as (node, client):
+        async with asyncio.TaskGroup() as group, AsyncExitStack() as stack:
+            for name in names:
+                await stack.enter_async_context(node.lock(name, ttl=600))
+            for name in names:
+                group.create_task(take(client, name, served))
+            await until(lambda: sum(sizes) >= len(names))
+        assert (sorted(served), max(sizes)) == (sorted(names), 4)

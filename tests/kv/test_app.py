@@ -143,7 +143,7 @@ async def test_an_invalid_request_gets_400(services: Any) -> None:
 
 
 async def test_a_value_over_the_limit_gets_413(services: Any, http: Any) -> None:
-    limit = 1900
+    limit = 4900
     config = {"entry_size_bytes_max": limit}
     async with services(config=config) as (member,), http(member) as client:
         size_max = limit - 40 - 40 - len("key")
@@ -153,7 +153,7 @@ async def test_a_value_over_the_limit_gets_413(services: Any, http: Any) -> None
         assert over.json()["outcome"] == "definite"
 
         async def chunks() -> Any:
-            for _ in range(20):
+            for _ in range(50):
                 yield b"z" * 100
 
         assert (await client.put("/kv/key", content=chunks())).status_code == 413

@@ -390,7 +390,6 @@ async def test_a_task_that_outlives_its_run_cannot_end_the_event_loop():
         await until(lambda: asyncio.get_running_loop().get_task_factory() is None)
 
 
-@pytest.mark.skipif(sys.version_info < (3, 12), reason="it has no eager tasks")
 def test_anyio_works_with_eager_tasks_while_a_job_runs():
     node, errors, ended = Node(Empty), [], []
 
@@ -408,7 +407,8 @@ def test_anyio_works_with_eager_tasks_while_a_job_runs():
         await asyncio.Event().wait()
 
     async def main():
-        asyncio.get_running_loop().set_task_factory(asyncio.eager_task_factory)
+        # Python 3.11 has no eager tasks. There, this shows that anyio works with ordinary ones.
+        asyncio.get_running_loop().set_task_factory(getattr(asyncio, "eager_task_factory", None))
         async with node:
             await until(lambda: errors)
             async with anyio.create_task_group() as group:
@@ -466,3 +466,15 @@ async def test_a_second_stop_waits_for_the_jobs_too(cancels_first):
         await node.job.stop()
         assert events == ["begun", "cancelled", "ended"]
         await asyncio.wait([first])
+
+
+async def test_a_job_that_asks_for_its_own_lock_fails():
+    node = Node(Empty)
+
+    @node.job(once=True)
+    async def work(lock):
+        async with node.lock(lock.name):
+            pass
+
+    async with node:
+        await until(lambda: "holds the lock job/work already" in (status(node).error or ""))

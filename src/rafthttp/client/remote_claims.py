@@ -27,6 +27,10 @@ _ATTEMPTS: Final = 4
 _WAITING_MAX: Final = CONNECTIONS_MAX // 2
 """Requests that may wait at a member; renewals need connections, too. Further claims poll."""
 
+_GROUP_MIN: Final = 64
+"""One turn ends a request, and its other claims are asked about again. So many claims are spread
+over half of the requests, in groups of at least this size."""
+
 _POLL_SECONDS: Final = 0.05
 _PAUSE_SECONDS: Final = 0.25
 """After an error; and between two requests of a claim to a member of an earlier release."""
@@ -155,6 +159,7 @@ class RemoteClaims:
         self._has_changed.set()
 
     async def _watch_all(self) -> None:
+        self._changed = dict.fromkeys(self._queues)  # after an error, some may be in no request
         while True:
             earliest = (self._queues[name][0] for name in self._changed if name in self._queues)
             leases = [
@@ -164,15 +169,20 @@ class RemoteClaims:
             ]
             self._changed = {}
             self._has_changed.clear()
+            size = max(_GROUP_MIN, 2 * len(self._queues) // _WAITING_MAX)
+            while leases and self._waiting < _WAITING_MAX:
+                self._start_asking(leases[:size], waits=True)
+                del leases[:size]
             if leases:
-                waits = self._waiting < _WAITING_MAX
-                self._asked.update(leases)
-                self._waiting += 1
-                task = self._sender.tasks.start("asks whose turn it is", self._ask(leases, waits))
-                task.add_done_callback(partial(self._end_asking, leases))
-                if not waits:
-                    await asyncio.wait({task})
+                await asyncio.wait({self._start_asking(leases, waits=False)})
             await self._has_changed.wait()
+
+    def _start_asking(self, leases: list[Lease], *, waits: bool) -> asyncio.Task[None]:
+        task = self._sender.tasks.start("asks whose turn it is", self._ask(leases, waits))
+        task.add_done_callback(partial(self._end_asking, leases))
+        self._asked.update(leases)
+        self._waiting += 1
+        return task
 
     def _end_asking(self, leases: list[Lease], _: object) -> None:
         self._waiting -= 1

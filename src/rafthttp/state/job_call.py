@@ -110,6 +110,8 @@ class Call:
     async def _call(self) -> None:
         job, lock = self._job, self._given
         arguments = (lock,) if self._due is None else (lock, self._due)
+        if lock._hold is not None:
+            lock._hold.lend()()  # the lock's block waits for this task
         try:
             with exits_as_errors():
                 if job.is_async:

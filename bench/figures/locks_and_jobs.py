@@ -323,13 +323,12 @@ def standing_jobs(new_cluster: NewCluster, _quick: bool) -> Iterator[Line]:
     for is_formed, how in ((True, "from `form_cluster`"), (False, "from empty directories")):
         base_seconds, _, base_warnings = _start_with_jobs(new_cluster(is_formed), 0)
         seconds, running, warnings = _start_with_jobs(new_cluster(is_formed), 1000)
-        seconds_max = 3 if is_formed else 3 + base_seconds
         yield Line(
             f"a new cluster with 1,000 standing jobs, {how}",
             f"{running:,} run after {seconds:.1f} s, {warnings:,} warnings"
             f" (without jobs: {base_seconds:.1f} s, {base_warnings} warnings)",
-            "< 3 s, no warning" if is_formed else "< 3 s later than without, no warning",
-            running == 1000 and seconds < seconds_max and warnings == 0,
+            "< 3 s, no warning",
+            running == 1000 and seconds < 3 and warnings == 0,
             {"seconds": seconds, "warnings": warnings, "base_seconds": base_seconds},
         )
 

@@ -62,6 +62,7 @@ async def test_a_server_with_a_failed_disk_stops_serving() -> None:
         assert refused.value.outcome is Outcome.DEFINITE
 
 
+@pytest.mark.timing  # on a busy machine the transfer takes too long, and an outcome is unknown
 async def test_a_hanging_disk_costs_leadership_within_the_disk_timeout(
     caplog: pytest.LogCaptureFixture,
 ) -> None:

@@ -317,7 +317,9 @@ async def test_a_follower_writes_before_it_applies_but_does_not_wait_for_a_disk_
     async with MemoryCluster(2, make_store=lambda _: Store(), config=config) as cluster:
         leader = await cluster.leader()
         (follower,) = (raft for raft in cluster.rafts.values() if raft is not leader)
+        await leader.barrier()
         index = await leader.barrier()
+        await until(lambda: follower.applied_index > 0, "it has read the first entry from its disk")
         watched = cluster.stores[follower.id]
         applied: list[Index] = []
 

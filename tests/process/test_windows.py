@@ -8,7 +8,7 @@ import sys
 
 PROGRAM = """
 import asyncio, multiprocessing, os, shutil, signal, socket, sqlite3, ssl, sys, tempfile, time, uuid
-import starlette.applications, uvicorn
+import starlette.applications, uvicorn, zoneinfo
 
 loop = asyncio.new_event_loop()
 sys.platform = "win32"

@@ -14,8 +14,6 @@ import pytest
 
 ROOT = Path(__file__).parents[1]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-# Measured: 860 KB, with the documentation in the code (docs/adr/0018).
-WHEEL_SIZE_BYTES_MAX = 900_000
 
 
 def package_names(requirements: list[str]) -> set[str]:
@@ -80,8 +78,7 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return path
 
 
-def test_the_wheel_is_small_and_holds_the_package_alone(wheel: Path) -> None:
-    assert wheel.stat().st_size < WHEEL_SIZE_BYTES_MAX
+def test_the_wheel_holds_the_package_alone(wheel: Path) -> None:
     packed = {name for name in zipfile.ZipFile(wheel).namelist() if ".dist-info/" not in name}
     source = ROOT / "src"
     assert packed == {

@@ -10,6 +10,9 @@ from __future__ import annotations
 
 import sys
 from importlib import import_module
+from typing import TypeVar
+
+C = TypeVar("C", bound=type)
 
 
 def load_on_first_use(package_name: str) -> None:
@@ -34,3 +37,8 @@ def load_on_first_use(package_name: str) -> None:
     vars(package).update(
         __all__=sorted(module_of), __getattr__=load, __dir__=lambda: sorted(module_of)
     )
+
+
+def accepts_first_release(cls: C) -> C:
+    """Mark a class whose arguments or methods differ from those of the first release."""
+    return cls

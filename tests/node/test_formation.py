@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from rafthttp.http.address_lists import sorted_members
 from rafthttp.node.formation import (
     Adopt,
     FirstConfiguration,
@@ -16,7 +17,6 @@ from rafthttp.node.formation import (
     Join,
     Stage,
     Wait,
-    sorted_members,
 )
 from rafthttp.raft.types import ServerAddress, ServerID
 

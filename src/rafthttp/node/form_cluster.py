@@ -14,9 +14,10 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
+from rafthttp.http.address_lists import parse_members
 from rafthttp.http.secret_files import new_secret, write_secret
 from rafthttp.http.validation import parse_address
-from rafthttp.node.formation import FirstConfiguration, FirstServer, parse_members
+from rafthttp.node.formation import FirstConfiguration, FirstServer
 from rafthttp.node.notes import DIRECTORY_ID, FIRST_CONFIGURATION
 from rafthttp.raft.cluster_id import CLUSTER_ID
 from rafthttp.raft.errors import ConfigError

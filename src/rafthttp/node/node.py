@@ -32,6 +32,7 @@ from rafthttp.node.runner import ID_ALONE, Arguments, Runner
 from rafthttp.node.running import HAND_OVER_SECONDS
 from rafthttp.node.settings import Settings
 from rafthttp.node.stores import own_stores
+from rafthttp.public_names import accepts_first_release
 from rafthttp.raft.config import Config
 from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import ConfigError, RaftError, ShutdownError
@@ -67,6 +68,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 
+@accepts_first_release
 class Node(Generic[M]):
     """One member of a cluster, on an HTTP port that the application serves.
 

@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Final
 
 from rafthttp.http.access import parse_networks
+from rafthttp.http.address_lists import parse_members
 from rafthttp.http.tls_files import TLSFiles
 from rafthttp.http.validation import parse_address, parse_id, split_address
-from rafthttp.node.formation import parse_members
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.types import ServerAddress, ServerID

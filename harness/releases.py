@@ -18,6 +18,9 @@ from harness.waiting import TIMEOUT_SECONDS
 
 ROOT: Final = Path(__file__).parents[1]
 
+FIRST: Final = "ac141fb5bfa60288d9fa677c1cc8221be15ceb4f"
+"""The first release. Its programs and its data still work, after a stop of all members."""
+
 LAST_WITH_FORMAT_1: Final = "298b5b0299303c5b01066e11c61b884b7cc24ae1"
 """The last release that writes the values of a `StateMachine` in format 1."""
 

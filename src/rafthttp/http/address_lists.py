@@ -1,16 +1,131 @@
-"""Lists of members' addresses."""
+"""Read lists of addresses as people write them, for `Node`, `Client` and the command line.
+
+A list is one text or several. Commas, semicolons, spaces or line ends separate its entries. Quotes,
+comments, and the brackets and dashes of a list in JSON or YAML do not count.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from typing import Final
+import re
+from collections.abc import Iterable
+from itertools import pairwise
+from typing import Final, NamedTuple
+from urllib.parse import urlsplit
 
 from rafthttp.http.validation import parse_address
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.inputs import unquoted
 from rafthttp.raft.types import ServerAddress
 
 MEMBERS_MAX: Final = 64
 """Servers in a list. Raft clusters have three to seven."""
+
+
+_PORTS: Final = {"http": 80, "https": 443}
+
+
+class Url(NamedTuple):
+    """An entry of a list. `str` returns it as a URL, without a slash at the end.
+
+    Attributes:
+        scheme: `http` or `https`; empty if neither the entry nor a default names one.
+        address: `HOST:PORT`, with the host as it was written.
+        path: Empty, or a path without a slash at the end.
+        user: Empty, or `USER:PASSWORD@`.
+    """
+
+    scheme: str
+    address: str
+    path: str = ""
+    user: str = ""
+
+    def __str__(self) -> str:
+        start = f"{self.scheme}://" if self.scheme else ""
+        return f"{start}{self.user}{self.address}{self.path}"
+
+
+def split_list(texts: str | Iterable[str], name: str) -> list[str]:
+    """Return the entries of a list, unchecked. `name` is the setting's name in messages.
+
+    Raises:
+        ConfigError: An item is no text; or there are only commas, as unset variables leave them.
+    """
+    items = [texts] if isinstance(texts, str | bytes) else list(texts)
+    entries: list[str] = []
+    for item in items:
+        if not isinstance(item, str):
+            raise ConfigError(f"{name}: {item!r:.100} is not a text")
+        text = unquoted(re.sub(r"(?<!\S)#.*", "", unquoted(item)))
+        # The brackets of an IPv6 address stay.
+        if re.fullmatch(r"(?s)\[(?![0-9A-Fa-f.]*:[0-9A-Fa-f.]*:[\w:.%]*\]).*\]", text):
+            text = text[1:-1]
+        entries += [entry for entry in re.split(r"""[\s,;"']+""", text) if entry not in ("", "-")]
+    if not entries and any("," in item and "#" not in item for item in items):
+        raise ConfigError(f"{name}: {texts!r:.100} has commas but no entry; is a variable not set?")
+    return entries
+
+
+def parse_urls(texts: str | Iterable[str], name: str, default_scheme: str = "") -> list[Url]:
+    """Read a list of `[http[s]://]HOST[:PORT][/PATH]`, and keep its order.
+
+    Args:
+        texts: The list; it may be empty.
+        name: The setting's name in messages.
+        default_scheme: For entries without a scheme. Without it, such an entry needs a port.
+
+    Raises:
+        ConfigError: An entry is malformed; the message quotes it.
+    """
+    return [_parse_url(entry, name, default_scheme) for entry in split_list(texts, name)]
+
+
+def _parse_url(entry: str, name: str, default_scheme: str) -> Url:
+    try:
+        parts = urlsplit(entry if "://" in entry else f"//{entry}", default_scheme)
+        user, at, address = parts.netloc.rpartition("@")
+        port = _PORTS.get(parts.scheme) if parts.port is None else parts.port
+        is_http = not parts.scheme or parts.scheme in _PORTS
+        if is_http and parts.hostname and port and entry.isprintable():
+            if parts.port is None:
+                address = f"{address.removesuffix(':')}:{port}"
+            return Url(parts.scheme, address, parts.path.rstrip("/"), user + at)
+    except ValueError:
+        pass
+    raise ConfigError(
+        f"{name}: {_quoted(entry)} is not HOST:PORT or http[s]://HOST:PORT with a port from 1 to"
+        " 65535; an IPv6 address needs brackets"
+    )
+
+
+def _quoted(entry: str) -> str:
+    """Return an entry for a message, without a password."""
+    return repr(re.sub(r"[^/]*@", "...@", entry[:300]))
+
+
+def parse_addresses(texts: str | Iterable[str], name: str) -> list[ServerAddress]:
+    """Read a list of members' addresses, and keep its order. See `names_tls` for the scheme.
+
+    Raises:
+        ConfigError: An entry is malformed, or has more than an address; the message quotes it.
+    """
+    addresses = []
+    for entry in split_list(texts, name):
+        url = _parse_url(entry, name, "")
+        if url.path or url.user or "?" in entry or "#" in entry:
+            raise ConfigError(
+                f"{name}: {_quoted(entry)} has more than an address; write {url.address}"
+                + (", and pass the path of the endpoint as path=" if url.path else "")
+            )
+        try:
+            addresses.append(parse_address(url.address))
+        except ValueError as error:
+            raise ConfigError(f"{name}: {_quoted(entry)}: {error}") from None
+    return addresses
+
+
+def names_tls(texts: str | Iterable[str], name: str) -> bool:
+    """Return whether an entry of a list begins with `https://`."""
+    return any(url.scheme == "https" for url in parse_urls(texts, name))
 
 
 def sorted_members(addresses: Iterable[str]) -> tuple[ServerAddress, ...]:
@@ -20,14 +135,17 @@ def sorted_members(addresses: Iterable[str]) -> tuple[ServerAddress, ...]:
         ValueError: An address is malformed or occurs twice, or there are too many.
     """
     members = sorted(parse_address(address) for address in addresses)
-    if len(set(members)) != len(members):
-        raise ValueError("the list of members has an address twice")
+    for first, second in pairwise(members):
+        if first == second:
+            raise ValueError(f"the list of members has an address twice: {first!r}")
     if len(members) > MEMBERS_MAX:
         raise ValueError(f"the list of members has more than {MEMBERS_MAX} addresses")
     return tuple(members)
 
 
-def parse_members(members: Sequence[str], own: ServerAddress | None) -> tuple[ServerAddress, ...]:
+def parse_members(
+    members: str | Iterable[str], own: ServerAddress | None
+) -> tuple[ServerAddress, ...]:
     """Check the list of members that an application passes to `Node`; it may be empty.
 
     Args:
@@ -37,10 +155,9 @@ def parse_members(members: Sequence[str], own: ServerAddress | None) -> tuple[Se
     Raises:
         ConfigError: An address is malformed or occurs twice, or the node's own is missing.
     """
-    if isinstance(members, str):
-        raise ConfigError(f"members is a list of addresses: [{members!r}]")
+    addresses = parse_addresses(members, "members")
     try:
-        parsed = sorted_members(members)
+        parsed = sorted_members(addresses)
     except ValueError as error:
         raise ConfigError(f"members: {error}") from None
     if parsed and own is not None and own not in parsed:

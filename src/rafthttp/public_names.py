@@ -9,8 +9,9 @@ consensus server, and a program without HTTP does not load an HTTP library.
 from __future__ import annotations
 
 import sys
+from functools import wraps
 from importlib import import_module
-from typing import TypeVar
+from typing import Any, TypeVar
 
 C = TypeVar("C", bound=type)
 
@@ -39,6 +40,45 @@ def load_on_first_use(package_name: str) -> None:
     )
 
 
+def _compat(module: str) -> Any:
+    """Load a module of `rafthttp.compat`, which is needed only from now on."""
+    return import_module(f"rafthttp.compat.{module}")
+
+
 def accepts_first_release(cls: C) -> C:
-    """Mark a class whose arguments or methods differ from those of the first release."""
+    """Let `Node` take the arguments of the first release, and give it the methods that it had."""
+    init, mount = vars(cls)["__init__"], vars(cls)["mount"]
+
+    @wraps(init)
+    def init_either_way(self: object, *args: Any, **kwargs: Any) -> None:
+        if "fsm" in kwargs:
+            _compat("node").init(init, self, *args, **kwargs)
+        else:
+            init(self, *args, **kwargs)
+
+    @wraps(mount)
+    def mount_either_way(self: object, *args: Any, **kwargs: Any) -> Any:
+        function = _compat("node").mount if "_first_release" in vars(self) else mount
+        return function(self, *args, **kwargs)
+
+    added = {name: _OldAttribute("node", name) for name in ("lifespan", "sessions", "asgi")}
+    wrapped = {"__init__": init_either_way, "mount": mount_either_way}
+    for name, value in (added | dict(vars(cls)) | wrapped).items():
+        if value is not vars(cls).get(name):
+            setattr(cls, name, value)
     return cls
+
+
+class _OldAttribute:
+    """An attribute whose value comes from a function of `rafthttp.compat`.
+
+    Unlike `__getattr__`, it does not slow down the other attributes of its class.
+    """
+
+    def __init__(self, module: str, function: str) -> None:
+        self._module, self._function = module, function
+
+    def __get__(self, instance: object, owner: type | None = None) -> Any:
+        if instance is None:
+            return self
+        return getattr(_compat(self._module), self._function)(instance)

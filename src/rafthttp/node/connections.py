@@ -44,7 +44,7 @@ class Connections:
 
     def open(
         self,
-        identity: Identity,
+        identity: Identity | None,
         address: ServerAddress,
         cluster_id: str | None,
         tls: TLSFiles | None,

@@ -18,6 +18,7 @@ from typing import (
 
 from rafthttp.http.call_frames import RECEIPT, Receipt
 from rafthttp.http.handler import ForwardHandler, ForwardRequest, ForwardResponse, Handler
+from rafthttp.http.identity import Identity
 from rafthttp.http.layer import Layer
 from rafthttp.node.administration import AdministeredNode, answer_request
 from rafthttp.node.agreement import Agreement, answer_state_request
@@ -48,7 +49,7 @@ from rafthttp.raft.errors import ReplicaFailedError, ShutdownError, StorageError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.supervisor import Supervisor
 from rafthttp.raft.transport.network import NetworkTransport
-from rafthttp.raft.types import ServerID, State
+from rafthttp.raft.types import ServerAddress, ServerID, State
 from rafthttp.state.jobs import Jobs
 from rafthttp.state.sessions.fsm import SessionFSM
 from rafthttp.state.stored_log import Mark, check_marks, find_marks
@@ -78,13 +79,41 @@ class Arguments:
     call_timeout: float
 
 
+class Admission:
+    """How a node finds its members, and how they recognise each other: by a list and a secret."""
+
+    def complete(self, settings: Settings, *, keeps_data: bool, is_typed: bool) -> Settings:
+        """Add the environment to the arguments, and check them as `Settings.check_complete`."""
+        settings = settings.with_environment()
+        settings.check_complete(keeps_data=keeps_data, is_typed=is_typed)
+        return settings
+
+    def connections(self, given: Connections) -> Connections:
+        """Return how the node reaches the others, and who may reach it."""
+        return given
+
+    async def membership(
+        self, config: Config, address: ServerAddress, settings: Settings, stores: Stores
+    ) -> Membership:
+        """Return what makes the node a member."""
+        return await Membership.open(config, address, settings.members or (), stores)
+
+    async def identity(
+        self, server_id: ServerID, settings: Settings, tasks: Supervisor
+    ) -> Identity | None:
+        """Return what signs the node's requests. Without it, `authorize` is the only gate."""
+        return await open_identity(server_id, settings, tasks)
+
+
 class Runner:
     """Owns everything of a node that changes with a start or a stop.
 
     Attributes:
+        arguments: those of the node.
         settings: those of the latest start; before the first one, those of the arguments.
         running: the parts of the node, or None while it does not run.
         is_mounted: whether an application starts the jobs, after its own start-up.
+        admission: may be replaced before the first start.
         lifetime: starts and stops the node.
     """
 
@@ -97,7 +126,7 @@ class Runner:
         jobs: Jobs,
     ) -> None:
         self._node = node
-        self._arguments = arguments
+        self.arguments = arguments
         self._state = state
         self._typed = typed
         self._jobs = jobs
@@ -106,6 +135,7 @@ class Runner:
         self.settings = arguments.settings
         self.running: RunningNode | None = None
         self.is_mounted = False
+        self.admission = Admission()
         self.hands_over = True
         """See `RunningNode`. It is false for `rafthttp serve --hand-over 0`."""
         self.lifetime = Lifetime(self._name, self._start, self._hand_over)
@@ -153,10 +183,11 @@ class Runner:
 
     async def _start(self, stack: AsyncExitStack) -> None:
         """Start the parts, each after those that it needs. `stack` stops them in reverse order."""
-        connections = self._arguments.connections
-        settings = self._arguments.settings.with_environment()
-        settings.check_complete(
-            keeps_data=self._arguments.stores is not None, is_typed=bool(self._typed)
+        connections = self.admission.connections(self.arguments.connections)
+        settings = self.admission.complete(
+            self.arguments.settings,
+            keeps_data=self.arguments.stores is not None,
+            is_typed=bool(self._typed),
         )
         if settings.data_dir is None:
             stack.enter_context(as_only_process())
@@ -171,8 +202,8 @@ class Runner:
             self.settings = replace(settings, id=server_id, address=address)
             tasks.owner = server_id
             config = replace(self._node.config, local_id=server_id)
-            membership = await Membership.open(config, address, settings.members or (), stores)
-            identity = await open_identity(server_id, settings, tasks)
+            membership = await self.admission.membership(config, address, settings, stores)
+            identity = await self.admission.identity(server_id, settings, tasks)
 
             def introduction() -> Introduction:
                 return membership.introduction(handler.first_request_at)
@@ -240,8 +271,8 @@ class Runner:
         return raft is not None and (raft.state is State.SHUTDOWN or raft.failure is not None)
 
     async def _open_stores(self, settings: Settings) -> tuple[Stores, ServerID]:
-        if self._arguments.stores is not None:
-            return self._arguments.stores, settings.id or ServerID(settings.address or NO_ADDRESS)
+        if self.arguments.stores is not None:
+            return self.arguments.stores, settings.id or ServerID(settings.address or NO_ADDRESS)
         return await open_stores(
             settings.data_dir, settings.id, ServerID(settings.address or ID_ALONE)
         )
@@ -293,7 +324,7 @@ class Runner:
             layer=layer,
             handler=handler,
             membership=membership,
-            autopilot=Autopilot(raft, self._arguments.autopilot, config.heartbeat_timeout),
+            autopilot=Autopilot(raft, self.arguments.autopilot, config.heartbeat_timeout),
             leader_client=leader_client,
             requests=Requests(
                 raft,
@@ -302,7 +333,7 @@ class Runner:
                     config.entry_size_bytes_max
                 ),
                 sessions=self._state.applies_once,
-                timeout=self._arguments.call_timeout,
+                timeout=self.arguments.call_timeout,
             ),
             monitor=Monitor(
                 raft,

@@ -11,9 +11,12 @@ from __future__ import annotations
 import sys
 from functools import wraps
 from importlib import import_module
-from typing import Any, TypeVar
 
-C = TypeVar("C", bound=type)
+TYPE_CHECKING = False  # importing `typing` costs more than importing this package
+if TYPE_CHECKING:
+    from typing import Any, TypeVar
+
+    C = TypeVar("C", bound=type)
 
 
 def load_on_first_use(package_name: str) -> None:

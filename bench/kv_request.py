@@ -20,7 +20,7 @@ from uvicorn.server import ServerState
 
 from harness.waiting import until
 from rafthttp import Node
-from rafthttp.cli.server import collect_rarely
+from rafthttp.cli.service.process import collect_rarely
 from rafthttp.http import raft_protocol
 from rafthttp.kv.app import create_app
 from rafthttp.kv.state import KeyValues

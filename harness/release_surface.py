@@ -189,12 +189,13 @@ def _command(*words: str) -> _Facts:
     yield name, None
     for flags in re.findall(r"^[│ *]+((?:--?[a-z][\w-]*,?(?: +|$))+)", text, re.MULTILINE):
         yield from ((f"{name} {flag}", None) for flag in flags.replace(",", " ").split())
-    for variable in variables.union(re.findall(r"env var: (RAFTHTTP_\w+)", text)):
-        yield f"{name} reads {variable}", None
-    for command in re.findall(
-        r"^│ ([a-z][\w-]*) ", text.partition("─ Commands ─")[2], re.MULTILINE
-    ):
+    # A release may draw its help in boxes.
+    listed = re.split(r"─ Commands ─|\ncommands:", text, maxsplit=1)[1:]
+    for command in re.findall(r"^[│ ] ([a-z][\w-]*) ", "".join(listed), re.MULTILINE):
         yield from _command(*words, command)
+    if not listed:
+        for variable in variables.union(re.findall(r"env var: (RAFTHTTP_\w+)", text)):
+            yield f"{name} reads {variable}", None
 
 
 class _Empty(rafthttp.StateMachine):

@@ -18,7 +18,7 @@ from harness.servers.typed_nodes import Empty, EmptyFSM, TypedNodes
 from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import Node
 from rafthttp.admin import admin_app
-from rafthttp.cli.status import describe
+from rafthttp.cli.commands.status import describe
 from rafthttp.node import collector
 from rafthttp.state.job_status import JobStatus
 

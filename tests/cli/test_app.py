@@ -14,8 +14,8 @@ from harness.servers.in_process import address_of, loopback_listener
 from harness.servers.processes import ServeCluster, ServeProcess, serve_cluster
 from harness.waiting import wait_until
 from rafthttp import cli
-from rafthttp.cli.options import explained
-from rafthttp.cli.serve import ServeOptions
+from rafthttp.cli.service.kv import explained
+from rafthttp.cli.service.process import ServeOptions
 from rafthttp.kv.client import ServiceError
 from rafthttp.raft import IS_COMPILED
 
@@ -105,7 +105,7 @@ def test_serve_takes_every_setting_of_security_from_the_environment(
     monkeypatch.setenv("RAFTHTTP_ALLOW", "10.0.0.0/8,10.1.0.0/16")
     monkeypatch.setenv("RAFTHTTP_MEMBERS", "10.0.0.1:1")
     started: list[ServeOptions] = []
-    monkeypatch.setattr("rafthttp.cli.server.run", started.append)
+    monkeypatch.setattr("rafthttp.cli.service.process.run", started.append)
     assert cli.run(["serve", "--id", "n1", "--listen", "10.0.0.1:1", "--in-memory"]) == 0
     (options,) = started
     assert options.mutual_tls
@@ -132,8 +132,8 @@ def test_serve_takes_every_setting_of_security_from_the_environment(
         (("transfer", "--url", "127.0.0.1:1", "--timeout", "0"), "--timeout is 0"),
         (("kv", "get", "k", "--url", "http://127.0.0.1:1", "--timeout", "1"), "cannot connect"),
         (("kv", "get", "", "--url", "http://127.0.0.1:1"), "key is empty"),
-        (("kv", "get", "k", "--url", "non sense"), "is not http[s]://HOST:PORT"),
-        (("kv", "get", "k", "--timeout", "-1"), "--timeout is -1"),
+        (("kv", "get", "k", "--url", "127.0.0.1:1 x:y"), "'x:y' is not HOST:PORT"),
+        (("kv", "get", "k", "--url", "127.0.0.1:1", "--timeout", "-1"), "--timeout is -1"),
         (("kv", "put", "k", "v", "--file", "f"), "not both"),
         (("kv", "put", "k", "--file", "/does/not/exist"), "cannot read"),
         (("cluster", "--nodes", "0"), "--nodes"),

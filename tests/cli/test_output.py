@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
+from rafthttp.cli.commands.status import describe
 from rafthttp.cli.output import out, print_error, size_text
-from rafthttp.cli.status import describe
 
 
 @pytest.mark.parametrize(

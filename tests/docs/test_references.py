@@ -8,12 +8,8 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import cache
 from importlib import import_module
 from pathlib import Path
-from typing import Any
 
-import typer
-
-from rafthttp.cli.app import app
-from rafthttp.cli.plain import PLAIN_COMMANDS, parser_of
+from rafthttp.cli import COMMANDS, parser_of
 
 ROOT = Path(__file__).parents[2]
 PACKAGES = ("rafthttp", "harness", "bench", "fuzz")
@@ -132,18 +128,6 @@ def missing_names(page: Path) -> Iterator[str]:
             yield span
 
 
-def options(command: Any) -> set[str]:
-    """The long options of a command and of those below it, without hidden ones."""
-    names = {
-        name
-        for parameter in command.params
-        if not getattr(parameter, "hidden", False)
-        for name in (*parameter.opts, *parameter.secondary_opts)
-        if name.startswith("--")
-    }
-    return names.union(*map(options, getattr(command, "commands", {}).values()))
-
-
 def found(
     problems: Callable[[Path], Iterable[str]], pages: Iterable[Path] = PAGES
 ) -> dict[str, list[str]]:
@@ -185,6 +169,6 @@ def test_the_page_of_the_command_line_has_exactly_the_options_there_are() -> Non
     page = text_of(ROOT / "docs" / "reference" / "command-line.md")
     option = re.compile(r"(?<![\w-])--[a-z][\w-]+")
     documented = set(option.findall(page))
-    existing = options(typer.main.get_command(app)) | {"--help"}
-    existing.update(*(option.findall(parser_of(name).format_help()) for name in PLAIN_COMMANDS))
+    helps = [parser_of(name).format_help() for name in ("", *COMMANDS)]
+    existing = {flag for text in helps for flag in re.findall(r"(?m)^  (?:-h, )?(--[\w-]+)", text)}
     assert documented == existing

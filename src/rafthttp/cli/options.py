@@ -1,99 +1,143 @@
-"""Options that several commands have, and what they lead to."""
+"""The kinds of values that options have, and the options that several commands share."""
 
 from __future__ import annotations
 
-import ssl
-from collections.abc import Callable
-from contextvars import ContextVar
-from functools import wraps
-from http import HTTPStatus
-from inspect import Parameter, signature
+from argparse import Namespace
+from contextlib import suppress
+from ipaddress import IPv6Address
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Final
 
-import typer
+from rafthttp.cli.output import CommandFailedError, ExitCode
+from rafthttp.cli.parser import Parser, Reader
+from rafthttp.http import TLSFiles, Tokens
+from rafthttp.http.address_lists import parse_urls
+from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.inputs import parse_choice, parse_duration, parse_file_path, parse_size, unquoted
 
-from rafthttp.cli.tls import CA_HELP, CERT_HELP, KEY_HELP, read_tls
-from rafthttp.kv.client import ServiceError
-
-Urls = Annotated[
-    list[str] | None,
-    typer.Option(
-        "--url",
-        metavar="URL",
-        envvar="RAFTHTTP_URL",
-        help="A node. Can be repeated. [default: http://127.0.0.1:8101]",
-    ),
-]
-TokenFile = Annotated[
-    Path | None,
-    typer.Option(
-        "--token-file",
-        metavar="FILE",
-        envvar="RAFTHTTP_TOKEN_FILE",
-        help="File whose first token is sent.",
-    ),
-]
-SecretFile = Annotated[
-    Path | None,
-    typer.Option(
-        "--secret-file",
-        metavar="FILE",
-        envvar="RAFTHTTP_SECRET_FILE",
-        help="File with the secret that only members have (`rafthttp secret` prints one)."
-        " [default: one for all programs of this user on this machine]",
-    ),
-]
-Timeout = Annotated[
-    float, typer.Option("--timeout", help="Seconds for one request with all its attempts.")
-]
+DEFAULT_URL: Final = "http://127.0.0.1:8101"
 
 
-def explained(error: ServiceError, token_file: Path | None) -> str:
-    """Describe a refusal of the service. For a refused token, say what to do."""
-    if error.status != HTTPStatus.UNAUTHORIZED:
-        return str(error)
-    if token_file is None:
-        return "the service needs a token: give --token-file FILE"
-    return f"the service does not accept the token in {token_file}"
+def seconds(text: str, name: str) -> float:
+    """Read a duration. The command checks the range of a plain number."""
+    try:
+        return float(text)
+    except ValueError:
+        return parse_duration(text, name)
 
 
-_client: ContextVar[ssl.SSLContext | None] = ContextVar("_client", default=None)
+def size_bytes(text: str, name: str) -> int:
+    """Read a size. The command checks the range of a plain number."""
+    try:
+        return int(text)
+    except ValueError:
+        return parse_size(text, name)
 
 
-def client_context() -> ssl.SSLContext | None:
-    """Return the context for the running command's options. None means the default context."""
-    return _client.get()
+def file_path(text: str, _name: str) -> Path:
+    """Read the path of a file or directory."""
+    return parse_file_path(text)
 
 
-def with_tls(command: Callable[..., None]) -> Callable[..., None]:
-    """Add the options --tls-ca, --tls-cert and --tls-key to a client command."""
+def word(text: str, _name: str) -> str:
+    """Read a name, a path of a URL, or another text that has no spaces or quotes around it."""
+    return unquoted(text)
 
-    @wraps(command)
-    def run(*args: Any, **kwargs: Any) -> None:
-        files = [kwargs.pop(name) for name in ("tls_cert", "tls_key", "tls_ca")]
-        tls = read_tls(*files)
-        token = _client.set(None if tls is None else tls.client)
-        try:
-            command(*args, **kwargs)
-        finally:
-            _client.reset(token)
 
-    own = signature(command, eval_str=True)
-    options = [
-        Parameter(
-            name,
-            Parameter.KEYWORD_ONLY,
-            default=None,
-            annotation=Annotated[
-                Path | None,
-                typer.Option(metavar="FILE", envvar=f"RAFTHTTP_{name.upper()}", help=text),
-            ],
-        )
-        for name, text in (("tls_ca", CA_HELP), ("tls_cert", CERT_HELP), ("tls_key", KEY_HELP))
-    ]
-    extended = own.replace(parameters=[*own.parameters.values(), *options])
-    run.__signature__ = extended  # type: ignore[attr-defined]  # read by `inspect.signature`
-    run.__annotations__ = {p.name: p.annotation for p in extended.parameters.values()}
-    del run.__wrapped__  # else `inspect.signature` would return that of the wrapped function
-    return run
+def number(text: str, name: str) -> int:
+    """Read a whole number."""
+    try:
+        return int(unquoted(text))
+    except ValueError:
+        raise ConfigError(f"{name} is {text!r}; it must be a whole number") from None
+
+
+def number_between(first: int, last: int) -> Reader:
+    """Return a reader of whole numbers in a range."""
+
+    def read(text: str, name: str) -> int:
+        value = number(text, name)
+        if not first <= value <= last:
+            raise ConfigError(f"{name} is {value}; it must be from {first} to {last}")
+        return value
+
+    return read
+
+
+def one_of(*choices: str) -> Reader:
+    """Return a reader of one of these words."""
+    return lambda text, name: parse_choice(text, choices, name)
+
+
+def add_secret_file(parser: Parser, use: str) -> None:
+    """Add `--secret-file`. Without it, `read_secrets` finds the file of this user."""
+    text = f"{use}. By default it is the one that all programs of this user on this machine share"
+    parser.option("--secret-file", "FILE", text, file_path, variable="RAFTHTTP_SECRET_FILE")
+
+
+def add_token_file(parser: Parser, use: str = "a file whose first token is sent") -> None:
+    """Add `--token-file`."""
+    parser.option("--token-file", "FILE", use, file_path, variable="RAFTHTTP_TOKEN_FILE")
+
+
+def add_path(parser: Parser) -> None:
+    """Add `--path`."""
+    parser.option("--path", "PATH", "the path that members connect to", word, "/raft")
+
+
+def add_timeout(parser: Parser, default: float, use: str = "for an answer") -> None:
+    """Add `--timeout`."""
+    parser.option("--timeout", "DURATION", f"how long to wait {use}", seconds, default)
+
+
+def add_tls(parser: Parser) -> None:
+    """Add the three options that `read_tls` combines."""
+    for flag, variable, text in (
+        ("--tls-ca", "RAFTHTTP_TLS_CA", "the authority that signs the certificates of the others"),
+        ("--tls-cert", "RAFTHTTP_TLS_CERT", "the own certificate with its chain"),
+        ("--tls-key", "RAFTHTTP_TLS_KEY", "its private key, without a passphrase"),
+    ):
+        parser.option(flag, "FILE", f"{text} (PEM)", file_path, variable=variable)
+
+
+def read_tls(options: Namespace) -> TLSFiles | None:
+    """Combine the three options. Return None if none is given.
+
+    Raises:
+        CommandFailedError: there is a certificate without a key, or a key without a certificate.
+        ConfigError: a file cannot be used.
+    """
+    cert, key, ca = options.tls_cert, options.tls_key, options.tls_ca
+    if (cert is None) != (key is None):
+        raise CommandFailedError("--tls-cert and --tls-key go together: give both")
+    return None if cert is None and ca is None else TLSFiles(cert=cert, key=key, ca=ca)
+
+
+def read_token(options: Namespace) -> str | None:
+    """Return the first token of `--token-file`, or raise `ConfigError`."""
+    return None if options.token_file is None else Tokens.read(options.token_file).first
+
+
+def one_address(text: str, name: str) -> str:
+    """Read a list that must have exactly one address.
+
+    Raises:
+        CommandFailedError: the text has another form.
+    """
+    host, _, port = text.rpartition(":")
+    with suppress(ValueError):
+        IPv6Address(host)
+        text = f"[{host}]:{port}"  # it was written without brackets
+    try:
+        urls = parse_urls(text, name)
+    except ConfigError as error:
+        raise CommandFailedError(str(error), ExitCode.USAGE) from None
+    if len(urls) != 1 or urls[0].path or urls[0].user:
+        raise CommandFailedError(f"{name} is {text!r}; it must be one HOST:PORT", ExitCode.USAGE)
+    return urls[0].address
+
+
+def host_and_port(address: str) -> tuple[str, int]:
+    """Split an address that has been checked."""
+    host, _, port = address.rpartition(":")
+    return host.strip("[]"), int(port)

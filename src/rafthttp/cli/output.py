@@ -7,10 +7,17 @@ from __future__ import annotations
 
 import sys
 import time
+from collections.abc import Callable, Generator
+from contextlib import contextmanager
 from enum import IntEnum
+from typing import Final
 
 from rafthttp import RaftHttpError
 from rafthttp.raft.errors import one_line
+
+_WIDTH: Final = 24
+_DRAW_SECONDS: Final = 0.1
+_CLEAR_LINE: Final = "\r\x1b[K"
 
 
 class ExitCode(IntEnum):
@@ -73,3 +80,29 @@ def size_text(size_bytes: int) -> str:
             break
         size /= 1000
     return f"{size:.0f} {unit}" if unit == "B" else f"{size:.1f} {unit}"
+
+
+@contextmanager
+def progress_bar(label: str) -> Generator[Callable[[int, int], None]]:
+    """Yield a function that takes the bytes done and in total. It draws only on a terminal."""
+    began, drawn = time.monotonic(), 0.0
+
+    def draw(text: str) -> None:
+        if sys.stderr.isatty():
+            sys.stderr.write(_CLEAR_LINE + text)
+            sys.stderr.flush()
+
+    def advance(done: int, total: int) -> None:
+        nonlocal drawn
+        now = time.monotonic()
+        if now - drawn >= _DRAW_SECONDS or done == total:
+            drawn, bar = now, "#" * (_WIDTH * done // total)
+            left = (now - began) * (total - done) / done
+            share = f"{done / total:4.0%} of {size_text(total)}"
+            draw(f"{label} [{bar:-<{_WIDTH}}] {share}, {left:.0f} s left")
+
+    draw(f"{label} ...")
+    try:
+        yield advance
+    finally:
+        draw("")

@@ -6,11 +6,8 @@ It is for clusters that have lost most of their members for good, and calls `rec
 from __future__ import annotations
 
 import asyncio
+from argparse import Namespace
 from contextlib import closing
-from pathlib import Path
-from typing import Annotated
-
-import typer
 
 from rafthttp import (
     Config,
@@ -19,10 +16,18 @@ from rafthttp import (
     ServerID,
     recover_cluster,
 )
-from rafthttp.cli.inspect import SNAPSHOTS
-from rafthttp.cli.output import CommandFailedError, note, out, size_text
-from rafthttp.cli.plain import parse_address
-from rafthttp.kv.state import KeyValues
+from rafthttp.cli.commands.inspect import SNAPSHOTS
+from rafthttp.cli.options import (
+    file_path,
+    one_address,
+)
+from rafthttp.cli.output import (
+    CommandFailedError,
+    note,
+    out,
+    size_text,
+)
+from rafthttp.cli.parser import Parser
 from rafthttp.raft import (
     FileSnapshotStore,
     SqliteStore,
@@ -32,25 +37,23 @@ from rafthttp.raft import (
 )
 
 
-def recover(
-    data_dir: Annotated[
-        Path, typer.Option(metavar="DIR", help="The data directory of the stopped node.")
-    ],
-    servers: Annotated[
-        Path,
-        typer.Option(
-            metavar="FILE", help="The members from now on, as in hashicorp/raft's peers.json."
-        ),
-    ],
-    dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="Only print what would change.")
-    ] = False,
-) -> None:
-    """Change the members of a stopped node, after most members are lost for good."""
+def recover_options(parser: Parser) -> None:
+    """Add the options."""
+    parser.option("--data-dir", "DIR", "the data of the stopped node", file_path, required=True)
+    text = "the members from now on, as in hashicorp/raft's peers.json"
+    parser.option("--servers", "FILE", text, file_path, required=True)
+    parser.switch("--dry-run", "only print what would change")
+
+
+def recover(options: Namespace) -> None:
+    """Print what will change, and write a snapshot with the new members."""
+    from rafthttp.kv.state import KeyValues
+
+    data_dir, servers = options.data_dir, options.servers
     configuration = read_config_json(servers)
     for number, server in enumerate(configuration):
         try:
-            parse_address(server.address, f"{servers}: [{number}].address")
+            _check_address(server.address, f"{servers}: [{number}].address")
         except CommandFailedError as error:  # the file is wrong, not the command line
             raise CommandFailedError(str(error)) from None
     with closing(SqliteStore.open(data_dir, None)) as store:
@@ -60,7 +63,7 @@ def recover(
                 f"{data_dir} has the data of {store.node_id}, which is not in {servers}"
             )
         _say_plan(store.node_id, get_configuration(store, snapshots), configuration)
-        if dry_run:
+        if options.dry_run:
             out("Dry run: nothing was changed.")
             return
         try:
@@ -90,6 +93,12 @@ def recover(
         )
     else:
         out("Start it with `rafthttp serve` as before.")
+
+
+def _check_address(address: str, name: str) -> None:
+    """Refuse what the other members could not dial: the address is stored as it is."""
+    if one_address(address, name) != address:
+        raise CommandFailedError(f"{name} is {address!r}; it must be HOST:PORT")
 
 
 def _say_plan(node_id: ServerID, stored: StoredConfiguration, after: Configuration) -> None:

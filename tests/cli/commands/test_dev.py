@@ -21,7 +21,7 @@ from harness.waiting import wait_until
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
-EXAMPLES = Path(__file__).parents[2] / "examples"
+EXAMPLES = Path(__file__).parents[3] / "examples"
 
 
 @contextmanager

@@ -9,9 +9,17 @@ from contextlib import closing, contextmanager, nullcontext
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from rafthttp.cli.output import CommandFailedError, out, size_text, time_text
-from rafthttp.cli.plain import Parser
-from rafthttp.cli.progress import progress_bar
+from rafthttp.cli.options import (
+    file_path,
+)
+from rafthttp.cli.output import (
+    CommandFailedError,
+    out,
+    progress_bar,
+    size_text,
+    time_text,
+)
+from rafthttp.cli.parser import Parser
 from rafthttp.raft import BackupInfo, FileSnapshotStore, SqliteStore, get_configuration, read_backup
 from rafthttp.raft.errors import CorruptSnapshotError
 
@@ -21,14 +29,12 @@ SNAPSHOTS: Final = "snapshots"
 _READ_BYTES: Final = 4 << 20
 
 
-def parser() -> Parser:
-    """Return the options."""
-    parser = Parser("inspect", "Check a backup, or the data directory of a stopped server.")
-    parser.add_argument("path", metavar="FILE|DIR", type=Path, help="- reads a backup from stdin")
-    return parser
+def inspect_options(parser: Parser) -> None:
+    """Add the options."""
+    parser.argument("path", "FILE|DIR", "- reads a backup from stdin", file_path)
 
 
-def run(options: Namespace) -> None:
+def inspect(options: Namespace) -> None:
     """Read everything, and print each fact as soon as it is known."""
     path: Path = options.path
     for name, value in _directory(path) if path.is_dir() else _backup(path):

@@ -7,7 +7,6 @@ starts (`node/only_voter.py`).
 
 from __future__ import annotations
 
-import os
 import socket
 from argparse import Namespace
 from contextlib import closing
@@ -15,46 +14,61 @@ from pathlib import Path
 from typing import Final
 
 from rafthttp import Server, ServerAddress, ServerID
-from rafthttp.cli.inspect import SNAPSHOTS, open_backup
-from rafthttp.cli.output import CommandFailedError, ExitCode, out, size_text
-from rafthttp.cli.plain import Parser, parse_address
-from rafthttp.cli.progress import progress_bar
+from rafthttp.cli.commands.inspect import SNAPSHOTS, open_backup
+from rafthttp.cli.options import (
+    file_path,
+    host_and_port,
+    one_address,
+    word,
+)
+from rafthttp.cli.output import (
+    CommandFailedError,
+    ExitCode,
+    out,
+    progress_bar,
+    size_text,
+)
+from rafthttp.cli.parser import Parser
+from rafthttp.http.address_lists import parse_addresses
 from rafthttp.raft import FileSnapshotStore, SqliteStore, has_existing_state, restore_backup
+from rafthttp.raft.errors import ConfigError
 
 _CONNECT_SECONDS: Final = 2.0
 
 
-def parser() -> Parser:
-    """Return the options."""
-    parser = Parser("restore", "Begin a new cluster from a backup, on its first server.")
-    parser.add_argument("file", metavar="FILE", type=Path, help="the backup; - reads stdin")
-    for option, metavar, text in (
-        ("data-dir", "DIR", "the server's data directory, new or empty"),
-        ("id", "ID", "the server's id; by default its address"),
-        ("address", "HOST:PORT", "the server's address"),
-        ("members", "HOST:PORT,...", "the addresses of all members; none for a server alone"),
-    ):
-        variable = f"RAFTHTTP_{option.upper().replace('-', '_')}"
-        default = os.environ.get(variable) or None
-        parser.add_argument(
-            f"--{option}",
-            metavar=metavar,
-            default=default,
-            required=option == "data-dir" and default is None,
-            help=f"{text}. Also from {variable}",
-        )
-    parser.add_argument(
-        "--members-are-stopped",
-        action="store_true",
-        help="do not check that; for addresses at which a proxy accepts connections",
+def restore_options(parser: Parser) -> None:
+    """Add the options."""
+    parser.argument("file", "FILE", "the backup; - reads stdin", file_path)
+    parser.option(
+        "--data-dir",
+        "DIR",
+        "the server's data directory, new or empty",
+        file_path,
+        variable="RAFTHTTP_DATA_DIR",
+        required=True,
     )
-    return parser
+    parser.option(
+        "--id", "ID", "the server's id; by default its address", word, variable="RAFTHTTP_ID"
+    )
+    parser.option(
+        "--address", "HOST:PORT", "the server's address", one_address, variable="RAFTHTTP_ADDRESS"
+    )
+    parser.option(
+        "--members",
+        "HOST:PORT,...",
+        "the addresses of all members; none for a server alone",
+        variable="RAFTHTTP_MEMBERS",
+    )
+    parser.switch(
+        "--members-are-stopped",
+        "do not check that; for addresses at which a proxy accepts connections",
+    )
 
 
-def run(options: Namespace) -> None:
+def restore(options: Namespace) -> None:
     """Check the backup while it is written to the data directory."""
     others = _other_members(options)
-    directory = Path(options.data_dir)
+    directory: Path = options.data_dir
     # The defaults are those of a `Node` that runs alone.
     server = Server(
         ServerID(options.id or options.address or "n1"),
@@ -78,11 +92,12 @@ def run(options: Namespace) -> None:
     out(f"Start {server.id}{joining if others else ''}")
 
 
-def _other_members(options: Namespace) -> list[str]:
+def _other_members(options: Namespace) -> list[ServerAddress]:
     """Return the other members, after checking that no second cluster can come of this."""
-    listed: str = options.members or options.address or ""
-    members = sorted(member.strip() for member in listed.split(",") if listed)
-    addresses = {member: parse_address(member, "the address of a member") for member in members}
+    try:
+        members = sorted(parse_addresses(options.members or options.address or "", "--members"))
+    except ConfigError as error:
+        raise CommandFailedError(str(error), ExitCode.USAGE) from None
     if members and options.address not in members:
         raise CommandFailedError("--address must be one of --members", ExitCode.USAGE)
     if members and options.address != members[0]:
@@ -92,7 +107,7 @@ def _other_members(options: Namespace) -> list[str]:
         )
     for member in () if options.members_are_stopped else members[1:]:
         try:
-            socket.create_connection(addresses[member], _CONNECT_SECONDS).close()
+            socket.create_connection(host_and_port(member), _CONNECT_SECONDS).close()
         except OSError:
             continue
         raise CommandFailedError(

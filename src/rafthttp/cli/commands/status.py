@@ -7,7 +7,6 @@ need not have a token: then it sends a signed request to the endpoint for member
 from __future__ import annotations
 
 import json
-import os
 import sys
 import time
 from argparse import Namespace
@@ -15,10 +14,13 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
-from pathlib import Path
 from typing import Any, Final
 
-from rafthttp.cli.administrator import administer, administrator_parser, member_url
+from rafthttp.cli.commands.members import add_member_options, administer, member_url
+from rafthttp.cli.options import (
+    add_token_file,
+    read_token,
+)
 from rafthttp.cli.output import (
     CommandFailedError,
     ExitCode,
@@ -27,7 +29,7 @@ from rafthttp.cli.output import (
     size_text,
     time_text,
 )
-from rafthttp.cli.plain import Parser, read_token
+from rafthttp.cli.parser import Parser
 from rafthttp.raft.errors import one_line
 
 _WATCH_SECONDS: Final = 1.0
@@ -43,23 +45,16 @@ _ALIGNED_LENGTH_MAX: Final = 80
 """A longer cell shifts the rest of its own row, and does not widen the others."""
 
 
-def parser() -> Parser:
-    """Return the options."""
-    parser = administrator_parser("status", "Show the leader, servers, jobs and locks.", 5.0)
-    parser.add_argument(
-        "--token-file",
-        metavar="FILE",
-        type=Path,
-        default=os.environ.get("RAFTHTTP_TOKEN_FILE") or None,
-        help="a client's token, instead of a secret. Also from RAFTHTTP_TOKEN_FILE",
-    )
-    parser.add_argument("--watch", action="store_true", help="ask every second, until Ctrl-C")
-    parser.add_argument("--history", action="store_true", help="show the last 100 leaders")
-    parser.add_argument("--json", action="store_true", help="print the answer as JSON")
-    return parser
+def status_options(parser: Parser) -> None:
+    """Add the options."""
+    add_member_options(parser, 5.0)
+    add_token_file(parser, "a client's token, instead of a secret")
+    parser.switch("--watch", "ask every second, until Ctrl-C")
+    parser.switch("--history", "show the last 100 leaders")
+    parser.switch("--json", "print the answer as JSON")
 
 
-def run(options: Namespace) -> ExitCode:
+def status(options: Namespace) -> ExitCode:
     """Print the state of the cluster."""
     while options.watch:
         _watch(options)
@@ -205,7 +200,7 @@ def _ask(options: Namespace) -> dict[str, Any]:
 
 def _get_servers(options: Namespace) -> tuple[int, bytes]:
     url, tls = member_url(options)
-    token = read_token(options.token_file)
+    token = read_token(options)
     headers = {} if token is None else {"Authorization": f"Bearer {token}"}
     try:
         connection = HTTPConnection(url.netloc, timeout=options.timeout)

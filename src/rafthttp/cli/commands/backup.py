@@ -10,31 +10,33 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
-from rafthttp.cli.administrator import SNAPSHOT_SECONDS, administer, administrator_parser
-from rafthttp.cli.output import CommandFailedError, ExitCode, out, size_text
-from rafthttp.cli.plain import Parser
-from rafthttp.cli.progress import progress_bar
+from rafthttp.cli.commands.members import SNAPSHOT_SECONDS, add_member_options, administer
+from rafthttp.cli.options import (
+    file_path,
+)
+from rafthttp.cli.output import (
+    CommandFailedError,
+    ExitCode,
+    out,
+    progress_bar,
+    size_text,
+)
+from rafthttp.cli.parser import Parser
 from rafthttp.raft import BackupInfo, read_backup
 from rafthttp.raft.errors import CorruptSnapshotError
 
 
-def parser() -> Parser:
-    """Return the options."""
-    parser = administrator_parser(
-        "backup", "Write one consistent state of a running cluster to a file.", SNAPSHOT_SECONDS
-    )
-    parser.add_argument(
-        "file", metavar="FILE", type=Path, help="a .tar.gz; only a complete backup replaces it"
-    )
-    parser.add_argument(
+def backup_options(parser: Parser) -> None:
+    """Add the options."""
+    parser.argument("file", "FILE", "a .tar.gz; only a complete backup replaces it", file_path)
+    add_member_options(parser, SNAPSHOT_SECONDS)
+    parser.switch(
         "--stale",
-        action="store_true",
-        help="take what this member has, also without a quorum; the newest writes may be missing",
+        "take what this member has, also without a quorum; the newest writes may be missing",
     )
-    return parser
 
 
-def run(options: Namespace) -> None:
+def backup(options: Namespace) -> None:
     """Fetch the backup from one member."""
     path: Path = options.file
     if str(path) == "-":

@@ -12,17 +12,28 @@ import os
 import signal
 import sys
 import tempfile
+from argparse import Namespace
 from collections.abc import AsyncGenerator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
+from importlib import import_module
 from pathlib import Path
-from typing import Annotated, Any, Final
-
-import httpx
-import typer
+from typing import TYPE_CHECKING, Any, Final
 
 from rafthttp import form_cluster
-from rafthttp.cli.output import CommandFailedError, note, out
+from rafthttp.cli.options import (
+    file_path,
+    number_between,
+)
+from rafthttp.cli.output import (
+    CommandFailedError,
+    note,
+    out,
+)
+from rafthttp.cli.parser import Parser
+
+if TYPE_CHECKING:
+    import httpx
 
 _HOST: Final = "127.0.0.1"
 _NODES_MAX: Final = 9
@@ -69,17 +80,21 @@ class _Child:
         return f"{self.node_id} was killed by {signal.Signals(-code).name}"
 
 
-def cluster(
-    nodes: Annotated[int, typer.Option(min=1, max=_NODES_MAX, help="How many nodes.")] = 3,
-    port: Annotated[
-        int, typer.Option(min=1, max=65535, help="The first node's port; the others follow.")
-    ] = 8101,
-    data_dir: Annotated[
-        Path | None,
-        typer.Option(metavar="DIR", help="Keep the data there. [default: gone at the end]"),
-    ] = None,
-) -> None:
-    """Start a cluster on this machine, one process and one port a node, until Ctrl-C."""
+def cluster_options(parser: Parser) -> None:
+    """Add the options."""
+    parser.option("--nodes", "COUNT", "how many nodes", number_between(1, _NODES_MAX), 3)
+    parser.option(
+        "--port", "PORT", "the first node's port; the others follow", number_between(1, 65535), 8101
+    )
+    parser.option(
+        "--data-dir", "DIR", "keep the data there; by default they are gone at the end", file_path
+    )
+
+
+def cluster(options: Namespace) -> None:
+    """Start one process and one port a node."""
+    import_module("httpx")  # if it is missing, nothing is started
+    nodes, port, data_dir = options.nodes, options.port, options.data_dir
     if port + nodes - 1 > 65535:
         raise CommandFailedError(
             f"there are not {nodes} ports from {port} to 65535: choose a lower --port"
@@ -225,6 +240,8 @@ async def _watch(children: list[_Child]) -> None:
 
 async def _ready(children: list[_Child]) -> str:
     """Wait until all nodes are members of one cluster, and return the leader's id."""
+    import httpx
+
     async with httpx.AsyncClient(trust_env=False, timeout=2.0) as client:
         try:
             async with asyncio.timeout(_READY_SECONDS):
@@ -253,6 +270,8 @@ def _check_alive(children: list[_Child]) -> None:
 
 async def _leader_of(client: httpx.AsyncClient, child: _Child, voters: int) -> str | None:
     """Return the leader that this node follows, or None until it sees all voters."""
+    import httpx
+
     try:
         status: dict[str, Any] = (await client.get(f"{child.url}/status")).json()
         if status["pid"] != child.process.pid:

@@ -48,7 +48,7 @@ def test_the_key_of_clients_comes_from_the_first_secret(
 @pytest.mark.parametrize(
     ("arguments", "says"),
     [
-        (("--nonsense",), "unrecognized arguments: --nonsense (see `rafthttp secret --help`)"),
+        (("--nonsense",), "there is no option --nonsense (see `rafthttp secret --help`)"),
         (("--client", "--secret-file", "/does/not/exist"), "cannot read /does/not/exist"),
     ],
 )

@@ -13,8 +13,15 @@ from contextlib import contextmanager, suppress
 from importlib.util import find_spec
 from typing import Final
 
-from rafthttp.cli.output import CommandFailedError, out
-from rafthttp.cli.plain import Parser
+from rafthttp.cli.options import (
+    number,
+    number_between,
+)
+from rafthttp.cli.output import (
+    CommandFailedError,
+    out,
+)
+from rafthttp.cli.parser import Parser
 from rafthttp.testing.processes import TestCluster
 
 _COLOURS: Final = ("36", "33", "35", "32", "34", "31", "96", "93", "95")
@@ -24,27 +31,14 @@ _KEYS: Final = """\
   q         stop all"""
 
 
-def parser() -> Parser:
-    """Return the options."""
-    options = Parser(
-        "dev", "Run your application as several processes in this terminal, to try failures."
-    )
-    options.add_argument("app", help="the application as uvicorn takes it: MODULE:ATTRIBUTE")
-    options.add_argument(
-        "--nodes",
-        type=int,
-        default=3,
-        choices=range(1, 10),
-        metavar="COUNT",
-        help="how many processes (3)",
-    )
-    options.add_argument(
-        "--port", type=int, default=8000, help="the first one's port; the others follow (8000)"
-    )
-    return options
+def dev_options(parser: Parser) -> None:
+    """Add the options."""
+    parser.argument("app", "MODULE:APP", "the application, as uvicorn takes it")
+    parser.option("--nodes", "COUNT", "how many processes", number_between(1, 9), 3)
+    parser.option("--port", "PORT", "the first one's port; the others follow", number, 8000)
 
 
-def run(options: argparse.Namespace) -> None:
+def dev(options: argparse.Namespace) -> None:
     """Run the command."""
     if find_spec("uvicorn") is None:
         raise CommandFailedError("the application is served by uvicorn: pip install uvicorn")
@@ -55,8 +49,8 @@ async def _run(app: str, nodes: int, port: int) -> None:
     """Run the application until `q`, Ctrl-C or SIGTERM."""
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
-    for number in (signal.SIGINT, signal.SIGTERM):
-        loop.add_signal_handler(number, stop.set)
+    for ending in (signal.SIGINT, signal.SIGTERM):
+        loop.add_signal_handler(ending, stop.set)
     colours = sys.stdout.isatty() and "NO_COLOR" not in os.environ
 
     def show(member_id: str, line: str) -> None:

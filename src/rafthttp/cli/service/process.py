@@ -1,6 +1,6 @@
 """Run one node of the key-value service on one port until it is stopped.
 
-`rafthttp.cli.serve` has read and checked the options.
+`serve` has read and checked the options.
 """
 
 from __future__ import annotations
@@ -14,18 +14,21 @@ import socket
 import ssl
 from collections.abc import Generator
 from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
 from typing import Final
 
 import uvicorn
 
 from rafthttp import AutopilotConfig, Config, Node, ServerID, State
+from rafthttp.admin.access import Network
 from rafthttp.admin.logs import limit_uvicorn_warnings
 from rafthttp.admin.status import log_serving
 from rafthttp.cli.output import CommandFailedError
-from rafthttp.cli.serve import ServeOptions
 from rafthttp.http import (
     Authorize,
     TLSFiles,
+    Tokens,
     UvicornServer,
     allow_cidrs,
     client_certificate,
@@ -53,6 +56,48 @@ _BACKLOG: Final = 2048
 # The garbage collector runs after this many new objects. Its default of 700 (2000 from Python 3.12
 # on) is reached with 30 requests in progress.
 _YOUNG_OBJECTS_MAX: Final = 50_000
+
+
+@dataclass(frozen=True, slots=True)
+class ServeOptions:
+    """The checked options of `serve`."""
+
+    node_id: str
+    listen: tuple[str, int]
+    advertise: str
+    data_dir: Path | None
+    members: tuple[str, ...]
+    secret_file: Path | None
+    path: str
+    root_path: str
+    token: Tokens | None
+    allow: tuple[Network, ...]
+    insecure: bool
+    tls: TLSFiles | None
+    timeout: float
+    carrier: str
+    server_stabilization_time: float
+    cleanup_dead_servers: bool
+    dead_server_last_contact_threshold: float
+    min_quorum: int
+    hand_over: float
+    snapshot_threshold: int
+    snapshot_threshold_bytes: int
+    snapshot_interval: float
+    trailing_logs: int
+    disk_timeout: float
+    lease_reads: bool
+    stop_with_stdin: bool
+
+    @property
+    def mutual_tls(self) -> bool:
+        """Whether clients need a certificate of the authority."""
+        return self.tls is not None and self.tls.cert is not None and self.tls.ca is not None
+
+    @property
+    def scheme(self) -> str:
+        """The scheme of the node's URLs."""
+        return "http" if self.tls is None else "https"
 
 
 def run(options: ServeOptions) -> None:

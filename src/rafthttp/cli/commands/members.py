@@ -1,0 +1,184 @@
+"""`rafthttp transfer`, `leave`, `remove` and `snapshot`, and how administrators ask a member.
+
+They sign with the members' secret, or with the key of administrators that is derived from it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from argparse import Namespace
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Any, Final, TypeVar
+from urllib.parse import SplitResult, urlsplit
+
+from rafthttp import MembershipError, Outcome, RaftError, RaftHttpError
+from rafthttp.cli.options import (
+    DEFAULT_URL,
+    add_path,
+    add_secret_file,
+    add_timeout,
+    add_tls,
+    read_tls,
+)
+from rafthttp.cli.output import CommandFailedError, ExitCode, out, size_text
+from rafthttp.cli.parser import Parser
+from rafthttp.http import Administrator, TLSFiles, dial_tcp, dial_tls, read_secrets
+from rafthttp.http.address_lists import split_list
+from rafthttp.raft.errors import ConfigError
+
+_T = TypeVar("_T")
+
+_CHANGE_SECONDS: Final = 15.0
+
+SNAPSHOT_SECONDS: Final = 600.0
+"""Enough for a member to write a state of 30 GB at 50 MB a second."""
+
+
+def transfer_options(parser: Parser) -> None:
+    """Add the options."""
+    add_member_options(parser)
+    parser.option("--to", "ID", "the voter that is to lead; by default the one with most entries")
+
+
+def transfer(options: Namespace) -> None:
+    """Ask a member, which knows the leader."""
+    leader = administer(
+        options, lambda admin, member: admin.transfer(member, options.to, options.timeout)
+    )
+    out(f"{leader} leads")
+
+
+def leave_options(parser: Parser) -> None:
+    """Add the options. A default URL would remove a member that the user has not named."""
+    parser.option("--url", "URL", "the member, http[s]://HOST:PORT", required=True)
+    _add_request_options(parser, _CHANGE_SECONDS)
+
+
+def leave(options: Namespace) -> None:
+    """Ask the member itself."""
+
+    async def request(admin: Administrator, member: str) -> str:
+        overview = await admin.overview(member, options.timeout)
+        _check_removal(overview, overview["asked"])
+        return await admin.leave(member, options.timeout)
+
+    left = administer(options, request)
+    out(f"{left} has left its cluster")
+
+
+def remove_options(parser: Parser) -> None:
+    """Add the options."""
+    parser.argument("id", "ID", "the server to remove. For one that runs, use `rafthttp leave`")
+    add_member_options(parser)
+
+
+def remove(options: Namespace) -> None:
+    """Ask a member, which knows the leader."""
+
+    async def request(admin: Administrator, member: str) -> None:
+        _check_removal(await admin.overview(member, options.timeout), options.id)
+        await admin.remove(member, options.id, options.timeout)
+
+    administer(options, request)
+    out(f"{options.id} is not a member of the cluster any more")
+
+
+def _check_removal(overview: dict[str, Any], server_id: str) -> None:
+    """Refuse a mistyped id, and a removal after which the healthy voters are no quorum."""
+    servers = {server["id"]: server for server in overview["servers"]}
+    if overview["leader"] is None:
+        text = f"{server_id} was not removed. {overview['headline']}. {overview['detail']}"
+        raise CommandFailedError(text, ExitCode.NOT_HEALTHY)
+    if server_id not in servers:
+        raise CommandFailedError(f"{server_id} is no member; the members are {', '.join(servers)}")
+    removed = servers.pop(server_id)
+    voters = [server for server in servers.values() if server["suffrage"] == "voter"]
+    lost = [one["id"] for one in voters if one["healthy"] is False and not one["answers"]]
+    if removed["healthy"] and lost and 2 * len(lost) >= len(voters):
+        raise CommandFailedError(
+            f"{server_id} was not removed: the cluster would lose its quorum. First start or remove"
+            f" {', '.join(lost)}",
+            ExitCode.NOT_HEALTHY,
+        )
+
+
+def snapshot_options(parser: Parser) -> None:
+    """Add the options."""
+    add_member_options(parser, SNAPSHOT_SECONDS)
+
+
+def snapshot(options: Namespace) -> None:
+    """Ask the member itself."""
+    name, index, size = administer(
+        options, lambda admin, member: admin.snapshot(member, options.timeout)
+    )
+    out(f"{name} has a snapshot at entry {index} ({size_text(size)})")
+
+
+def add_member_options(parser: Parser, timeout: float = _CHANGE_SECONDS) -> None:
+    """Add the options that `administer` needs."""
+    text = "a member, http[s]://HOST:PORT"
+    parser.option("--url", "URL", text, default=DEFAULT_URL, variable="RAFTHTTP_URL")
+    _add_request_options(parser, timeout)
+
+
+def _add_request_options(parser: Parser, timeout: float) -> None:
+    add_secret_file(
+        parser, "the members' secret, or the key of administrators (`rafthttp secret --admin`)"
+    )
+    add_path(parser)
+    add_timeout(parser, timeout)
+    add_tls(parser)
+
+
+def administer(options: Namespace, request: Callable[[Administrator, str], Awaitable[_T]]) -> _T:
+    """Send a request to the member at the URL.
+
+    Args:
+        options: From `add_member_options`.
+        request: Sends it with an `Administrator`, to the member at an address.
+
+    Raises:
+        CommandFailedError: with the exit code for what went wrong.
+    """
+    url, tls = member_url(options)
+    dial = dial_tcp() if tls is None else dial_tls(tls)
+    path = url.path.rstrip("/") + options.path
+
+    async def run() -> _T:
+        secrets = read_secrets(options.secret_file)
+        async with Administrator(secrets, dial, path=path, scheme=url.scheme) as administrator:
+            return await request(administrator, url.netloc)
+
+    try:
+        return asyncio.run(run())
+    except CommandFailedError:
+        raise
+    except RaftHttpError as error:
+        if isinstance(error, RaftError) and error.outcome is Outcome.UNKNOWN:
+            text = f"{error}. The change may still be made: see `rafthttp status`"
+            raise CommandFailedError(text, ExitCode.OUTCOME_UNKNOWN) from None
+        if isinstance(error, MembershipError) and error.status == 503:
+            raise CommandFailedError(str(error), ExitCode.NOT_HEALTHY) from None
+        raise CommandFailedError(str(error)) from None
+    except ValueError as error:
+        raise CommandFailedError(f"{options.url}: {error}") from None
+
+
+def member_url(options: Namespace) -> tuple[SplitResult, TLSFiles | None]:
+    """Check the options. Return the URL with a port, and the files for TLS if it uses TLS."""
+    if not 0 < options.timeout < float("inf"):
+        text = f"--timeout is {options.timeout:g}; it must be above 0"
+        raise CommandFailedError(text, ExitCode.USAGE)
+    tls = read_tls(options)
+    given: str = options.url
+    with suppress(ValueError, ConfigError):
+        (given,) = split_list(given, "--url")
+        url = urlsplit(given if "://" in given else f"//{given}", "https" if tls else "http")
+        if url.scheme in ("http", "https") and url.hostname:
+            if url.port is None:
+                url = url._replace(netloc=f"{url.netloc}:{80 if url.scheme == 'http' else 443}")
+            return url, None if url.scheme == "http" else tls or TLSFiles()
+    text = f"{given!r} is not a URL of the form http[s]://HOST:PORT"
+    raise CommandFailedError(text, ExitCode.USAGE)

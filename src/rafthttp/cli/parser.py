@@ -1,0 +1,184 @@
+"""Read the options of a command from its arguments and from the environment.
+
+A flag comes before its variable, and an empty variable counts as not set. Options may stand between
+positional arguments, and the word after an option is its value even if it begins with `-`.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import re
+from collections.abc import Callable, Iterable, Sequence
+from difflib import get_close_matches
+from typing import Any, Final, NamedTuple, NoReturn, TypeAlias
+
+from rafthttp.cli.output import CommandFailedError, ExitCode
+from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.inputs import unquoted
+
+Reader: TypeAlias = Callable[[str, str], Any]
+"""Gets a text and the name of its flag or variable. Raises `ConfigError` for a wrong text."""
+
+_VALUE: Final = "\0"
+"""Marks a word as a value, whatever argparse would take it for. No argument can contain it."""
+
+_FLAG: Final = re.compile(r"-[^\d.\s]\S*")
+_SWITCH_VALUES: Final = {
+    **dict.fromkeys(("1", "true", "t", "yes", "y", "on"), True),
+    **dict.fromkeys(("0", "false", "f", "no", "n", "off", ""), False),
+}
+
+
+def as_typed(text: str, _name: str) -> str:
+    """Return the text itself."""
+    return text
+
+
+def _on_or_off(text: str, name: str) -> bool:
+    try:
+        return _SWITCH_VALUES[unquoted(text).lower()]
+    except KeyError:
+        raise ConfigError(f"{name} is {text!r}; it must be 1 or 0") from None
+
+
+class _Setting(NamedTuple):
+    name: str
+    reader: Reader
+    default: Any = None
+    required: bool = False
+    repeated: bool = False
+    variable: str | None = None
+    variable_text: str = ""
+
+
+class Parser(argparse.ArgumentParser):
+    """The options of one command. An error is one line, and has the exit code 2."""
+
+    def __init__(self, command: str, description: str) -> None:
+        super().__init__(
+            f"rafthttp {command}".rstrip(), description=description, allow_abbrev=False
+        )
+        self._settings: dict[str, _Setting] = {}
+        self._has_value: dict[str, bool] = {"--help": False}
+
+    def argument(
+        self,
+        name: str,
+        metavar: str,
+        text: str,
+        reader: Reader = as_typed,
+        *,
+        required: bool = True,
+    ) -> None:
+        """Add a positional argument."""
+        self.add_argument(name, metavar=metavar, help=text, nargs=None if required else "?")
+        self._settings[name] = _Setting(metavar, reader)
+
+    def option(
+        self,
+        flag: str,
+        metavar: str,
+        text: str,
+        reader: Reader = as_typed,
+        default: Any = None,
+        *,
+        variable: str | None = None,
+        required: bool = False,
+        repeated: bool = False,
+    ) -> None:
+        """Add an option with a value.
+
+        If it is `repeated`, the reader returns a list, and the option's value is all their items.
+        """
+        if default:
+            text += f" ({default:g})" if isinstance(default, float) else f" ({default})"
+        if repeated:
+            text += ". Can be repeated"
+        if required:
+            text += ". Required"
+        setting = _Setting(flag, reader, default, required, repeated)
+        self._add([flag], text, setting, variable, metavar=metavar, action="append")
+
+    def switch(
+        self, flag: str, text: str, *, short: str | None = None, variable: str | None = None
+    ) -> None:
+        """Add an option without a value. With an empty text, the help leaves it out."""
+        flags = [flag] if short is None else [flag, short]
+        setting = _Setting(flag, _on_or_off, default=False)
+        self._add(flags, text, setting, variable, action="append_const", const="1")
+
+    def _add(
+        self, flags: list[str], text: str, setting: _Setting, variable: str | None, **how: Any
+    ) -> None:
+        if variable is not None:
+            text += f". Also from {variable}"
+            setting = setting._replace(
+                variable=variable, variable_text=os.environ.get(variable, "")
+            )
+        action = self.add_argument(*flags, help=text.replace("%", "%%") or argparse.SUPPRESS, **how)
+        self._settings[action.dest] = setting
+        self._has_value[flags[0]] = action.nargs != 0
+
+    def split(self, arguments: Sequence[str]) -> tuple[list[tuple[str, str | None]], list[str]]:
+        """Return the flags with their values, and the positional arguments."""
+        flags: list[tuple[str, str | None]] = []
+        positional: list[str] = []
+        words = iter(arguments)
+        for word in words:
+            flag, equals, value = word.partition("=")
+            if word == "--":
+                positional += words
+            elif not _FLAG.fullmatch(flag):
+                positional.append(word)
+            elif equals:
+                flags.append((flag, value))
+            else:
+                flags.append((flag, next(words, None) if self._has_value.get(flag) else None))
+        return flags, positional
+
+    def read(self, arguments: Sequence[str]) -> argparse.Namespace:
+        """Return the value of each option.
+
+        Raises:
+            CommandFailedError: the arguments or a variable cannot be understood.
+            SystemExit: the help was asked for, and has been printed.
+        """
+        flags, positional = self.split(arguments)
+        words = [_VALUE + word for word in positional]
+        for flag, value in flags:
+            if flag.startswith("--") and flag not in self._has_value:
+                self.refuse_unknown("option", flag, self._has_value)
+            if value is not None and not self._has_value.get(flag):
+                self.error(f"{flag} takes no value")
+            words += [flag] if value is None else [flag, _VALUE + value]
+        options = self.parse_args(words)
+        for name, setting in self._settings.items():
+            setattr(options, name, self._value(setting, getattr(options, name)))
+        return options
+
+    def _value(self, setting: _Setting, given: list[str] | str | None) -> Any:
+        name, texts = setting.name, [given] if isinstance(given, str) else given
+        if not texts and setting.variable and unquoted(setting.variable_text):
+            name, texts = setting.variable, [setting.variable_text]
+        if not texts:
+            if setting.required:
+                self.error(" or ".join(filter(None, (name, setting.variable))) + " is required")
+            return setting.default
+        texts = [text.removeprefix(_VALUE) for text in texts]
+        try:
+            if setting.repeated:
+                return [item for text in texts for item in setting.reader(text, name)]
+            return setting.reader(texts[-1], name)
+        except ConfigError as error:
+            self.error(str(error))
+
+    def refuse_unknown(self, kind: str, word: str, known: Iterable[str]) -> NoReturn:
+        """Refuse a command or an option, and name the one that is most like it."""
+        like = get_close_matches(word.lower(), list(known), 1, 0.7)
+        self.error(f"there is no {kind} {word}" + (f"; did you mean {like[0]}?" if like else ""))
+
+    def error(self, message: str) -> NoReturn:
+        """Refuse the options."""
+        text = f"{message.replace(_VALUE, '')} (see `{self.prog} --help`)"
+        raise CommandFailedError(text, ExitCode.USAGE)

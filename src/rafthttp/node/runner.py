@@ -42,7 +42,7 @@ from rafthttp.node.report import Reporter
 from rafthttp.node.requests import Requests
 from rafthttp.node.running import RunningNode
 from rafthttp.node.settings import NO_ADDRESS, Settings
-from rafthttp.node.stores import Stores, open_stores
+from rafthttp.node.stores import SNAPSHOTS, Stores, open_stores
 from rafthttp.node.web_server_stop import settle_and_hand_over
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ReplicaFailedError, ShutdownError, StorageError
@@ -52,7 +52,7 @@ from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import ServerAddress, ServerID, State
 from rafthttp.state.jobs import Jobs
 from rafthttp.state.sessions.fsm import SessionFSM
-from rafthttp.state.stored_log import Mark, check_marks, find_marks
+from rafthttp.state.stored_log import Mark, check_marks, find_marks, refuse_format_0
 
 _FORWARD_EXTRA_BYTES: Final = 2 * BATCH_SIZE_BYTES_MAX
 """A forwarded request may have envelopes and many small commands beside its largest command."""
@@ -199,6 +199,9 @@ class Runner:
         async with AsyncExitStack() as on_failure:
             stores, server_id = await self._open_stores(settings)
             on_failure.callback(stores.close)
+            if self._typed and settings.data_dir and stores.snapshots:
+                kept = (stores.log, stores.snapshots, settings.data_dir / SNAPSHOTS)
+                await asyncio.to_thread(refuse_format_0, *kept)
             self.settings = replace(settings, id=server_id, address=address)
             tasks.owner = server_id
             config = replace(self._node.config, local_id=server_id)

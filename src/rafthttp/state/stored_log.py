@@ -6,18 +6,22 @@ would start, and stop a moment later.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from rafthttp.raft.errors import ReplicaFailedError
-from rafthttp.raft.storage.protocols import LogStore
+from rafthttp.raft.errors import DataDirectoryError, ReplicaFailedError, StorageError
+from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
+from rafthttp.raft.storage.snapshot_state import STATE_FILE
 from rafthttp.raft.types import Index, LogType
 from rafthttp.raft.wire.entries import decode_log
 from rafthttp.state.active_rules import ACTIVATION_HEAD, ActiveRules
 from rafthttp.state.methods import MAGIC, NAME_AT
 from rafthttp.state.schema import Schemas, may_follow, schemas_in
+from rafthttp.state.sessions import envelope
 from rafthttp.state.typed_fsm import TypedFSM
 
 _READ_BYTES: Final = 4 << 20
@@ -29,6 +33,39 @@ class Mark(NamedTuple):
     log_index: Index
     schemas: Schemas | None
     name: str = ""
+
+
+def refuse_format_0(log: LogStore, snapshots: SnapshotStore, snapshot_dir: Path) -> None:
+    """Raise `DataDirectoryError` if the first key-value service wrote a data directory.
+
+    Call it on a thread, before anything is added to the stores: a leader would append to that log.
+    """
+    try:
+        if newest := snapshots.list():
+            with (snapshot_dir / newest[0].id / STATE_FILE).open("rb") as file:
+                file.seek(-1, os.SEEK_END)
+                is_typed = file.read() == b"\0"  # a snapshot in format 0 ends with nil
+        else:
+            is_typed = (first_command(log) or MAGIC).startswith(MAGIC)
+        if is_typed:
+            return
+        from rafthttp.compat.migrate import is_format_0, refusal
+
+        if not is_format_0(log, snapshots):
+            return
+    except (OSError, StorageError):  # the server reports it
+        return
+    raise DataDirectoryError(refusal(snapshot_dir.parent))
+
+
+def first_command(store: LogStore) -> bytes:
+    """Return the first command in a log without its envelope, or no bytes if there is none."""
+    for index in range(store.first_index(), store.last_index() + 1):
+        log = decode_log(store.get_records(index, index, 1)[0])
+        start = envelope.ENVELOPE_SIZE_BYTES if log.data.startswith(envelope.MAGIC) else 0
+        if log.type is LogType.COMMAND and len(log.data) > start:
+            return log.data[start:]
+    return b""
 
 
 def find_marks(store: LogStore, after: Index) -> list[Mark]:

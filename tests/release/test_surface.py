@@ -8,8 +8,8 @@ from functools import cache
 import httpx
 import pytest
 
+from harness.name_surface import lacking
 from harness.release_clusters import KeyValueCluster
-from harness.release_surface import lacking
 from harness.releases import LAST_WITH_FORMAT_1, Library, build
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]

@@ -123,7 +123,7 @@ def asgi(node: Node[Any]) -> _Endpoint:
     return endpoint
 
 
-def mount(node: Node[Any], app: Starlette, path: str | None = None) -> Starlette:
+def mount(_: object, node: Node[Any], /, app: Starlette, path: str | None = None) -> Starlette:
     """Add the endpoint's routes behind the application's middleware, which may be their gate.
 
     Raises:

@@ -11,7 +11,7 @@ def deprecated(old: str, advice: str) -> None:
     frame, level = inspect.currentframe(), 1
     while frame is not None and frame.f_back is not None:
         package = str(frame.f_globals.get("__name__")).partition(".")[0]
-        if package not in ("rafthttp", "importlib", "typing"):
+        if package not in ("rafthttp", "importlib", "typing", "abc", "dataclasses", "asyncio"):
             break
         # `warnings` does not count the frames of the import system.
         level += "importlib._bootstrap" not in frame.f_code.co_filename

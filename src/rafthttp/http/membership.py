@@ -15,6 +15,7 @@ from typing import Final, Protocol, TypeAlias
 
 from rafthttp.http.messages import Request
 from rafthttp.http.removal import check_quorum_without, check_state_lost
+from rafthttp.public_names import accepts_first_release
 from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import (
     ConfigError,
@@ -59,6 +60,7 @@ class ChangeKind(StrEnum):
     voter that the server may have been, because it has forgotten its votes and entries."""
 
 
+@accepts_first_release
 class ChangeRequest:
     """One request to change the membership. The first `respond` or `fail` answers it.
 

@@ -9,6 +9,7 @@ import ipaddress
 from dataclasses import MISSING, dataclass, fields, replace
 from typing import Any, Final
 
+from rafthttp.public_names import accepts_first_release
 from rafthttp.raft.durations import Seconds, convert_fields
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.types import ServerID
@@ -39,6 +40,7 @@ _REQUIRED: Final[Any] = MISSING
 """No default. mypy reads a `Seconds` field as a float only if the class gives it a value."""
 
 
+@accepts_first_release
 @dataclass(frozen=True, slots=True)
 class Config:
     """The settings of one server. Immutable: use `dataclasses.replace` to derive changed settings.

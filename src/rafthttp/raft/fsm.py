@@ -14,6 +14,7 @@ import abc
 import inspect
 from typing import Any, BinaryIO, Protocol, runtime_checkable
 
+from rafthttp.public_names import accepts_first_release
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.types import Configuration, Index, Log
 
@@ -72,6 +73,7 @@ class BytesSnapshot:
         """Do nothing: no resource is held (`FSMSnapshot.release`)."""
 
 
+@accepts_first_release
 class FSM(abc.ABC):
     """A replicated state machine. Subclass it with the logic of your application."""
 

@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 
+from rafthttp.public_names import accepts_first_release
 from rafthttp.raft.core.reasons import RoleCause
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.types import Leader, Server, ServerID, State, Term
@@ -20,6 +21,7 @@ from rafthttp.raft.types import Leader, Server, ServerID, State, Term
 _SIZE: Final = 256
 
 
+@accepts_first_release
 @dataclass(frozen=True, slots=True)
 class RaftState:
     """The role of the server changed.
@@ -52,6 +54,7 @@ class PeerObservation:
     removed: bool
 
 
+@accepts_first_release
 @dataclass(frozen=True, slots=True)
 class FailedHeartbeatObservation:
     """A member does not answer the heartbeats of this leader.

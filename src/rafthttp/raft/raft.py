@@ -14,6 +14,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, BinaryIO, TypeVar
 
+from rafthttp.public_names import accepts_first_release
 from rafthttp.raft import status
 from rafthttp.raft.calls import Calls
 from rafthttp.raft.config import Config, ReloadableConfig, check_advertised
@@ -69,6 +70,7 @@ class Applied:
     response: Any
 
 
+@accepts_first_release
 class Raft:
     """A member of a Raft cluster (hashicorp/raft's `Raft`).
 

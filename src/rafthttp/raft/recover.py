@@ -10,6 +10,7 @@ import asyncio
 from dataclasses import dataclass
 from typing import Final
 
+from rafthttp.public_names import accepts_first_release
 from rafthttp.raft.cluster_id import CLUSTER_ID, begin_recovery, finish_recovery
 from rafthttp.raft.config import Config, check_advertised
 from rafthttp.raft.core.ready import InitialState
@@ -30,6 +31,7 @@ _SLICE_ENTRIES: Final = 1024
 _ALL: Final = 1 << 63
 
 
+@accepts_first_release
 @dataclass(frozen=True, slots=True)
 class Recovered:
     """The result of a recovery.

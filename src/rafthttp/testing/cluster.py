@@ -9,8 +9,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Generic, Self, TypeVar
+from functools import partial
+from typing import TYPE_CHECKING, Generic, Self, TypeVar
 
+from rafthttp.public_names import accepts_first_release, old_name
 from rafthttp.raft.bootstrap import bootstrap_cluster
 from rafthttp.raft.config import Config
 from rafthttp.raft.durations import Duration, seconds_of
@@ -42,6 +44,7 @@ def fast_config(server_id: str = "any") -> Config:
     )
 
 
+@accepts_first_release
 class Cluster(Generic[_F]):
     """Runs the servers `n1`, `n2` and so on as long as its `async with` block.
 
@@ -207,3 +210,7 @@ async def _wait(condition: Callable[[], bool], timeout: Duration, failure: str) 
         if loop.time() > deadline:
             raise TimeoutError(f"{failure} within {timeout:g} s")
         await asyncio.sleep(_POLL_SECONDS)
+
+
+if not TYPE_CHECKING:  # otherwise type checkers accept every name
+    __getattr__ = partial(old_name, __name__)

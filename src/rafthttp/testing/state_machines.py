@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Any, Final, cast
 
+from rafthttp.public_names import accepts_first_release
 from rafthttp.raft.fsm import FSM, check_fsm
 from rafthttp.raft.types import (
     Configuration,
@@ -34,6 +35,7 @@ _SNAPSHOT_CHANCE_MAX: Final = 0.6
 _CONFIGURATION_CHANCE: Final = 0.02
 
 
+@accepts_first_release
 def simulate(
     fsm: Callable[[], FSM] | type[StateMachine],
     workload: Callable[[random.Random], bytes | Call],

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from rafthttp.public_names import accepts_first_release
 from rafthttp.raft import recover
 from rafthttp.raft.config import Config
 from rafthttp.raft.fsm import FSM
@@ -13,6 +14,7 @@ from rafthttp.state.sessions.fsm import SessionFSM
 from rafthttp.state.typed_fsm import TypedFSM
 
 
+@accepts_first_release
 async def recover_cluster(
     config: Config,
     fsm: type[StateMachine] | FSM,

@@ -9,6 +9,7 @@ VENV := .venv-$(PYTHON_VERSION)
 endif
 BIN := $(VENV)/bin
 SERVER := $(VENV)/.server
+QUICK_TOOLS := $(VENV)/.quick-tools
 STAMP := $(VENV)/.installed
 COMMA := ,
 CHECKERS := $(VENV)/.checkers
@@ -24,6 +25,8 @@ unexport PYTHONDONTWRITEBYTECODE
 INTEROP := build/interop/rafthttp-interop
 COMPILED := build/compiled
 OLDEST := .venv-oldest
+# All tests of these directories are slow (tests/conftest.py), and some import what only $(STAMP) installs.
+QUICK_TESTS := -m 'not slow and not soak' $(addprefix --ignore tests/,process proxy interop)
 
 .DEFAULT_GOAL := help
 .PHONY: help run test test-all test-oldest test-types test-compiled compiled dist site test-site docs pictures interop soak mutants fuzz bench verify fix clean
@@ -44,11 +47,15 @@ $(SERVER): pyproject.toml
 	$(call install,server$(COMMA)speed)
 	@touch $@
 
-$(STAMP): pyproject.toml
-	$(call install,test$(COMMA)speed)
+$(QUICK_TOOLS): pyproject.toml
+	$(call install,test-quick)
 	@# Compile the tests and their imports once. Otherwise every worker of the first run does it.
-	@$(BIN)/python -m pytest --collect-only >/dev/null || true
+	@$(BIN)/python -m pytest $(QUICK_TESTS) --collect-only >/dev/null || true
 	@touch $@ $(SERVER)
+
+$(STAMP): $(QUICK_TOOLS)
+	$(PIP_INSTALL) --no-compile --editable '.[test]'
+	@touch $@
 
 $(CHECKERS): $(STAMP)
 	$(PIP_INSTALL) --no-compile --editable '.[check]'
@@ -62,8 +69,8 @@ run: $(SERVER)  ## start a cluster of three nodes on one port each (PORT=8101)
 	@# `set -m` lets Ctrl-C reach only the cluster, which then exits with 0. Otherwise make reports an error.
 	@if [ -t 0 ]; then set -m; fi; $(BIN)/rafthttp cluster --nodes 3 --port $(PORT)
 
-test: $(STAMP)  ## run the quick tests, in 3 minutes (JOBS=6 at a time)
-	$(BIN)/python -m pytest -m 'not slow and not soak' $(if $(JOBS),-n $(JOBS))
+test: $(QUICK_TOOLS)  ## run the quick tests, in 3 minutes (JOBS=6 at a time)
+	$(BIN)/python -m pytest $(QUICK_TESTS) $(if $(JOBS),-n $(JOBS))
 
 test-all: $(STAMP)  ## run the slow tests, which `make test` leaves out
 	@# Without Go or its modules, pytest skips the tests that need them, and says so.
@@ -71,14 +78,15 @@ test-all: $(STAMP)  ## run the slow tests, which `make test` leaves out
 	@# Only three at a time: most of them start a cluster of three processes.
 	$(BIN)/python -m pytest -m 'slow and not soak' $(if $(JOBS),-n 3)
 
-$(OLDEST)/.installed: $(STAMP)
+$(OLDEST)/.installed: $(QUICK_TOOLS) tools/oldest.py
 	python="$$($(BIN)/python -m tools.pythons 3.11)" && "$$python" -m venv --clear --without-pip $(OLDEST)
+	$(BIN)/python -m tools.oldest >$(OLDEST)/constraints.txt
 	$(BIN)/python -m pip --python $(OLDEST) install --quiet --disable-pip-version-check --no-compile \
-		--group oldest --editable .
+		--constraint $(OLDEST)/constraints.txt --editable '.[test-quick]'
 	@touch $@
 
-test-oldest: $(OLDEST)/.installed  ## run the tests of values (or TESTS) with the oldest Python, msgspec, pydantic and attrs
-	$(OLDEST)/bin/python -m pytest -m 'not soak' $(if $(JOBS),-n 2) $(or $(TESTS),tests/state/values)
+test-oldest: $(OLDEST)/.installed  ## run the quick tests (or TESTS) with the oldest Python and the lowest declared versions
+	$(OLDEST)/bin/python -m pytest $(QUICK_TESTS) $(if $(JOBS),-n $(JOBS)) $(TESTS)
 
 test-types: $(CHECKERS)  ## check that mypy and pyright accept the examples, and find mistakes in users' code
 	$(BIN)/python -m pytest tests/type_checkers/check_types.py

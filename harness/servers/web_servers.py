@@ -19,12 +19,16 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from uvicorn.config import WS_PROTOCOLS
+
 from harness.servers.ports import free_ports
 from harness.waiting import wait_until
 
 # On asyncio's event loop and Python 3.12 or later, hypercorn waits without a limit for every
 # connection before its graceful timeout starts (its issue 308).
 _HYPERCORN_LOOP: Final = ("--worker-class=uvloop",) if sys.version_info >= (3, 12) else ()
+# uvicorn's option `ws` for the library websockets. Versions before 0.35 have only the second.
+UVICORN_WS: Final = "websockets-sansio" if "websockets-sansio" in WS_PROTOCOLS else "websockets"
 
 
 def _hypercorn(*options: str) -> Callable[[int, str], list[str]]:
@@ -32,7 +36,7 @@ def _hypercorn(*options: str) -> Callable[[int, str], list[str]]:
 
 
 COMMANDS: Final[Mapping[str, Callable[[int, str], list[str]]]] = {
-    "uvicorn": lambda port, app: ["uvicorn", f"--port={port}", "--ws=websockets-sansio", app],
+    "uvicorn": lambda port, app: ["uvicorn", f"--port={port}", f"--ws={UVICORN_WS}", app],
     # Shorter than its default of 3 s, because a busy machine needs some of the 5 s for the rest.
     "hypercorn": _hypercorn(*_HYPERCORN_LOOP, "--graceful-timeout=2"),
     "hypercorn, its own grace": _hypercorn(*_HYPERCORN_LOOP),

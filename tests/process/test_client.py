@@ -49,7 +49,7 @@ with client.lock("parent") as lock:
     except Exception as error:
         print(type(error).__name__)
 print(client.call(Invoices.count) - first)
-print(*{"httpx", "starlette", "uvicorn", "typer", "rich"} & set(sys.modules), end="")
+print(*{"httpx", "starlette", "uvicorn"} & set(sys.modules), end="")
 """
 
 

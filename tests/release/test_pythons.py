@@ -72,15 +72,6 @@ def test_ci_requests_the_oldest_and_the_newest_python():
     assert requested("Makefile") == [SUPPORTED[0]]
 
 
-@pytest.mark.parametrize("name", ["msgspec", "pydantic", "attrs"])
-def test_the_oldest_environment_pins_the_lower_bound(name):
-    settings = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
-    project = settings["project"]
-    declared = [*project["dependencies"], *project["optional-dependencies"]["test"]]
-    (bound,) = (one.partition(">=")[2] for one in declared if one.startswith(f"{name}>="))
-    assert {f"{name}=={bound}.0", f"{name}=={bound}.*"} & {*settings["dependency-groups"]["oldest"]}
-
-
 def test_every_supported_python_is_tested_and_gets_wheels_in_the_hosted_workflow() -> None:
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
     assert settings["tool"]["cibuildwheel"]["build"] == [f"cp3{one[2:]}-*" for one in SUPPORTED]

@@ -95,6 +95,7 @@ nav:
           - api/rafthttp.raft.md
           - api/rafthttp.http.md
           - api/rafthttp.testing.md
+      - reference/settings.md
       - Command line: reference/command-line.md
       - HTTP API: reference/key-value-api.md
       - reference/metrics-and-logs.md

@@ -1,4 +1,4 @@
-"""Every public parameter that takes seconds also takes a `timedelta`, and refuses other values."""
+"""Every public parameter that takes seconds also takes a `timedelta` or a text with a unit."""
 
 from __future__ import annotations
 
@@ -218,7 +218,7 @@ def test_type_checkers_accept_a_timedelta_for_every_duration():
         for name, parameter, _ in DURATIONS
     ],
 )
-async def test_a_duration_may_be_a_timedelta_and_no_text(name, parameter, tmp_path, monkeypatch):
+async def test_a_duration_may_be_a_timedelta_or_a_text(name, parameter, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))  # for the secret that a client creates
     nobody = f"127.0.0.1:{free_ports(1)[0]}"
     owner, _, method = name.partition(".")
@@ -233,16 +233,18 @@ async def test_a_duration_may_be_a_timedelta_and_no_text(name, parameter, tmp_pa
             if one.default is one.empty and one.name not in (parameter, "member_ids")
         }
         call = partial(function, **required)
-        with pytest.raises((TypeError, ConfigError), match=rf"^{parameter} is '10s'; it must be"):
-            await use(call(**{parameter: "10s"}), method)
-        failure = ""
-        try:
-            await use(call(**{parameter: timedelta(milliseconds=20)}), method)
-        except (RaftHttpError, TimeoutError) as error:  # as with 0.02, which may be too short
-            failure = str(error)
-        assert "timedelta" not in failure
-        if parameter in ("ttl", "every"):  # too short, and the refusal shows the unit
-            assert f"{parameter} is 0.02" in failure
+        with pytest.raises(ConfigError, match=rf"^{parameter} is 'soon'; it must be"):
+            await use(call(**{parameter: "soon"}), method)
+        for duration in (timedelta(milliseconds=20), "20ms"):
+            failure = ""
+            try:
+                await use(call(**{parameter: duration}), method)
+            except (RaftHttpError, TimeoutError) as error:  # as with 0.02, which may be too short
+                failure = str(error)
+            assert "timedelta" not in failure
+            assert "20ms" not in failure
+            if parameter in ("ttl", "every"):  # too short, and the refusal shows the unit
+                assert f"{parameter} is 0.02" in failure
 
 
 def test_the_attributes_of_settings_are_seconds():

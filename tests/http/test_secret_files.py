@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import random
+import struct
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -10,7 +13,8 @@ import pytest
 
 from harness.waiting import until
 from rafthttp.http import secret_files
-from rafthttp.http.secret_files import follow, read_lines, shared_secret_file
+from rafthttp.http.identity import Identity
+from rafthttp.http.secret_files import follow, read_lines, read_secrets, shared_secret_file
 from rafthttp.raft.errors import ConfigError
 
 
@@ -94,3 +98,87 @@ def test_a_directory_that_cannot_be_written_is_named(
     monkeypatch.setenv("XDG_STATE_HOME", str(secret_file(tmp_path / "file")))
     with pytest.raises(ConfigError, match="RAFTHTTP_SECRET_FILE"):
         shared_secret_file()
+
+
+@pytest.mark.parametrize(
+    "encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32", "cp1252"]
+)
+def test_a_file_has_the_same_entries_however_it_was_saved(tmp_path: Path, encoding: str) -> None:
+    chance = random.Random(encoding)
+    entries = ("first", "with#inside", "//base64+/=", "we are #1 in town")
+    others = [
+        "",
+        " \t",
+        "# Managed by Ansible.",
+        "  #revoked",
+        "# Zoë\u2026 too",
+        "; old",
+        "// old",
+    ]
+    path = secret_file(tmp_path / "s")
+    for _ in range(30):
+        lines = []
+        for entry in entries:
+            lines += chance.choices(others, k=chance.randrange(3))
+            ending = chance.choice(["", " ", "\xa0", "\t# since May", " #"])
+            lines.append(chance.choice(["", "  ", "\t"]) + entry + ending)
+        text = chance.choice(["\n", "\r\n", "\r"]).join(lines + chance.choice([[], [""]]))
+        if encoding == "cp1252":
+            text = text.replace("\xa0", "")
+        path.write_bytes(text.encode(encoding))
+        assert read_lines(path) == entries, text
+
+
+@pytest.mark.parametrize(
+    ("line", "says"),
+    [
+        ("hunter2", "line 3: a secret has at least 32"),
+        ("hunter2" * 5 + "é", "line 3: .* only ASCII"),
+        ("hunter2\0" * 5, "line 3: .* as UTF-8"),
+        ("#" + "hunter2" * 5, "only comments.* cannot begin with #"),
+    ],
+)
+def test_an_error_names_file_and_line_and_never_the_content(
+    tmp_path: Path, line: str, says: str
+) -> None:
+    path = secret_file(tmp_path / "s", f"# ours\n\n{line}\n")
+    with pytest.raises(ConfigError, match=f"{path}.*{says}") as caught:
+        Identity("n1", read_secrets(path))
+    assert "hunter2" not in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    ("directory", "mode", "warns"),
+    [("credentials", 0o440, False), ("credentials", 0o444, True), ("other", 0o440, True)],
+)
+def test_a_credential_of_systemd_is_not_warned_of(
+    tmp_path: Path,
+    caplog: pytest.LogCaptureFixture,
+    monkeypatch: pytest.MonkeyPatch,
+    directory: str,
+    mode: int,
+    warns: bool,
+) -> None:
+    monkeypatch.setenv("CREDENTIALS_DIRECTORY", str(tmp_path / "credentials"))
+    (tmp_path / directory).mkdir()
+    read_lines(secret_file(tmp_path / directory / "s", mode=mode))
+    assert ("can be read by other users" in caplog.text) == warns
+
+
+@pytest.mark.parametrize(
+    ("other_user", "group", "warns"), [(0, 0, False), (1, 0, True), (0, 4, True)]
+)
+def test_an_access_control_list_is_warned_of_if_it_admits_others(
+    tmp_path: Path,
+    caplog: pytest.LogCaptureFixture,
+    monkeypatch: pytest.MonkeyPatch,
+    other_user: int,
+    group: int,
+    warns: bool,
+) -> None:
+    """Not every file system has such lists, so the test supplies what Linux returns."""
+    entries = [(1, 4, 0), (2, 4, os.geteuid() + other_user), (4, group, 0), (16, 4, 0), (32, 0, 0)]
+    attribute = struct.pack("<I", 2) + b"".join(struct.pack("<HHI", *one) for one in entries)
+    monkeypatch.setattr(os, "getxattr", lambda *_: attribute)
+    read_lines(secret_file(tmp_path / "s", mode=0o440))
+    assert ("can be read by other users" in caplog.text) == warns

@@ -94,3 +94,17 @@ def test_a_private_key_that_others_can_read_gives_a_warning(
     (tmp_path / "key").chmod(mode)
     TLSFiles.from_environment(files)
     assert caplog.text.count(f"{tmp_path / 'key'} can be read by other users") == warnings
+
+
+@pytest.mark.parametrize("name", ["ca", "cert", "key"])
+def test_a_file_from_windows_works_or_its_encoding_is_named(tmp_path: Path, name: str) -> None:
+    files = issue(tmp_path, trustme.CA())
+    text = (tmp_path / name).read_text().replace("\n", "\r\n")
+    (tmp_path / name).write_bytes(text.encode("utf-8-sig"))
+    tls = TLSFiles.from_environment(files)
+    assert tls is not None
+    assert tls.server is not None
+    assert len(tls.client.get_ca_certs()) == 1
+    (tmp_path / name).write_bytes(text.encode("utf-16"))
+    with pytest.raises(ConfigError, match=f"{tmp_path / name} is UTF-16.* save it as"):
+        TLSFiles.from_environment(files)

@@ -59,3 +59,25 @@ async def test_a_changed_file_replaces_the_tokens(
     token_file(tmp_path / "last", "alice:new").rename(path)
     await until(lambda: tokens.client("Bearer old") is None)
     following.cancel()
+
+
+async def test_a_token_that_is_commented_out_is_refused_even_if_it_was_the_last(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(secret_files, "FOLLOW_SECONDS", 0.001)
+    path = token_file(tmp_path / "t", "#bob:old\nalice:new  #laptop\n")
+    tokens = Tokens.read(str(path))
+    assert [tokens.client("Bearer old"), tokens.client("Bearer new")] == [None, "alice"]
+    following = asyncio.create_task(tokens.follow())
+    token_file(tmp_path / "next", "# alice:new\n").rename(path)
+    await until(lambda: tokens.client("Bearer new") is None)
+    token_file(tmp_path / "next", "alice:new\n").rename(path)
+    await until(lambda: tokens.client("Bearer new") == "alice")
+    following.cancel()
+
+
+def test_a_wrong_token_is_named_by_file_and_line(tmp_path: Path) -> None:
+    path = token_file(tmp_path / "t", "# ours\n\nhunter2 hunter2\n")
+    with pytest.raises(ConfigError, match=f"^{path}, line 3: write TOKEN") as caught:
+        Tokens.read(path)
+    assert "hunter2" not in str(caught.value)

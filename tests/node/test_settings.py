@@ -8,6 +8,8 @@ import pytest
 
 from harness.memory_cluster import Recorder
 from rafthttp import ConfigError, Node, StateMachine
+from rafthttp.client.settings import Settings as ClientSettings
+from rafthttp.node.settings import Settings
 
 
 class NoState(StateMachine):
@@ -27,3 +29,23 @@ async def test_a_state_machine_admits_no_host_without_the_secret() -> None:
     with pytest.raises(ConfigError, match="admit members in Go"):
         async with Node(NoState, trust=["127.0.0.0/8"]):
             pass
+
+
+@pytest.mark.parametrize("scheme", ["", "http://", "HTTPS://"])
+def test_a_node_and_a_client_read_the_same_list(
+    monkeypatch: pytest.MonkeyPatch, scheme: str
+) -> None:
+    monkeypatch.setenv("RAFTHTTP_MEMBERS", f'"{scheme}a:1/,\r\n {scheme}b:2,"')
+    monkeypatch.setenv("RAFTHTTP_ADDRESS", f"{scheme}a:1/\r")
+    node = Settings().with_environment()
+    addresses, tls = ClientSettings(None, None, None, "/raft", None, 1).find_members()
+    assert (node.address, node.members, addresses) == ("a:1", ("a:1", "b:2"), ["a:1", "b:2"])
+    assert (node.tls is not None) == (tls is not None) == (scheme == "HTTPS://")
+
+
+def test_other_settings_are_read_as_people_write_them() -> None:
+    environment = {"RAFTHTTP_ID": '"n1"\r', "RAFTHTTP_TRUST": "10.0.0.0/8 fd00::/8,\n"}
+    settings = Settings().with_environment(environment | {"RAFTHTTP_DATA_DIR": '""'})
+    assert (settings.id, settings.data_dir) == ("n1", None)
+    assert settings.trust == ("10.0.0.0/8", "fd00::/8")
+    assert Node(NoState, carrier="WebSocket", scheme="HTTPS", timeout="1m").timeout == 60

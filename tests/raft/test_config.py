@@ -17,7 +17,8 @@ WRONG: dict[str, tuple[object, ...]] = {
     "ServerID": (None, "", b"n1", 7, True, math.nan, ["n1"]),
     "bool": (None, "yes", 0, 1, 1.0, math.nan, b""),
     "int": (None, "8", 8.0, math.nan, math.inf, True, b"8", [8], -1, 1 << 50, 10**400),
-    "Seconds": (None, "1", math.nan, math.inf, -math.inf, True, b"1", [1], -1.0, 0.0, 1e9, 10**400),
+    "Size": (None, 8.0, math.nan, math.inf, True, b"8", [8], -1, 1 << 50, 10**400),
+    "Seconds": (None, math.nan, math.inf, -math.inf, True, b"1", [1], -1.0, 0.0, 1e9, 10**400),
 }
 
 

@@ -119,3 +119,10 @@ def test_any_file_gives_members_or_a_config_error(
         assert str(path) in str(error)  # noqa: PT017 - either outcome is right
     else:
         assert configuration.voters
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be"])
+def test_a_file_is_read_as_windows_saves_it(tmp_path: Path, encoding: str) -> None:
+    (tmp_path / "clean").write_text(OBJECTS)
+    (tmp_path / "windows").write_text(OBJECTS, encoding, newline="\r\n")
+    assert read_config_json(tmp_path / "windows") == read_config_json(tmp_path / "clean")

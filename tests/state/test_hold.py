@@ -70,8 +70,8 @@ async def test_names_may_be_long_or_members_of_an_enum():
 def test_durations_are_seconds_or_timedeltas():
     hold = Hold("x", timedelta(minutes=1), timedelta(milliseconds=500))
     assert (hold.ttl, hold.timeout) == (60, 0.5)
-    with pytest.raises(TypeError, match="ttl is '10s'; it must be a number of seconds"):
-        Hold("x", "10s", None)
+    with pytest.raises(ConfigError, match="ttl is 'long'; it must be a number of seconds"):
+        Hold("x", "long", None)
     with pytest.raises(ConfigError, match="timeout is nan"):
         Hold("x", 1, float("nan"))
 

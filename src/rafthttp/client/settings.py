@@ -8,11 +8,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from rafthttp.http.access import HeadersFactory
+from rafthttp.http.address_lists import names_tls, parse_addresses, split_list
 from rafthttp.http.roles import Role, role_key
 from rafthttp.http.secret_files import shared_secret_file
 from rafthttp.http.tls_files import TLSFiles
-from rafthttp.http.validation import parse_address
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.inputs import parse_file_path
 from rafthttp.raft.types import ServerAddress
 
 
@@ -45,25 +46,17 @@ class Settings:
         Raises:
             ConfigError: there is no member, or an address is malformed.
         """
-        members = self.members
-        if members is None:
-            members = os.environ.get("RAFTHTTP_MEMBERS", "").replace(",", " ").split()
-        if not members or isinstance(members, str):
+        given = os.environ.get("RAFTHTTP_MEMBERS", "") if self.members is None else self.members
+        members = split_list(given, "members")
+        if not members:
             raise ConfigError(
                 "a client needs a list of members: set RAFTHTTP_MEMBERS, or write"
                 ' Client(["127.0.0.1:8000"])'
             )
         tls = self.tls or TLSFiles.from_environment(os.environ)
-        addresses: list[ServerAddress] = []
-        for member in members:
-            if member.startswith("https://"):
-                tls = tls or TLSFiles()
-            address = member.removeprefix("https://").removeprefix("http://").removesuffix("/")
-            try:
-                addresses.append(parse_address(address))
-            except ValueError as error:
-                raise ConfigError(f"members: {error}") from None
-        return addresses, tls
+        if tls is None and names_tls(members, "members"):
+            tls = TLSFiles()
+        return parse_addresses(members, "members"), tls
 
     def find_key_file(self) -> KeyFile:
         """Return the file that the client's key comes from.
@@ -72,6 +65,6 @@ class Settings:
             ConfigError: no file is named, and that of this machine cannot be created.
         """
         if path := self.key_file or os.environ.get("RAFTHTTP_CLIENT_KEY_FILE"):
-            return KeyFile(Path(path), has_secrets=False)
+            return KeyFile(parse_file_path(path), has_secrets=False)
         path = os.environ.get("RAFTHTTP_SECRET_FILE") or shared_secret_file()
-        return KeyFile(Path(path), has_secrets=True)
+        return KeyFile(parse_file_path(path), has_secrets=True)

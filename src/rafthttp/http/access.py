@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final, TypeAlias
 
+from rafthttp.http.address_lists import split_list
 from rafthttp.http.messages import Headers, PeerCertificate, SocketAddress
 from rafthttp.http.tokens import Tokens
 from rafthttp.raft.errors import ConfigError
@@ -106,14 +107,16 @@ async def allow_loopback(peer: PeerInfo) -> Principal | Refusal:
     return Refusal("not authorised: by default only loopback peers are; set authorize=")
 
 
-def parse_networks(networks: Iterable[str]) -> tuple[Network, ...]:
+def parse_networks(networks: str | Iterable[str]) -> tuple[Network, ...]:
     """Read networks in CIDR notation.
 
     Raises:
         ConfigError: One of them is not a network.
     """
     parsed: list[Network] = []
-    for network in networks:
+    # Objects of `ipaddress` are read from their texts.
+    texts = networks if isinstance(networks, str) else [str(network) for network in networks]
+    for network in split_list(texts, "networks"):
         try:
             parsed.append(ipaddress.ip_network(network))
         except ValueError as error:

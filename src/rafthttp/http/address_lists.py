@@ -48,7 +48,7 @@ def split_list(texts: str | Iterable[str], name: str) -> list[str]:
     """Return the entries of a list, unchecked. `name` is the setting's name in messages.
 
     Raises:
-        ConfigError: An item is no text; or there are only commas, as unset variables leave them.
+        ConfigError: An item is no text; or all entries are empty, as unset variables leave them.
     """
     items = [texts] if isinstance(texts, str | bytes) else list(texts)
     entries: list[str] = []
@@ -60,8 +60,8 @@ def split_list(texts: str | Iterable[str], name: str) -> list[str]:
         if re.fullmatch(r"(?s)\[(?![0-9A-Fa-f.]*:[0-9A-Fa-f.]*:[\w:.%]*\]).*\]", text):
             text = text[1:-1]
         entries += [entry for entry in re.split(r"""[\s,;"']+""", text) if entry not in ("", "-")]
-    if not entries and any("," in item and "#" not in item for item in items):
-        raise ConfigError(f"{name}: {texts!r:.100} has commas but no entry; is a variable not set?")
+    if not entries and (len(items) > 1 or any("," in item and "#" not in item for item in items)):
+        raise ConfigError(f"{name}: {texts!r:.100} has only empty entries; is a variable not set?")
     return entries
 
 

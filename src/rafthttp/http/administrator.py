@@ -21,6 +21,7 @@ from rafthttp.http.validation import parse_address, parse_path
 from rafthttp.raft.backup_file import BackupInfo, write_backup
 from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import ForwardError, MembershipError, Outcome, PeerUnreachableError
+from rafthttp.raft.inputs import parse_choice
 from rafthttp.raft.types import ServerAddress
 
 PIECE_BYTES: Final = 1 << 20
@@ -48,7 +49,7 @@ class Administrator:
     ) -> None:
         identity = Identity("administrator", secrets)
         self._client = MemberClient(parse_path(path), dial, identity=identity)
-        self._scheme = scheme
+        self._scheme = parse_choice(scheme, ("http", "https"), "scheme")
 
     async def __aenter__(self) -> Self:
         """Do nothing yet: each request opens its own connection."""

@@ -20,6 +20,7 @@ from rafthttp.http import signatures
 from rafthttp.http.access import IPAddress, parse_networks
 from rafthttp.http.messages import HeaderFields, Headers
 from rafthttp.http.roles import Role, role_key
+from rafthttp.http.secret_files import entry_error
 from rafthttp.http.signatures import Key, Signature
 from rafthttp.raft.errors import ConfigError
 
@@ -93,10 +94,11 @@ class Identity:
     def secrets(self, values: Sequence[str]) -> None:
         if not values:
             raise ConfigError("members need a secret; `rafthttp secret` prints a new one")
-        if min(map(len, values)) < SECRET_LENGTH_MIN:
-            raise ConfigError(
+        if len(shortest := min(values, key=len)) < SECRET_LENGTH_MIN:
+            raise entry_error(
+                shortest,
                 f"a secret has at least {SECRET_LENGTH_MIN} characters;"
-                " `rafthttp secret` prints a new one"
+                " `rafthttp secret` prints a new one",
             )
         self._secrets = tuple(values)
         self._keys = [Key(value) for value in values]

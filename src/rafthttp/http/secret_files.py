@@ -1,5 +1,7 @@
 """Files with secrets or tokens: one a line, the first is used, all are accepted.
 
+Comments, empty lines and spaces around an entry do not count. No message shows an entry.
+
 A file may change while the server runs, as a mounted Kubernetes secret does: `follow` reads it
 again every few seconds. Without a file of its own, a server uses the secret that all programs of
 the same user on the same machine share; `shared_secret_file` creates it.
@@ -10,13 +12,18 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import re
 import secrets
 import stat
+import struct
+import sys
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.inputs import encoding_of, parse_file_path
 
 SIZE_BYTES_MAX: Final = 64 << 10
 """A file with hundreds of tokens is smaller; a wrong path may lead to anything."""
@@ -24,40 +31,83 @@ SIZE_BYTES_MAX: Final = 64 << 10
 FOLLOW_SECONDS: Final = 2.0
 """Between two looks at a file; a change must count within 5 s."""
 
+# A `#` within a passphrase, as in "we are #1 in town", begins no comment.
+_COMMENT: Final = re.compile(r"^(?:#|(?:;+|//+)(?:\s|$))|\s#+(?:\s|$)")
+_WORD_AND_COMMENT: Final = re.compile(r"(\S+)\s+#")
+_INVISIBLE: Final = re.compile("[\ufeff\u200b]")  # from joined files, and from copied web pages
+
+# Tags of the entries of an access control list (Linux, include/uapi/linux/posix_acl.h).
+_ACL_USER, _ACL_OWN_GROUP, _ACL_GROUP = 0x02, 0x04, 0x08
+
 _log: Final = logging.getLogger("rafthttp.http")
 
 
-def read_lines(path: Path) -> tuple[str, ...]:
-    """Return the entries of a file, without empty lines.
+class _Entry(str):  # noqa: SLOT000 - a subclass of `str` can have no slot
+    """An entry of a file, which knows its place for `entry_error`."""
+
+    place: str
+
+
+def entry_error(entry: str, text: str) -> ConfigError:
+    """Make the error for a wrong secret or token; it names file and line if it is from a file."""
+    return ConfigError(f"{entry.place}: {text}" if isinstance(entry, _Entry) else text)
+
+
+def read_lines(path: str | Path) -> tuple[str, ...]:
+    """Return the entries of a file.
 
     Raises:
-        ConfigError: The file cannot be read, is too large, or has no entry.
+        ConfigError: The file cannot be read, is too large, or has no entry or a wrong one.
     """
+    path = parse_file_path(path)
     lines, mode = _read(path)
     warn_if_readable(path, mode)
     return lines
 
 
-def _read(path: Path) -> tuple[tuple[str, ...], int]:
+def _read(path: Path, *, may_revoke_all: bool = False) -> tuple[tuple[str, ...], int]:
     """Return the entries of a file and its permissions."""
     try:
         with path.open("rb") as file:
             mode = os.fstat(file.fileno()).st_mode
             data = file.read(SIZE_BYTES_MAX + 1)
-        text = data.decode("ascii")
     except OSError as error:
         raise ConfigError(f"cannot read {path}: {error.strerror}") from error
-    except UnicodeDecodeError:
-        raise ConfigError(f"{path} has characters that are not ASCII") from None
-    lines = tuple(line.strip() for line in text.splitlines() if line.strip())
-    if not lines or len(data) > SIZE_BYTES_MAX:
-        raise ConfigError(f"{path} must have at least one line, and at most {SIZE_BYTES_MAX} bytes")
-    return lines, stat.S_IMODE(mode)
+    if len(data) > SIZE_BYTES_MAX:
+        raise ConfigError(f"{path} has more than {SIZE_BYTES_MAX} bytes; is it the right file?")
+    # A comment may be in any code page.
+    text = _INVISIBLE.sub("", data.decode(encoding_of(data), "replace"))
+    entries = []
+    for number, line in enumerate(re.split(r"\r\n|\r|\n", text), 1):
+        if entry := _Entry(_without_comment(line.strip())):
+            entry.place = f"{path}, line {number}"
+            if not entry.isascii() or "\0" in entry:
+                raise entry_error(
+                    entry,
+                    "a secret, key or token has only ASCII characters, and a comment begins with"
+                    " #. Correct the line, and save the whole file as UTF-8",
+                )
+            entries.append(entry)
+    if not text.strip():
+        raise ConfigError(f"{path} is empty; it must have at least one line")
+    if not entries and not may_revoke_all:
+        raise ConfigError(
+            f"{path} has only comments. A secret, key or token cannot begin with #;"
+            " `rafthttp secret` prints a new one"
+        )
+    return tuple(entries), stat.S_IMODE(mode)
+
+
+def _without_comment(line: str) -> str:
+    line = _COMMENT.split(line, maxsplit=1)[0].rstrip()
+    return match[1] if (match := _WORD_AND_COMMENT.match(line)) else line
 
 
 def warn_if_readable(path: Path, mode: int) -> None:
     """Log a warning if the permissions of a secret file let other users in."""
-    if mode & 0o077 and os.name == "posix":  # on Windows, the mode says nothing
+    if os.name != "posix":  # on Windows, the mode says nothing
+        return
+    if mode & 0o007 or (mode & 0o070 and _admits_a_group(path, mode)):
         _log.warning(
             "%s can be read by other users of this machine (mode %04o); `chmod 600 %s` ends that",
             path,
@@ -66,8 +116,32 @@ def warn_if_readable(path: Path, mode: int) -> None:
         )
 
 
+def _admits_a_group(path: Path, mode: int) -> bool:
+    """Return whether the group's permissions in the mode of a file are those of other users.
+
+    From version 254, systemd lets a service read its credentials by an access control list. The
+    mode then shows the list's mask in the place of the group, as 0440 (systemd issue 29435).
+    """
+    credentials = os.environ.get("CREDENTIALS_DIRECTORY")
+    if credentials and mode == 0o440 and path.resolve().is_relative_to(Path(credentials).resolve()):
+        return False
+    if sys.platform == "linux":
+        with suppress(OSError, struct.error):  # the file has no such list
+            entries = struct.iter_unpack("<HHI", os.getxattr(path, "system.posix_acl_access")[4:])
+            return any(
+                tag in (_ACL_OWN_GROUP, _ACL_GROUP) or (tag == _ACL_USER and user != os.geteuid())
+                for tag, permissions, user in entries
+                if permissions
+            )
+    return True
+
+
 async def follow(
-    path: Path, lines: tuple[str, ...], on_change: Callable[[tuple[str, ...]], None]
+    path: Path,
+    lines: tuple[str, ...],
+    on_change: Callable[[tuple[str, ...]], None],
+    *,
+    may_revoke_all: bool = False,
 ) -> None:
     """Call `on_change` with the new entries whenever a file changes; runs until it is cancelled.
 
@@ -77,12 +151,13 @@ async def follow(
         path: The file.
         lines: Its entries as they were read last.
         on_change: May raise ConfigError; the old entries stay in use then, too.
+        may_revoke_all: Whether a file with only comments is a change to no entries.
     """
     refused = ""
     while True:
         await asyncio.sleep(FOLLOW_SECONDS)
         try:
-            new, mode = await asyncio.to_thread(_read, path)
+            new, mode = await asyncio.to_thread(_read, path, may_revoke_all=may_revoke_all)
             if new != lines:
                 on_change(new)
                 lines = new
@@ -110,7 +185,7 @@ def shared_secret_file() -> Path:
             "this user has no home directory for a shared secret; name a secret file of your own"
             " (RAFTHTTP_SECRET_FILE)"
         ) from None
-    path = Path(state) / "raft-http" / "secret"
+    path = parse_file_path(Path(state) / "raft-http" / "secret")
     if path.exists():
         return path
     try:
@@ -126,7 +201,7 @@ def shared_secret_file() -> Path:
     return path
 
 
-def read_secrets(path: Path | None) -> tuple[str, ...]:
+def read_secrets(path: str | Path | None) -> tuple[str, ...]:
     """Return the members' secrets from a file, by default from `shared_secret_file`.
 
     Raises:
@@ -135,13 +210,14 @@ def read_secrets(path: Path | None) -> tuple[str, ...]:
     return read_lines(path or shared_secret_file())
 
 
-def write_secret(path: Path, secret: str) -> None:
+def write_secret(path: str | Path, secret: str) -> None:
     """Write a new file that only this user can read. Nobody ever sees half of it.
 
     Raises:
         FileExistsError: The file exists, and is unchanged.
         OSError: It cannot be written.
     """
+    path = parse_file_path(path)
     new = path.with_name(f"{path.name}.{secrets.token_hex(4)}")
     descriptor = os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     try:

@@ -12,6 +12,7 @@ from typing import Final, Self
 
 from rafthttp.http import secret_files
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.inputs import encoding_of, parse_file_path, unquoted
 
 _log: Final = logging.getLogger("rafthttp.http")
 
@@ -45,7 +46,7 @@ class TLSFiles:
     ) -> None:
         if (cert is None) != (key is None):
             raise ConfigError("a TLS certificate and its key go together: give both")
-        self.cert, self.key, self.ca = cert, key, ca
+        self.cert, self.key, self.ca = _expanded(cert), _expanded(key), _expanded(ca)
         self._content = self._read()
         self.client, self.server = self._contexts()
 
@@ -57,7 +58,8 @@ class TLSFiles:
             ConfigError: As for the class.
         """
         cert, key, ca = (
-            environment.get(f"RAFTHTTP_TLS_{name}") or None for name in ("CERT", "KEY", "CA")
+            unquoted(environment.get(f"RAFTHTTP_TLS_{name}", "")) or None
+            for name in ("CERT", "KEY", "CA")
         )
         return cls(cert=cert, key=key, ca=ca) if cert or key or ca else None
 
@@ -92,6 +94,12 @@ class TLSFiles:
         return content
 
     def _contexts(self) -> tuple[ssl.SSLContext, ssl.SSLContext | None]:
+        for path, content in zip((self.cert, self.key, self.ca), self._read(), strict=True):
+            if not encoding_of(content).startswith("utf-8"):
+                raise ConfigError(
+                    f"{path} is UTF-16 or binary, which OpenSSL cannot read as PEM; save it as"
+                    " ASCII or UTF-8"
+                )
         client = self._context(ssl.Purpose.SERVER_AUTH)
         if self.cert is None or self.key is None:
             return client, None
@@ -119,6 +127,13 @@ class TLSFiles:
             raise ConfigError(f"cannot use the authority {self.ca}: {_reason(error)}") from None
         context.set_alpn_protocols(["http/1.1"])  # other versions have no upgrade
         return context
+
+
+def _expanded(path: str | Path | None) -> str | Path | None:
+    """Return a path without `~`, as a text if it was one."""
+    if not path:
+        return path
+    return str(parse_file_path(path)) if isinstance(path, str) else parse_file_path(path)
 
 
 def _reason(error: Exception) -> str:

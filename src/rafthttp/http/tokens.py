@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import hashlib
+import logging
 import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final, Self
 
-from rafthttp.http.secret_files import follow, read_lines
+from rafthttp.http.secret_files import entry_error, follow, read_lines
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.inputs import parse_file_path
 
+_log: Final = logging.getLogger("rafthttp.http")
+
+_TOKEN: Final = re.compile("[!-~]+")
 _NAME: Final = re.compile("[!-9;-~]+")
 
 
@@ -29,15 +34,17 @@ class Tokens:
     def __init__(self, clients: Mapping[str, str]) -> None:
         self._path: Path | None = None
         self._lines: tuple[str, ...] = ()
+        self._clients: dict[bytes, str] = {}
         self._use(clients)
 
     @classmethod
-    def read(cls, path: Path) -> Self:
-        """Read a file with one token a line, as `TOKEN` or `NAME:TOKEN`.
+    def read(cls, path: str | Path) -> Self:
+        """Read a file with one token a line, as `TOKEN` or `NAME:TOKEN`. `#` begins a comment.
 
         Raises:
             ConfigError: The file cannot be read, or has no tokens or invalid ones.
         """
+        path = parse_file_path(path)
         lines = read_lines(path)
         tokens = cls(_parse(lines))
         tokens._path, tokens._lines = path, lines
@@ -46,10 +53,14 @@ class Tokens:
     async def follow(self) -> None:
         """Use the file's new tokens within 5 s after each change. Runs until it is cancelled."""
         if self._path is not None:
-            await follow(self._path, self._lines, self._change)
+            await follow(self._path, self._lines, self._change, may_revoke_all=True)
 
     def _change(self, lines: tuple[str, ...]) -> None:
-        self._use(_parse(lines))
+        if lines:
+            self._use(_parse(lines))
+        else:
+            self._clients = {}
+            _log.warning("%s has only comments: no token is accepted until you add one", self._path)
         self._lines = lines
 
     def client(self, authorization: str) -> str | None:
@@ -66,7 +77,7 @@ class Tokens:
         for token in clients:
             if not token:
                 raise ConfigError("the token is empty")
-            if not token.isascii() or not token.isprintable() or " " in token:
+            if _TOKEN.fullmatch(token) is None:
                 raise ConfigError("the token must be printable ASCII without spaces")
         # The time of a search among digests does not depend on how much of a token was guessed.
         self._clients = {_digest(token): name for token, name in clients.items()}
@@ -74,16 +85,16 @@ class Tokens:
 
 
 def _parse(lines: Sequence[str]) -> dict[str, str]:
-    """Return the client's name for each token. Errors name the entry, never the token."""
+    """Return the client's name for each token. Errors name the line, never the token."""
     clients: dict[str, str] = {}
-    for number, line in enumerate(lines, 1):
+    for line in lines:
         name, colon, token = line.rpartition(":")
-        if colon and (not token or _NAME.fullmatch(name) is None):
-            raise ConfigError(
-                f"entry {number} must be TOKEN or NAME:TOKEN, without spaces or other colons"
+        if _TOKEN.fullmatch(token) is None or (colon and _NAME.fullmatch(name) is None):
+            raise entry_error(
+                line, "write TOKEN or NAME:TOKEN, in printable ASCII without spaces or other colons"
             )
         if clients.setdefault(token, name) != name:
-            raise ConfigError(f"entry {number} has the token of an earlier entry, but another name")
+            raise entry_error(line, "an earlier line has the same token, but another name")
     return clients
 
 

@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING
 from urllib.parse import parse_qsl
 
 from rafthttp.kv.model import BadRequestError
+from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.inputs import parse_choice
 
 if TYPE_CHECKING:  # the client imports this module, and must not load a server
     from rafthttp import Node
@@ -23,18 +25,21 @@ class Consistency(StrEnum):
     STALE = "stale"
     """The result is from this node's own state, which may be outdated."""
 
+    @classmethod
+    def _missing_(cls, value: object) -> Consistency:
+        return parse_choice(str(value), cls, "consistency")
+
 
 def read_state(node: Node[KeyValues], query: bytes) -> Awaitable[KeyValues]:
     """Return the state, as up to date as a query string requests; or raise `BadRequestError`."""
     if not query:
         return node.read()
-    match dict(parse_qsl(query.decode("latin-1"), keep_blank_values=True)).get("consistency"):
-        case Consistency.LINEARIZABLE | None:
-            return node.read()
-        case Consistency.STALE:
-            return _read_stale(node)
-        case _:
-            raise BadRequestError(f"consistency must be `{'` or `'.join(Consistency)}`")
+    fields = dict(parse_qsl(query.decode("latin-1"), keep_blank_values=True))
+    try:
+        consistency = Consistency(fields.get("consistency", Consistency.LINEARIZABLE))
+    except ConfigError:
+        raise BadRequestError(f"consistency must be `{'` or `'.join(Consistency)}`") from None
+    return _read_stale(node) if consistency is Consistency.STALE else node.read()
 
 
 async def _read_stale(node: Node[KeyValues]) -> KeyValues:

@@ -13,6 +13,7 @@ from rafthttp.http.identity import Identity
 from rafthttp.http.layer import Layer
 from rafthttp.http.tls_files import TLSFiles
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.inputs import parse_choice
 from rafthttp.raft.transport.protocols import ServerAddressProvider
 from rafthttp.raft.types import ServerAddress
 
@@ -22,7 +23,7 @@ class Connections:
     """The arguments of `Node` about connections; see there.
 
     Raises:
-        ConfigError: The timeout or the carrier is not valid.
+        ConfigError: The timeout, the carrier or the scheme is not valid.
     """
 
     path: str
@@ -37,10 +38,8 @@ class Connections:
     def __post_init__(self) -> None:
         if not self.timeout > 0:
             raise ConfigError(f"timeout is {self.timeout}; it must be above 0")
-        if self.carrier not in CARRIERS:
-            raise ConfigError(
-                f"carrier is {self.carrier!r}; it must be one of {', '.join(CARRIERS)}"
-            )
+        object.__setattr__(self, "carrier", parse_choice(self.carrier, CARRIERS, "carrier"))
+        object.__setattr__(self, "scheme", parse_choice(self.scheme, ("http", "https"), "scheme"))
 
     def open(
         self,

@@ -14,13 +14,14 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
-from rafthttp.http.address_lists import parse_members
+from rafthttp.http.address_lists import parse_members, parse_urls
 from rafthttp.http.secret_files import new_secret, write_secret
 from rafthttp.http.validation import parse_address
 from rafthttp.node.formation import FirstConfiguration, FirstServer
 from rafthttp.node.notes import DIRECTORY_ID, FIRST_CONFIGURATION
 from rafthttp.raft.cluster_id import CLUSTER_ID
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.inputs import parse_file_path
 from rafthttp.raft.runtime import stored_state
 from rafthttp.raft.storage.private_files import make_directory
 from rafthttp.raft.storage.sqlite import SqliteStore
@@ -53,7 +54,9 @@ def form_cluster(directory: str | Path, addresses: Sequence[str]) -> list[dict[s
     """
     if not parse_members(addresses, None):
         raise ConfigError("a cluster needs at least one address")
-    directory = Path(directory).absolute()
+    urls = parse_urls(addresses, "members")
+    addresses = [url.address for url in urls]
+    directory = parse_file_path(directory).absolute()
     secret_file = directory / SECRET_FILE
     make_directory(directory)
     if not secret_file.exists():
@@ -65,7 +68,7 @@ def form_cluster(directory: str | Path, addresses: Sequence[str]) -> list[dict[s
         {
             "RAFTHTTP_ID": server_id,
             "RAFTHTTP_ADDRESS": address,
-            "RAFTHTTP_MEMBERS": ",".join(addresses),
+            "RAFTHTTP_MEMBERS": ",".join(map(str, urls)),
             "RAFTHTTP_DATA_DIR": str(directory / server_id),
             "RAFTHTTP_SECRET_FILE": str(secret_file),
         }

@@ -14,10 +14,11 @@ from pathlib import Path
 from typing import Final
 
 from rafthttp.http.access import parse_networks
-from rafthttp.http.address_lists import parse_members
+from rafthttp.http.address_lists import names_tls, parse_addresses, parse_members, split_list
 from rafthttp.http.tls_files import TLSFiles
-from rafthttp.http.validation import parse_address, parse_id, split_address
+from rafthttp.http.validation import parse_id, split_address
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.inputs import parse_file_path, unquoted
 from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.types import ServerAddress, ServerID
 
@@ -37,6 +38,7 @@ class Settings:
         secret_file: The file with the members' secret.
         tls: The files for TLS between members.
         trust: Networks whose hosts are members without the secret.
+        is_https: Whether the address or the list was written with `https://`.
     """
 
     id: ServerID | None = None
@@ -46,6 +48,7 @@ class Settings:
     secret_file: Path | None = None
     tls: TLSFiles | None = None
     trust: tuple[str, ...] | None = None
+    is_https: bool = False
 
     @classmethod
     def parse(
@@ -64,18 +67,23 @@ class Settings:
             ConfigError: One is malformed, or the list lacks the member's own address.
         """
         try:
-            server_id = parse_id(id) if id else None
-            own = parse_address(address) if address else None
+            server_id = parse_id(unquoted(id)) if id and unquoted(id) else None
         except ValueError as error:
             raise ConfigError(str(error)) from None
+        addresses = parse_addresses(address or "", "address")
+        if len(addresses) > 1:
+            raise ConfigError(f"address is {address!r:.300}; it must be this node's address alone")
+        own = addresses[0] if addresses else None
+        listed = split_list(members or (), "members")
         return cls(
             server_id,
             own,
-            None if members is None else parse_members(members, own),
-            Path(data_dir) if data_dir else None,
-            Path(secret_file) if secret_file else None,
+            None if members is None else parse_members(listed, own),
+            _path(data_dir),
+            _path(secret_file),
             tls,
-            None if trust is None else tuple(trust),
+            None if trust is None else tuple(map(str, parse_networks(trust))),
+            names_tls(address or "", "address") or names_tls(listed, "members"),
         )
 
     def with_environment(self, environment: Mapping[str, str] = os.environ) -> Settings:
@@ -84,23 +92,29 @@ class Settings:
         Raises:
             ConfigError: As `parse`.
         """
+
+        def variable(name: str, given: object) -> str | None:
+            return (environment.get(f"RAFTHTTP_{name}") or None) if given is None else None
+
         others = Settings.parse(
-            environment.get("RAFTHTTP_ID"),
-            environment.get("RAFTHTTP_ADDRESS"),
-            _list(environment.get("RAFTHTTP_MEMBERS")),
-            environment.get("RAFTHTTP_DATA_DIR"),
-            environment.get("RAFTHTTP_SECRET_FILE"),
+            variable("ID", self.id),
+            variable("ADDRESS", self.address),
+            variable("MEMBERS", self.members),
+            variable("DATA_DIR", self.data_dir),
+            variable("SECRET_FILE", self.secret_file),
             self.tls or TLSFiles.from_environment(environment),
-            _list(environment.get("RAFTHTTP_TRUST")),
+            variable("TRUST", self.trust),
         )
+        is_https = self.is_https or others.is_https
         merged = Settings(
             self.id or others.id,
             self.address or others.address,
             others.members if self.members is None else self.members,
             self.data_dir or others.data_dir,
             self.secret_file or others.secret_file,
-            others.tls,
+            others.tls or (TLSFiles() if is_https else None),  # as for a `Client`
             others.trust if self.trust is None else self.trust,
+            is_https,
         )
         return replace(merged, members=parse_members(merged.members or (), merged.address))
 
@@ -158,6 +172,6 @@ def _is_local(address: ServerAddress, trust: Sequence[str]) -> bool:
     return ip.is_loopback or any(ip in network for network in parse_networks(trust))
 
 
-def _list(text: str | None) -> list[str] | None:
-    """Split a list with commas."""
-    return [part.strip() for part in text.split(",")] if text else None
+def _path(value: str | Path | None) -> Path | None:
+    """Return a path, or None for an empty setting."""
+    return parse_file_path(value) if value and unquoted(str(value)) else None

@@ -1,6 +1,6 @@
 """Define the settings of a `Raft` server, with hashicorp/raft's names and defaults.
 
-A duration is given as a number of seconds or a `timedelta`, and read as seconds.
+A duration is read as seconds and a size as bytes, in whatever form they were given.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from dataclasses import MISSING, dataclass, fields, replace
 from typing import Any, Final
 
 from rafthttp.public_names import accepts_first_release
-from rafthttp.raft.durations import Seconds, convert_fields
+from rafthttp.raft.durations import Seconds, Size, convert_fields
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.types import ServerID
 
@@ -45,7 +45,8 @@ _REQUIRED: Final[Any] = MISSING
 class Config:
     """The settings of one server. Immutable: use `dataclasses.replace` to derive changed settings.
 
-    Give a duration as a number of seconds or a `timedelta`. Its attribute has the seconds.
+    Give a duration as a number of seconds, a `timedelta` or a text such as `"500ms"`, and a size as
+    a number of bytes or a text such as `"256MiB"`. The attributes have seconds and bytes.
 
     Attributes:
         local_id: the id of this server. `Raft` needs it; a `Node` sets it itself.
@@ -113,16 +114,16 @@ class Config:
     lease_reads: bool = False
     snapshot_interval: Seconds = Seconds(120.0)
     snapshot_threshold: int = 8192
-    snapshot_threshold_bytes: int = 256 << 20
+    snapshot_threshold_bytes: Size = Size(256 << 20)  # noqa: RUF009 - an int
     trailing_logs: int = 10240
     shutdown_on_remove: bool = False
     no_snapshot_restore_on_start: bool = False
-    entry_size_bytes_max: int = 16 << 20
-    append_size_bytes_max: int = 1 << 20
+    entry_size_bytes_max: Size = Size(16 << 20)  # noqa: RUF009 - an int
+    append_size_bytes_max: Size = Size(1 << 20)  # noqa: RUF009 - an int
     append_entries_max: int = 8192
     inflight_appends_max: int = 64
     pending_applies_max: int = 65536
-    pending_bytes_max: int = 256 << 20
+    pending_bytes_max: Size = Size(256 << 20)  # noqa: RUF009 - an int
 
     def __post_init__(self) -> None:
         convert_fields(self)
@@ -218,7 +219,7 @@ def _check(name: str, kind: str, value: object) -> None:
             raise ConfigError(f"{name} is {value!r}; it must be a text that is not empty")
     else:
         least, most = _BOUNDS[name]
-        whole = kind == "int"
+        whole = kind in ("int", "Size")
         number = isinstance(value, int if whole else int | float) and not isinstance(value, bool)
         # This also refuses NaN, which compares as false.
         if not number or not least <= value <= most:  # type: ignore[operator] # a number by now

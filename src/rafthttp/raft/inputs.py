@@ -1,10 +1,12 @@
-"""Read settings as people write them: durations, sizes, choices and paths.
+"""Read settings as people write them: durations, sizes, choices, paths and text files.
 
 Spaces around a value do not count, nor do the quotes that some readers of `.env` files leave.
 """
 
 from __future__ import annotations
 
+import codecs
+import logging
 import math
 import os
 import re
@@ -14,6 +16,8 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from rafthttp.raft.errors import ConfigError
+
+_log: Final = logging.getLogger("rafthttp.raft")
 
 _Choice = TypeVar("_Choice", bound=str)
 
@@ -115,7 +119,7 @@ def parse_choice(text: str, choices: Iterable[_Choice], name: str) -> _Choice:
     known = {_letters(choice): choice for choice in choices}
     if isinstance(text, str) and _letters(text) in known:
         return known[_letters(text)]
-    raise ConfigError(f"{name} is {text!r:.100}; it must be one of: {', '.join(known.values())}")
+    raise ConfigError(f"{name} is {text!r:.100}; it must be one of {', '.join(known.values())}")
 
 
 def _letters(text: str) -> str:
@@ -123,18 +127,66 @@ def _letters(text: str) -> str:
 
 
 def parse_file_path(value: str | os.PathLike[str]) -> Path:
-    """Return the path of a file or directory, with `~` and `~user` replaced by the home directory.
+    """Return the path of a file or directory. `~`, `~user` or `$HOME` at its start is expanded.
+
+    Earlier releases did not expand `~`, and stored data below a directory of that name. Such a path
+    stays in use, with a warning, so that no node starts without its data.
 
     Raises:
-        ConfigError: That home directory is unknown.
+        ConfigError: The home directory is unknown, or the path exists both there and as written.
     """
-    path = Path(value)
-    if isinstance(value, str) and not os.path.lexists(value):
-        path = Path(unquoted(value) or value)
+    given = os.fspath(value)
+    text = (unquoted(given) or given) if isinstance(value, str) else given
+    text = re.sub(r"^\$(?:HOME|\{HOME\})(?=/|$)", "~", text)
+    written, is_there = Path(given), os.path.lexists(given)
+    if not text.startswith("~"):
+        path = written if is_there else Path(text)
+        # `Path` drops the ./ of ./~, and the result may come here again.
+        return path.absolute() if str(path).startswith(("~", "$")) else path
     try:
-        return path.expanduser()
+        path = Path(text).expanduser()
     except RuntimeError:
+        if is_there:
+            return written.absolute()
         raise ConfigError(
-            f"the path {str(value)!r} begins with a home directory that is unknown; write the full"
+            f"the path {given!r} begins with a home directory that is unknown; write the full"
             " path, or begin it with ./ if ~ is part of the name"
         ) from None
+    if not is_there or written.resolve() == path.resolve():
+        return path
+    written = written.absolute()
+    if _has_content(path):
+        raise ConfigError(
+            f"the path {given!r} may mean {path} or {written}, which earlier releases used, and"
+            " both exist; write the full path of the right one"
+        )
+    _log.warning(
+        "using %s for the path %r, as earlier releases did. It depends on the working directory:"
+        " write the full path, or stop the program and move it to %s",
+        written,
+        given,
+        path,
+    )
+    return written
+
+
+def _has_content(path: Path) -> bool:
+    """Return whether a path exists, and is not an empty directory."""
+    try:
+        return any(path.iterdir())
+    except OSError:
+        return os.path.lexists(path)
+
+
+def encoding_of(data: bytes) -> str:
+    """Return the encoding of a text file: UTF-8, or UTF-16 or UTF-32 as Windows saves them.
+
+    The codec drops a byte order mark. Without a mark, the text must begin with an ASCII character.
+    """
+    if data.startswith((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)):
+        return "utf-32"
+    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        return "utf-16"
+    if b"\0" in data[:2]:
+        return "utf-16-le" if data[0] else "utf-16-be"
+    return "utf-8-sig"

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, Final, cast
 
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.inputs import encoding_of, parse_file_path
 from rafthttp.raft.types import Configuration, Server, ServerAddress, ServerID, Suffrage
 
 _FIELDS: Final = ("id", "address", "non_voter")
@@ -25,7 +26,7 @@ def read_config_json(path: str | Path) -> Configuration:
     Raises:
         ConfigError: the file cannot be read or has another format; the text names the field.
     """
-    path = Path(path)
+    path = parse_file_path(path)
     try:
         with path.open("rb") as file:
             data = file.read(_SIZE_BYTES_MAX + 1)
@@ -41,9 +42,9 @@ def _parse(data: bytes) -> Configuration:
     if len(data) > _SIZE_BYTES_MAX:
         raise ValueError("the file is too large for a list of servers")
     try:
-        peers: object = json.loads(data.decode("utf-8-sig"), object_pairs_hook=_object)
+        peers: object = json.loads(data.decode(encoding_of(data)), object_pairs_hook=_object)
     except UnicodeDecodeError:
-        raise ValueError("the file is not UTF-8 text") from None
+        raise ValueError("the file is not UTF-8 text or UTF-16 text; save it as UTF-8") from None
     except json.JSONDecodeError as error:
         raise ValueError(
             f"the file is not JSON: {error.msg} in line {error.lineno}, column {error.colno}"

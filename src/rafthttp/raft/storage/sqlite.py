@@ -28,6 +28,7 @@ from rafthttp.raft.errors import (
     StorageError,
     StoragePoisonedError,
 )
+from rafthttp.raft.inputs import parse_file_path
 from rafthttp.raft.storage import log_table, rows, state_row
 from rafthttp.raft.storage.connection import (
     connect,
@@ -108,7 +109,7 @@ class SqliteStore:
         """
         # Absolute, because the process may change its directory, and sqlite treats some relative
         # names ("file:...") as URIs.
-        path = Path(data_dir).absolute() / DATABASE_FILE
+        path = parse_file_path(data_dir).absolute() / DATABASE_FILE
         if node_id is None and id_if_new is None and not path.exists():
             raise _no_store(path)  # before anything is created
         with ExitStack() as files:

@@ -1,0 +1,75 @@
+"""A list of addresses is read as people write it, or the error quotes the wrong entry."""
+
+from __future__ import annotations
+
+import json
+import random
+import re
+
+import pytest
+
+from rafthttp.http.address_lists import parse_addresses, parse_members, parse_urls
+from rafthttp.raft.errors import ConfigError
+
+ADDRESSES = ["10.0.0.1:8000", "[::1]:81", "[fd00::2]:82", "Web-1.example:443", "db:5"]
+
+
+def test_every_way_to_write_a_list_gives_the_same_addresses() -> None:
+    chance = random.Random(1)
+    for _ in range(300):
+        addresses = chance.sample(ADDRESSES, chance.randint(1, 4))
+        entries = [
+            chance.choice(["", "http://", "HTTPS://"]) + address + chance.choice(["", "/"])
+            for address in addresses
+        ]
+        text = chance.choice([",", " , ", " ", ";", "\n", ",\r\n", "\t"]).join(entries)
+        for form in (
+            entries,
+            text,
+            [f" {text},", ""],
+            f'"{text}"\r',
+            f"\ufeff# members\n{text} # all of them\n",
+            json.dumps(entries, indent=chance.choice([None, 2])),
+            f"'{json.dumps(entries)}'",
+            repr(entries),
+            f"[{', '.join(entries)}]",
+            "".join(f"- {entry}\n" for entry in entries),
+        ):
+            assert parse_addresses(form, "members") == addresses, form
+
+
+@pytest.mark.parametrize(
+    "entry",
+    [
+        "a",
+        "a:0",
+        "a:65536",
+        "a:x",
+        "::1:80",
+        "ftp://a:1",
+        "0.0.0.0:1",
+        "http://a:1/raft",
+        "a:1?b",
+        "b:2",
+    ],
+)
+def test_the_error_quotes_the_entry(entry: str) -> None:
+    with pytest.raises(ConfigError, match=re.escape(repr(entry))):
+        parse_members(f"b:2, {entry}", None)
+
+
+def test_the_error_shows_no_password() -> None:
+    with pytest.raises(ConfigError, match=re.escape("'http://...@a:1' has more than an address")):
+        parse_members("http://me:hunter2@a:1", None)
+
+
+def test_unset_variables_do_not_make_a_node_run_alone() -> None:
+    assert parse_members("", None) == parse_members("[]", None) == ()
+    for members in (",,", ["", ""]):
+        with pytest.raises(ConfigError, match="is a variable not set"):
+            parse_members(members, None)
+
+
+def test_a_url_keeps_its_scheme_and_path() -> None:
+    urls = parse_urls("a, HTTPS://b/kv/ [::1]:8", "--url", "http")
+    assert list(map(str, urls)) == ["http://a:80", "https://b:443/kv", "http://[::1]:8"]

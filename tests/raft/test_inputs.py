@@ -86,8 +86,8 @@ async def test_files_and_data_are_in_the_home_directory(home: Path) -> None:
     SqliteStore.open("~/store", ServerID("n1")).close()
     async with Node(Count, data_dir="~/data", secret_file="~/secret"):
         pass
-    assert sorted(path.name for path in home.iterdir()) == ["data", "secret", "store"]
-    assert not list(home.with_name("work").iterdir())
+    assert sorted(path.name for path in home.iterdir()) == ["data", "secret", "store"]  # noqa: ASYNC240 - a small directory
+    assert not list((home.parent / "work").iterdir())
 
 
 EARLIER_PROGRAM = """

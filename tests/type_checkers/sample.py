@@ -52,7 +52,8 @@ def with_durations(span: timedelta) -> None:
     assert_type(AutopilotConfig(last_contact_threshold=span).last_contact_threshold, float | None)
     reloadable = replace(ReloadableConfig.of(config), heartbeat_timeout=span)
     assert_type(reloadable.heartbeat_timeout, float)
-    Config(snapshot_interval="10s")  # mistake: no duration
+    Config(snapshot_interval=[10])  # mistake: no duration
+    Config(snapshot_interval="10s", pending_bytes_max="1MiB")
 
 
 async def on_a_member() -> str:

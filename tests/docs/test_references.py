@@ -168,7 +168,7 @@ def test_every_page_that_the_code_names_exists() -> None:
 def test_the_page_of_the_command_line_has_exactly_the_options_there_are() -> None:
     page = text_of(ROOT / "docs" / "reference" / "command-line.md")
     option = re.compile(r"(?<![\w-])--[a-z][\w-]+")
-    documented = set(option.findall(page))
+    documented = set(option.findall(page.partition("\n## Deprecated")[0]))
     helps = [parser_of(name).format_help() for name in ("", *COMMANDS)]
     existing = {flag for text in helps for flag in re.findall(r"(?m)^  (?:-h, )?(--[\w-]+)", text)}
     assert documented == existing

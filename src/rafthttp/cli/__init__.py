@@ -40,6 +40,7 @@ COMMANDS: Final = {
     "serve": Command("service.serve", "Run one node of the key-value service."),
     "cluster": Command("service.cluster", "Start several nodes on this machine, until Ctrl-C."),
     "recover": Command("service.recover", "Change a stopped node's members, after most are lost."),
+    "migrate": Command("service.migrate", "Write a backup of data of the first release."),
     "kv get": Command("service.kv", "Write a value to stdout."),
     "kv put": Command("service.kv", "Store a value."),
     "kv delete": Command("service.kv", "Delete a key. A missing key is not an error."),
@@ -50,6 +51,14 @@ _GROUPS: Final = {
     "": "Raft over the HTTP port your application already serves.",
     "kv": "Read and write keys.",
 }
+# What only the first release has: commands, flags, and a URL without `--url`.
+_OLD_COMMANDS: Final = ("simulate", "kv import", "kv export")
+_OLD_FLAGS: Final = {
+    "serve": ("--bootstrap", "--join", "--sessions", "--no-sessions"),
+    "kv get": ("--stale",),
+}
+_OLD_WITH_URL: Final = ("status", "leave", "transfer")
+
 _INSTALL: Final = "pip install 'raft-http[server]'"
 
 
@@ -100,6 +109,10 @@ def parser_of(name: str) -> Parser:
 
 
 def _run(name: str, arguments: list[str]) -> int:
+    if _is_old(name, arguments):
+        from rafthttp.compat import commands
+
+        return commands.run(name, arguments)
     parser = parser_of(name)
     if name in COMMANDS:
         options = parser.read(arguments)
@@ -114,9 +127,19 @@ def _run(name: str, arguments: list[str]) -> int:
         _print_version()
         return ExitCode.DONE
     below = f"{name} {words[0]}".lstrip()
-    if words[0] not in _below(name):
+    if words[0] not in _below(name) and below not in _OLD_COMMANDS:
         parser.refuse_unknown("command", words[0], _below(name))
     return _run(below, words[1:])
+
+
+def _is_old(name: str, arguments: list[str]) -> bool:
+    """Return whether a command line is written for the first release."""
+    if name not in COMMANDS:
+        return name in _OLD_COMMANDS
+    flags, positional = parser_of(name).split(arguments)
+    if name in _OLD_WITH_URL:  # but not the value of a mistyped flag, beside `--url`
+        return bool(positional) and "--url" not in dict(flags)
+    return any(flag in _OLD_FLAGS.get(name, ()) for flag, _ in flags)
 
 
 def _below(group: str) -> dict[str, list[str]]:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import contextmanager
 from enum import IntEnum
 from typing import Final
@@ -15,6 +15,8 @@ from typing import Final
 from rafthttp import RaftHttpError
 from rafthttp.raft.errors import one_line
 
+_ALIGNED_LENGTH_MAX: Final = 80
+"""A longer cell shifts the rest of its own row, and does not widen the others."""
 _WIDTH: Final = 24
 _DRAW_SECONDS: Final = 0.1
 _CLEAR_LINE: Final = "\r\x1b[K"
@@ -57,6 +59,20 @@ def note(text: str) -> None:
     """Print a notice on stderr, which may have several lines."""
     for line in text.split("\n"):
         print(one_line(line), file=sys.stderr, flush=True)  # noqa: T201 - the command line's output
+
+
+def table(names: Sequence[str], rows: Sequence[Sequence[object]]) -> Iterator[str]:
+    """Yield an empty line and the lines of a table; nothing if there is no row."""
+    if not rows:
+        return
+    cells = [["-" if one is None else one_line(str(one)) for one in row] for row in (names, *rows)]
+    widths = [
+        max(len(cell) for cell in column if len(cell) <= _ALIGNED_LENGTH_MAX)
+        for column in zip(*cells, strict=True)
+    ]
+    yield ""
+    for row in cells:
+        yield "  ".join(map(str.ljust, row, widths)).rstrip()
 
 
 def time_text(unix_seconds: float) -> str:

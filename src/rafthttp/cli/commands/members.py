@@ -9,6 +9,7 @@ import asyncio
 from argparse import Namespace
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final, TypeVar
 from urllib.parse import SplitResult, urlsplit
 
@@ -132,12 +133,17 @@ def _add_request_options(parser: Parser, timeout: float) -> None:
     add_tls(parser)
 
 
-def administer(options: Namespace, request: Callable[[Administrator, str], Awaitable[_T]]) -> _T:
+def administer(
+    options: Namespace,
+    request: Callable[[Administrator, str], Awaitable[_T]],
+    connect: Callable[..., Administrator] | None = None,
+) -> _T:
     """Send a request to the member at the URL.
 
     Args:
         options: From `add_member_options`.
         request: Sends it with an `Administrator`, to the member at an address.
+        connect: Gets the arguments of `Administrator` but the secrets, and returns one.
 
     Raises:
         CommandFailedError: with the exit code for what went wrong.
@@ -147,8 +153,8 @@ def administer(options: Namespace, request: Callable[[Administrator, str], Await
     path = url.path.rstrip("/") + options.path
 
     async def run() -> _T:
-        secrets = read_secrets(options.secret_file)
-        async with Administrator(secrets, dial, path=path, scheme=url.scheme) as administrator:
+        make = connect or partial(Administrator, read_secrets(options.secret_file))
+        async with make(dial, path=path, scheme=url.scheme) as administrator:
             return await request(administrator, url.netloc)
 
     try:

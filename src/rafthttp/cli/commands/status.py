@@ -10,7 +10,7 @@ import json
 import sys
 import time
 from argparse import Namespace
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import closing, suppress
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
@@ -27,10 +27,10 @@ from rafthttp.cli.output import (
     duration_text,
     out,
     size_text,
+    table,
     time_text,
 )
 from rafthttp.cli.parser import Parser
-from rafthttp.raft.errors import one_line
 
 _WATCH_SECONDS: Final = 1.0
 _CLEAR_SCREEN: Final = "\x1b[H\x1b[2J"
@@ -41,8 +41,6 @@ _COLUMNS: Final = (
 )
 _JOB_COLUMNS: Final = ("job", "schedule", "runs on", "last run", "next run", "outcome")
 _LOCK_COLUMNS: Final = ("lock", "holder", "holder asked", "waiters", "first waiter", "longest wait")
-_ALIGNED_LENGTH_MAX: Final = 80
-"""A longer cell shifts the rest of its own row, and does not widen the others."""
 
 
 def status_options(parser: Parser) -> None:
@@ -89,9 +87,9 @@ def _lines(overview: dict[str, Any], options: Namespace) -> list[str]:
 def describe(overview: dict[str, Any], *, history: bool = False) -> Iterator[str]:
     """Yield the headline, and tables of the members, the last leader or all, jobs and locks."""
     yield f"{overview['headline']}. {overview['detail']}"
-    yield from _table(_COLUMNS, [_server(server) for server in overview["servers"]])
+    yield from table(_COLUMNS, [_server(server) for server in overview["servers"]])
     leaders = [_leader(one) for one in overview["leaders"][: None if history else 1]]
-    yield from _table(("term", "leader", "since", "why"), leaders)
+    yield from table(("term", "leader", "since", "why"), leaders)
     # A member of an earlier release sends none of these fields.
     tables = [*_jobs(overview.get("jobs")), *_locks(overview.get("locks"))]
     if tables and overview["stale_warning"]:
@@ -127,7 +125,7 @@ def _leader(change: dict[str, Any]) -> list[object]:
 def _jobs(jobs: dict[str, Any] | None) -> Iterator[str]:
     if jobs is None:
         return
-    yield from _table(_JOB_COLUMNS, [_job(job) for job in jobs["listed"]])
+    yield from table(_JOB_COLUMNS, [_job(job) for job in jobs["listed"]])
     if len(jobs["listed"]) < jobs["total"]:
         trouble = f"{jobs['failing']:,} failing, {jobs['overdue']:,} overdue"
         yield f"These are {len(jobs['listed'])} of {jobs['total']:,} jobs. In all: {trouble}."
@@ -151,7 +149,7 @@ def _job(job: dict[str, Any]) -> list[object]:
 def _locks(locks: dict[str, Any] | None) -> Iterator[str]:
     if locks is None:
         return
-    yield from _table(_LOCK_COLUMNS, [_lock(lock) for lock in locks["listed"]])
+    yield from table(_LOCK_COLUMNS, [_lock(lock) for lock in locks["listed"]])
     if len(locks["listed"]) < locks["awaited"]:
         shown = f"{len(locks['listed'])} of {locks['awaited']:,} locks with waiters"
         yield f"These are {shown}. In all: {locks['held']:,} held, {locks['waiters']:,} waiters."
@@ -167,19 +165,6 @@ def _lock(lock: dict[str, Any]) -> list[object]:
         lock["first_waiter"],
         "unknown" if wait is None else duration_text(wait),
     ]
-
-
-def _table(names: Sequence[str], rows: Sequence[Sequence[object]]) -> Iterator[str]:
-    if not rows:
-        return
-    cells = [["-" if one is None else one_line(str(one)) for one in row] for row in (names, *rows)]
-    widths = [
-        max(len(cell) for cell in column if len(cell) <= _ALIGNED_LENGTH_MAX)
-        for column in zip(*cells, strict=True)
-    ]
-    yield ""
-    for row in cells:
-        yield "  ".join(map(str.ljust, row, widths)).rstrip()
 
 
 def _ask(options: Namespace) -> dict[str, Any]:

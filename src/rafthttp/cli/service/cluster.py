@@ -20,7 +20,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from rafthttp import form_cluster
+from rafthttp import ConfigError, form_cluster
 from rafthttp.cli.options import (
     file_path,
     number_between,
@@ -31,6 +31,7 @@ from rafthttp.cli.output import (
     out,
 )
 from rafthttp.cli.parser import Parser
+from rafthttp.http import read_secrets, write_secret
 
 if TYPE_CHECKING:
     import httpx
@@ -141,6 +142,9 @@ async def _run(nodes: int, port: int, data_dir: Path | None) -> None:
                     tempfile.TemporaryDirectory(prefix="rafthttp-", ignore_cleanup_errors=True)
                 )
             )
+            # Nobody knows this directory, so use the secret that the other commands find.
+            with suppress(ConfigError, OSError):
+                write_secret(data_dir / "secret", read_secrets(None)[0])
         children = await stack.enter_async_context(_started(nodes, port, data_dir))
         stopped = asyncio.create_task(stop.wait())
         ready = asyncio.create_task(_ready(children))

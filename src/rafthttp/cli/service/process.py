@@ -12,7 +12,7 @@ import os
 import signal
 import socket
 import ssl
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -88,6 +88,10 @@ class ServeOptions:
     disk_timeout: float
     lease_reads: bool
     stop_with_stdin: bool
+    member_rules: tuple[Authorize, ...] = ()
+    """What members must satisfy besides `allow` and `tls`."""
+    before_start: Callable[[Node[KeyValues]], None] | None = None
+    after_start: Callable[[], None] | None = None
 
     @property
     def mutual_tls(self) -> bool:
@@ -142,8 +146,12 @@ async def _serve(options: ServeOptions) -> None:
             ),
         )
         node._runner.hands_over = options.hand_over > 0
+        if options.before_start is not None:
+            options.before_start(node)
         await node.start()
         try:
+            if options.after_start is not None:
+                options.after_start()
             collect_rarely()
             await _serve_node(node, listener, options)
         finally:
@@ -283,6 +291,7 @@ async def _stop_with_node(node: Node, server: _Server) -> None:
     while node.raft.failure is None and node.raft.state is not State.SHUTDOWN:
         if node.has_left and not outside:
             break
+        outside = node.has_left
         await asyncio.sleep(_POLL_SECONDS)
     if not server.stopping.is_set():
         server.stop()
@@ -290,7 +299,7 @@ async def _stop_with_node(node: Node, server: _Server) -> None:
 
 def _authorize(options: ServeOptions) -> Authorize | None:
     """Return what members need beside the secret. Tokens are for clients."""
-    rules: list[Authorize] = []
+    rules = list(options.member_rules)
     if options.allow:
         rules.append(allow_cidrs([str(network) for network in options.allow]))
     if options.mutual_tls:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import ipaddress
 import logging
+import os
 from argparse import Namespace
+from collections.abc import Callable
 from dataclasses import fields
 from typing import TYPE_CHECKING, Final
 
@@ -36,6 +38,9 @@ from rafthttp.raft.inputs import parse_choice
 if TYPE_CHECKING:
     from rafthttp.admin.access import Network
     from rafthttp.cli.service.process import ServeOptions
+
+WITHOUT_LIST: Final = "no-list-of-members"
+"""An empty file in the data directory of a node that began with `--bootstrap` or `--join`."""
 
 _SERVICE_PATHS: Final = frozenset(
     {"/kv", "/sessions", "/status", "/healthz", "/readyz", "/openapi.json"}
@@ -114,12 +119,23 @@ def _add_network_options(parser: Parser) -> None:
 
 
 def serve(options: Namespace) -> int:
-    """Run the node. If the log is JSON, the error that ends it is a line of the log, too."""
+    """Run the node, and return the exit code."""
+    if options.data_dir is not None and os.path.exists(options.data_dir / WITHOUT_LIST):
+        from rafthttp.compat.commands_serve import serve_again
+
+        return serve_again(options)
+    return run_node(options)
+
+
+def run_node(
+    options: Namespace, adapt: Callable[[ServeOptions], ServeOptions] = lambda checked: checked
+) -> int:
+    """Check the options and serve. If the log is JSON, an error is a line of the log, too."""
     from rafthttp.cli.service import process
 
     as_json = parse_choice(options.log_format, ("text", "json"), "--log-format") == "json"
     try:
-        checked = _checked(options)
+        checked = adapt(_checked(options))
         _log_to_stderr(options.id, as_json=as_json, verbose=options.verbose)
         process.run(checked)
     except RaftHttpError as error:
@@ -170,7 +186,8 @@ def _checked(options: Namespace) -> ServeOptions:
         "tls": _tls(options),
         "carrier": carrier,
     }
-    return ServeOptions(**{field.name: values[field.name] for field in fields(ServeOptions)})
+    names = {field.name for field in fields(ServeOptions)}
+    return ServeOptions(**{name: value for name, value in values.items() if name in names})
 
 
 def _tls(options: Namespace) -> TLSFiles | None:

@@ -2,6 +2,7 @@
 
 import io
 import json
+import subprocess
 import sys
 from collections.abc import Iterator
 from importlib.metadata import version
@@ -158,6 +159,30 @@ def test_help_names_the_commands(
     code = cli.run(list(arguments))
     assert code == (0 if arguments else 2)
     assert "rafthttp" in capsys.readouterr().out
+
+
+@pytest.mark.slow
+def test_help_and_version_need_no_package_of_the_service() -> None:
+    code = """
+import sys
+sys.modules.update(dict.fromkeys(
+    "typer click rich httpx starlette uvicorn sortedcontainers prometheus_client".split()
+))
+from rafthttp import cli
+lines = [[*name.split(), "--help"] for name in ("", "kv", *cli.COMMANDS)]
+sys.exit(max(map(cli.run, [*lines, ["--version"]])))
+"""
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr) == (0, "")
+    assert done.stdout.count("usage: rafthttp") == len(cli.COMMANDS) + 2
+
+
+def test_migrate_reports_a_directory_without_data(
+    capsys: pytest.CaptureFixture[str], tmp_path: Path
+) -> None:
+    assert "has no data of a server" in refused(
+        capsys, "migrate", str(tmp_path), str(tmp_path / "f")
+    )
 
 
 def test_an_invalid_id_is_refused(capsys: pytest.CaptureFixture[str]) -> None:

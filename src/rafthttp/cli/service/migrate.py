@@ -1,0 +1,23 @@
+"""`rafthttp migrate`: write a backup of a data directory of the first release."""
+
+from __future__ import annotations
+
+from argparse import Namespace
+
+from rafthttp.cli.options import file_path
+from rafthttp.cli.output import out
+from rafthttp.cli.parser import Parser
+
+
+def migrate_options(parser: Parser) -> None:
+    """Add the options."""
+    parser.argument("data_dir", "DATA_DIR", "the data of a stopped node; only read", file_path)
+    parser.argument("file", "FILE", "the new backup, for `rafthttp restore`", file_path)
+
+
+def migrate(options: Namespace) -> None:
+    """Hand over to the code that knows the old format."""
+    from rafthttp.compat.migrate import migrate as write_backup
+
+    for line in write_backup(options.data_dir, options.file).splitlines():
+        out(line)

@@ -1,0 +1,76 @@
+"""How arguments and variables become the values of options."""
+
+import random
+
+import pytest
+
+from rafthttp.cli import parser_of
+from rafthttp.cli.output import CommandFailedError
+
+SERVE = ["--id", "n1", "--listen", "127.0.0.1:1"]
+
+
+def read(name, *arguments):
+    return parser_of(name).read(arguments)
+
+
+def test_values_arrive_unchanged_wherever_the_options_stand():
+    rng = random.Random(1)
+    texts = ["", "-", "--", "-x", "--file", "--help", "a=b", "--a=b", "-5", " ", "%s", "@f", "'q'"]
+    for _ in range(300):
+        key, value, tag = rng.choices(texts, k=3)
+        option = rng.choice([["--if-match", tag], [f"--if-match={tag}"]])
+        parts = [[key], [value]]
+        if {key, value} & {"--", "-x", "--file", "--help", "--a=b"}:
+            parts = [option, ["--"], *parts]
+        else:
+            parts.insert(rng.randrange(3), option)
+        options = read("kv put", *(word for part in parts for word in part))
+        assert (options.key, options.value, options.if_match) == (key, value, tag)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "says"),
+    [
+        ([*SERVE, "--in-mem"], "there is no option --in-mem; did you mean --in-memory?"),
+        ([*SERVE, "--no-insecure"], "there is no option --no-insecure"),
+        ([*SERVE, "-x"], "unrecognized arguments: -x"),
+        ([*SERVE, "extra"], "unrecognized arguments: extra"),
+        ([*SERVE, "--insecure=0"], "--insecure takes no value"),
+        ([*SERVE, "--path"], "--path: expected one argument"),
+        ([*SERVE, "--min-quorum", "1.5"], "--min-quorum is '1.5'; it must be a whole number"),
+        (SERVE[2:], "--id or RAFTHTTP_ID is required"),
+    ],
+)
+def test_what_cannot_be_understood_has_the_exit_code_2(arguments, says):
+    with pytest.raises(CommandFailedError) as raised:
+        read("serve", *arguments)
+    assert says in str(raised.value)
+    assert raised.value.code == 2
+
+
+def test_a_flag_replaces_its_variable_and_the_last_flag_counts(monkeypatch):
+    monkeypatch.setenv("RAFTHTTP_ID", "from-variable")
+    monkeypatch.setenv("RAFTHTTP_ALLOW", "10.0.0.0/8 10.1.0.0/16")
+    monkeypatch.setenv("RAFTHTTP_DATA_DIR", "")
+    options = read("serve", *SERVE[2:])
+    assert (options.id, options.data_dir) == ("from-variable", None)
+    assert options.allow == ["10.0.0.0/8", "10.1.0.0/16"]
+    options = read("serve", *SERVE, "--id", "n2", "--allow", "a", "--allow", "b,c", "-v")
+    assert (options.id, options.allow, options.verbose) == ("n2", ["a", "b", "c"], True)
+
+
+@pytest.mark.parametrize(
+    ("text", "is_on"),
+    [("1", True), ("True", True), ("yes\r", True), ('"on"', True), ("0", False), ("NO", False)],
+)
+def test_a_switch_comes_from_its_variable(monkeypatch, text, is_on):
+    monkeypatch.setenv("RAFTHTTP_INSECURE", text)
+    assert read("serve", *SERVE).insecure is is_on
+
+
+def test_a_wrong_variable_is_named_unless_a_flag_replaces_it(monkeypatch):
+    monkeypatch.setenv("RAFTHTTP_INSECURE", "never")
+    assert read("serve", *SERVE, "--insecure").insecure
+    with pytest.raises(CommandFailedError, match="RAFTHTTP_INSECURE is 'never'; it must be 1 or 0"):
+        read("serve", *SERVE)

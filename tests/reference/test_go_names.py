@@ -89,6 +89,8 @@ def can_be_reached(path: str) -> bool:
         except ModuleNotFoundError:
             continue
     for part in parts[at:]:
+        if inspect.ismodule(value) and part not in dir(value):
+            return False  # a name of the first release does not count
         if not hasattr(value, part):
             return part in attributes(value) and part == parts[-1]
         value = getattr(value, part)

@@ -9,16 +9,21 @@ from pathlib import Path
 
 import httpx
 
-from harness.releases import FIRST, build
+from harness.releases import FIRST, Library, build
 from harness.servers.ports import free_ports
 from harness.servers.processes import ServeProcess
 from harness.waiting import wait_until
 
 
 @contextmanager
-def first_service(directory: Path, *options: str, size: int = 1) -> Generator[list[ServeProcess]]:
-    """Yield the members `n1`, `n2`, … once all of them vote. They are killed at the end."""
-    release = build(FIRST)
+def first_service(
+    directory: Path, *options: str, size: int = 1, library: Library | None = None
+) -> Generator[list[ServeProcess]]:
+    """Yield the members `n1`, `n2`, … once all of them vote. They are killed at the end.
+
+    With a `library`, that code runs instead, with the flags of the first release.
+    """
+    release = library or build(FIRST)
     directory.mkdir(parents=True, exist_ok=True)
     members: list[ServeProcess] = []
     with ExitStack() as stack:

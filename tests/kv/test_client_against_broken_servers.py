@@ -214,7 +214,20 @@ def test_a_url_without_a_scheme_is_http(text: str) -> None:
     assert list(KVClient([text]).urls) == ["http://" + text.rstrip("/")]
 
 
-@pytest.mark.parametrize("text", ["", "ftp://h:1", "http://", "http://h:99999", "http://[h", "a b"])
+@pytest.mark.parametrize(
+    "urls", ["a:1, http://b:2/,", "a:1\r\nb:2\r\n", [" a:1 ", "HTTP://b:2", ""]]
+)
+def test_urls_are_read_as_people_write_them(urls: str | list[str]) -> None:
+    assert KVClient(urls).urls == ("http://a:1", "http://b:2")
+
+
+@pytest.mark.parametrize("urls", ["", [], [" "]])
+def test_a_url_is_needed(urls: str | list[str]) -> None:
+    with pytest.raises(ValueError, match="at least one URL"):
+        KVClient(urls)
+
+
+@pytest.mark.parametrize("text", ["ftp://h:1", "http://", "http://h:99999", "http://[h"])
 def test_an_invalid_url_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match=r"is not http\[s\]://HOST:PORT"):
         KVClient([text])

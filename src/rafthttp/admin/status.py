@@ -31,8 +31,8 @@ def log_serving(raft: Raft, url: str) -> None:
     _log.info(text, raft.id, *values.values(), extra=event("serving", **values))
 
 
-async def status(node: Node, request: Request) -> Response:
-    """Return the state of this node and its view of the cluster."""
+async def status(node: Node, request: Request, **further: object) -> Response:
+    """Return the state of this node and its view of the cluster, with any further fields."""
     del request
     raft, leader = node.raft, node.leader
     latest = raft.get_configuration()
@@ -60,6 +60,7 @@ async def status(node: Node, request: Request) -> Response:
             "join_error": node.join_error,
             "conflict": None if node.handler is None else node.handler.conflict.text,
             "health": _health(node.health()),
+            **further,
             "stats": raft.stats(),
         }
     )

@@ -38,6 +38,8 @@ class FirstAdmission(Admission):
         ConfigError: the token cannot stand in a header.
     """
 
+    is_first_release = True
+
     def __init__(
         self, *, bootstrap: bool, targets: Sequence[ServerAddress], token: str | None
     ) -> None:

@@ -21,6 +21,7 @@ from starlette.types import ASGIApp
 from rafthttp import Node
 from rafthttp.admin.access import Guard, JSONLine, Network
 from rafthttp.admin.app import PROBES, admin_routes
+from rafthttp.admin.status import status
 from rafthttp.http import Tokens
 from rafthttp.kv.bodies import Bodies
 from rafthttp.kv.consistency import read_state
@@ -78,6 +79,8 @@ def create_app(
         Route("/kv", partial(_list_or_watch, node, Watches(node)), methods=["GET"]),
         Route("/sessions", partial(_open_session, node), methods=["POST"]),
         Route("/openapi.json", JSONLine(DESCRIPTION), methods=["GET"]),
+        Route("/status", partial(_status, node), methods=["GET"]),
+        *_first_release_routes(node),
         *admin_routes(node),
     ]
 
@@ -91,6 +94,28 @@ def create_app(
     )
     app.state.answer_small = partial(Keys(app, node, bodies).answer_small, guard(app))
     return node.mount(app, path)
+
+
+def _first_release_routes(node: Node[KeyValues]) -> list[Route]:
+    """Return the deprecated routes. With that release's flags, `/healthz` answers JSON."""
+
+    async def hand_over(name: str, request: Request) -> Response:
+        from rafthttp.compat import kv_routes
+
+        response: Response = await getattr(kv_routes, name)(node, request)
+        return response
+
+    methods = {"leave": "POST", "transfer": "POST"}
+    if node._runner.admission.is_first_release:
+        methods["healthz"] = "GET"
+    return [
+        Route(f"/{name}", partial(hand_over, name), methods=[method])
+        for name, method in methods.items()
+    ]
+
+
+async def _status(node: Node[KeyValues], request: Request) -> Response:
+    return await status(node, request, keys=len(node.state.values))
 
 
 async def _list_or_watch(node: Node[KeyValues], watches: Watches, request: Request) -> ASGIApp:

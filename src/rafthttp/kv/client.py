@@ -20,12 +20,14 @@ from urllib.parse import quote, urlsplit
 import httpx
 
 from rafthttp import ClientSession, Outcome, SessionRequest
+from rafthttp.http.address_lists import split_list
 from rafthttp.kv import answers
 from rafthttp.kv.answers import IdRefusedError, ServiceError
 from rafthttp.kv.consistency import Consistency
 from rafthttp.kv.idempotency import HEADER, render
 from rafthttp.kv.model import Event, KeyInfo, check_key, etag
 from rafthttp.raft.durations import Duration, seconds_of
+from rafthttp.raft.inputs import parse_choice
 
 __all__ = ["KVClient", "ServiceError", "etag"]
 
@@ -76,8 +78,8 @@ class KVClient:
     Use it as an asynchronous context manager. One URL is enough: that node knows the others.
 
     Args:
-        urls: one or more nodes, as `http://HOST:PORT`. Without a scheme it is https if `ssl` is
-            given, and http otherwise.
+        urls: one or more nodes, as `http://HOST:PORT`, in a list or in one text. Without a scheme
+            it is https if `ssl` is given, and http otherwise.
         token: the cluster's token.
         timeout: seconds for one call with all its attempts.
         ssl: the context for https URLs.
@@ -90,14 +92,15 @@ class KVClient:
 
     def __init__(
         self,
-        urls: Sequence[str],
+        urls: str | Sequence[str],
         *,
         token: str | None = None,
         timeout: Duration = 30.0,
         ssl: SSLContext | None = None,
         discover: bool = True,
     ) -> None:
-        self._urls = [_base_url(url, "http" if ssl is None else "https") for url in urls]
+        scheme = "http" if ssl is None else "https"
+        self._urls = [_base_url(url, scheme) for url in split_list(urls, "urls")]
         if not self._urls:
             raise ValueError("at least one URL is needed")
         self._given = tuple(self._urls)
@@ -163,14 +166,23 @@ class KVClient:
         return await self._write("PUT", key, value, if_match, if_none_match)
 
     async def get(
-        self, key: str, *, consistency: Consistency = Consistency.LINEARIZABLE
+        self,
+        key: str,
+        *,
+        consistency: Consistency | str = Consistency.LINEARIZABLE,
+        stale: bool | None = None,
     ) -> bytes | None:
         """Return the value of a key, or None if there is no such key.
+
+        Args:
+            key: the key.
+            consistency: `linearizable` or `stale`.
+            stale: deprecated; write `consistency`.
 
         Raises:
             ServiceError: the service refused, or no node answered in time.
         """
-        response = await self._request("GET", _key_path(key), params=_consistency(consistency))
+        response = await self._read(key, _chosen(consistency, stale))
         return None if response.status_code == 404 else response.content
 
     async def delete(self, key: str, *, if_match: str | None = None) -> bool:
@@ -178,9 +190,14 @@ class KVClient:
         return await self._write("DELETE", key, None, if_match, None)
 
     async def list(
-        self, prefix: str = "", *, consistency: Consistency = Consistency.LINEARIZABLE
+        self,
+        prefix: str = "",
+        *,
+        consistency: Consistency | str = Consistency.LINEARIZABLE,
+        stale: bool | None = None,
     ) -> AsyncIterator[KeyInfo]:
-        """Iterate over the keys with a prefix, in order. Raises the same errors as `get`."""
+        """Iterate over the keys with a prefix, in order. The rest is as for `get`."""
+        consistency = _chosen(consistency, stale)
         after: str | None = None
         while True:
             params = {"prefix": prefix, "limit": str(_PAGE_KEYS), **_consistency(consistency)}
@@ -226,7 +243,30 @@ class KVClient:
         response = await self._request("GET", "/status")
         return {**answers.decode(answers.Status, response), **response.json()}
 
+    # -- of the first release
+
+    async def get_with_digest(self, key: str, *, stale: bool = False) -> tuple[bytes, str] | None:
+        """Return a value and its SHA-256. Deprecated: use `get` and `etag`."""
+        from rafthttp.compat.kv_client import get_with_digest
+
+        return await get_with_digest(self, key, stale)
+
+    async def leave(self) -> dict[str, Any]:
+        """Make the first node leave its cluster. Deprecated: use `Administrator.leave`."""
+        from rafthttp.compat.kv_client import leave
+
+        return await leave(self)
+
+    async def transfer(self, to: str | None = None) -> dict[str, Any]:
+        """Let another member lead. Deprecated: use `Administrator.transfer`."""
+        from rafthttp.compat.kv_client import transfer
+
+        return await transfer(self, to)
+
     # -- inside
+
+    def _read(self, key: str, consistency: Consistency) -> Awaitable[httpx.Response]:
+        return self._request("GET", _key_path(key), params=_consistency(consistency))
 
     async def _write(
         self,
@@ -424,6 +464,16 @@ def _is_event_stream(response: httpx.Response) -> bool:
 def _quoted(tag: str) -> str:
     """Add the quotes that a shell has removed, or that `sha256sum` does not print."""
     return f'"{tag}"' if tag.isalnum() else tag
+
+
+def _chosen(consistency: Consistency | str, stale: bool | None) -> Consistency:
+    if stale is not None:
+        from rafthttp.compat.kv_client import consistency_of
+
+        return consistency_of(stale)
+    if isinstance(consistency, Consistency):
+        return consistency
+    return parse_choice(consistency, Consistency, "consistency")
 
 
 def _consistency(consistency: Consistency) -> dict[str, str]:

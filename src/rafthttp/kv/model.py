@@ -26,6 +26,12 @@ class KeyInfo:
     key: str
     size: int
 
+    def __getitem__(self, position: int) -> str | int:
+        """Index or unpack this as a tuple, which is deprecated."""
+        from rafthttp.compat.kv_client import as_tuple
+
+        return as_tuple(self)[position]
+
 
 @dataclass(frozen=True, slots=True)
 class Event:

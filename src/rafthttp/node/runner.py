@@ -82,6 +82,8 @@ class Arguments:
 class Admission:
     """How a node finds its members, and how they recognise each other: by a list and a secret."""
 
+    is_first_release = False
+
     def complete(self, settings: Settings, *, keeps_data: bool, is_typed: bool) -> Settings:
         """Add the environment to the arguments, and check them as `Settings.check_complete`."""
         settings = settings.with_environment()

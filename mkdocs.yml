@@ -78,6 +78,7 @@ nav:
       - Run:
           - how-to/monitor.md
           - how-to/restart-one-by-one.md
+          - how-to/upgrade.md
           - how-to/back-up.md
           - how-to/change-servers.md
           - how-to/autopilot.md

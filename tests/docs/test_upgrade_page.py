@@ -1,0 +1,39 @@
+"""An operator moves three members of the first key-value service to today's, as the page says."""
+
+from pathlib import Path
+
+import httpx
+import pytest
+
+from harness.first_service import first_service
+from harness.pages import Terminal, block
+from harness.waiting import TIMEOUT_SECONDS, wait_until
+
+UPGRADE = "docs/how-to/upgrade.md"
+
+
+@pytest.mark.slow
+def test_an_operator_migrates_the_first_service(tmp_path: Path) -> None:
+    with (
+        first_service(tmp_path, size=3) as members,
+        httpx.Client(base_url=members[0].url, trust_env=False, timeout=TIMEOUT_SECONDS) as http,
+    ):
+        for key in ("/kv/greeting", "/kv/other"):
+            wait_until(lambda key=key: http.put(key, content=b"hello").is_success, "a write")
+        wait_until(lambda: http.get("/status").json()["keys"] == 2, "n1 has both keys")
+    with Terminal(tmp_path) as terminal:
+        serve = "rafthttp serve --id n{0} --listen 10.0.0.{0}:8101 --data-dir n{0}"
+        refused = terminal.start(serve.format(1))
+        refused.wait_for(f"run `rafthttp migrate {tmp_path / 'n1'} backup.tar.gz`")
+        assert refused.process.wait(TIMEOUT_SECONDS) == 1
+        assert len(refused.output().splitlines()) == 1
+        terminal.run(block(UPGRADE, "$ rafthttp migrate"))
+        terminal.run(block(UPGRADE, "$ rafthttp restore"))
+        terminal.run("$ rafthttp secret secret")
+        for number in (1, 2, 3):
+            terminal.start(
+                f"{serve.format(number)}-new --secret-file secret"
+                " --members 10.0.0.1:8101,10.0.0.2:8101,10.0.0.3:8101"
+            )
+        terminal.ready("10.0.0.3:8101", path="/readyz")
+        terminal.run("$ rafthttp kv get greeting --url http://10.0.0.3:8101\nhello")

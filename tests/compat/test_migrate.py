@@ -137,6 +137,7 @@ def test_todays_service_shows_all_that_the_first_one_showed(tmp_path, seed, opti
             assert http.put("/kv/repeated", content=b"4", headers=matching).status_code == 412
 
 
+@pytest.mark.soak
 def test_the_report_shows_which_member_has_all_acknowledged_writes(tmp_path):
     with first_service(tmp_path, size=3) as members, client(members[0]) as http:
         leader = http.get("/status").json()["leader"]["id"]

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from rafthttp.raft.errors import DataDirectoryError, ReplicaFailedError, StorageError
+from rafthttp.raft.errors import DataDirectoryError, ProtocolError, ReplicaFailedError, StorageError
 from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
 from rafthttp.raft.storage.snapshot_state import STATE_FILE
 from rafthttp.raft.types import Index, LogType
@@ -53,7 +53,7 @@ def refuse_format_0(log: LogStore, snapshots: SnapshotStore, snapshot_dir: Path)
 
         if not is_format_0(log, snapshots):
             return
-    except (OSError, StorageError):  # the server reports it
+    except (OSError, ProtocolError, StorageError):  # the server reports it
         return
     raise DataDirectoryError(refusal(snapshot_dir.parent))
 

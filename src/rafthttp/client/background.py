@@ -10,8 +10,10 @@ import threading
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
+from functools import partial
 from typing import Any, TypeVar
 
+from rafthttp.client import green_threads
 from rafthttp.client.remote_claims import RemoteClaims
 from rafthttp.client.sender import Sender
 from rafthttp.client.settings import Settings
@@ -26,17 +28,19 @@ class Background:
     """One process's thread for one client. It begins with the first `submit`.
 
     Raises:
-        ConfigError: a setting is missing or malformed.
+        ConfigError: a setting is missing or malformed, or eventlet has patched the process.
     """
 
     def __init__(self, settings: Settings) -> None:
+        green_threads.refuse_eventlet()
         self._sender = Sender(settings)
         self._claims = RemoteClaims(self._sender)
         self.locks = LockKeeper(self._claims, self._sender.tasks.owner, settings.timeout)
         """Only coroutines of `submit` may use it."""
         self._pid = os.getpid()
         self._mutex = threading.Lock()
-        self._running: tuple[asyncio.AbstractEventLoop, threading.Thread] | None = None
+        self._running: tuple[asyncio.AbstractEventLoop, Callable[[], object]] | None = None
+        """The event loop, and a function that waits for the end of its thread."""
         self._is_closed = False
         self._stop = asyncio.Event()
 
@@ -58,11 +62,9 @@ class Background:
                 raise ShutdownError("the client was closed")
             if self._running is None:
                 loop = _new_loop()
-                thread = threading.Thread(
-                    target=self._run, args=(loop,), name="rafthttp-client", daemon=True
-                )
-                thread.start()
-                self._running = loop, thread
+                self._running = loop, _start_thread(partial(self._run, loop))
+            if green_threads.uses_gevent():
+                return green_threads.run_coroutine(self._do(work), self._running[0])
             return asyncio.run_coroutine_threadsafe(self._do(work), self._running[0])
 
     def stop(self) -> None:
@@ -81,7 +83,7 @@ class Background:
         with self._mutex:
             self.stop()
         if self._running is not None:
-            self._running[1].join()
+            self._running[1]()
 
     async def _do(self, work: Callable[[Sender], Awaitable[_T]]) -> _T:
         try:
@@ -110,22 +112,39 @@ class Background:
         await asyncio.gather(*others, return_exceptions=True)
 
 
+def _start_thread(function: Callable[[], None]) -> Callable[[], object]:
+    if green_threads.uses_gevent():
+        return green_threads.start_thread(function).result
+    thread = threading.Thread(target=function, name="rafthttp-client", daemon=True)
+    thread.start()
+    return thread.join
+
+
 def _new_loop() -> asyncio.AbstractEventLoop:
     # A forked child shares an epoll object with its parent. When the child drops its copies of the
     # connections, the parent would get no more events for them. `poll` has no shared state.
-    if sys.platform == "linux":
-        selector: selectors.BaseSelector = selectors.PollSelector()
+    selector: selectors.BaseSelector
+    if sys.platform == "linux" or green_threads.uses_gevent():
+        selector = green_threads.PollSelector()
     else:
         selector = selectors.DefaultSelector()
-    loop = asyncio.SelectorEventLoop(selector)
+    loop = _Loop(selector)
     loop.set_default_executor(_Executor())
     return loop
+
+
+class _Loop(asyncio.SelectorEventLoop):
+    async def shutdown_default_executor(self, *args: Any, **kwargs: Any) -> None:
+        if not green_threads.uses_gevent():  # else it has no threads, and asyncio would start one
+            await super().shutdown_default_executor(*args, **kwargs)
 
 
 class _Executor(ThreadPoolExecutor):
     """Reads keys and certificates, also while other threads outlive the main thread."""
 
     def submit(self, fn: Callable[..., _T], /, *args: Any, **kwargs: Any) -> Future[_T]:
+        if green_threads.uses_gevent():
+            return green_threads.start_thread(partial(fn, *args, **kwargs))
         try:
             return super().submit(fn, *args, **kwargs)
         except RuntimeError:  # Python closes all executors when the main thread ends

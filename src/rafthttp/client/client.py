@@ -85,7 +85,7 @@ class Client(_BaseClient):
 
     A client has no copy of the state and no port. It tries one member after the other, and each
     command is still applied once. Create one at the top of a module: it reads its settings and
-    connects at its first use, and threads and forked processes may share it.
+    connects at its first use, and threads, greenlets of gevent and forked processes may share it.
 
     Args:
         members: `HOST:PORT` or the URL of each member; by default from RAFTHTTP_MEMBERS.

@@ -1,0 +1,146 @@
+"""Real threads for a client in a process whose threads gevent has replaced by greenlets.
+
+asyncio notes its running loop for each real thread. On a greenlet, the client's loop would make all
+other greenlets look asynchronous: Django refuses its database then, and no second loop can start.
+It would also renew no lock while another greenlet computes.
+
+This module imports gevent only after the application has patched the process with it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import importlib
+import select
+import selectors
+import sys
+import threading
+from collections.abc import Callable, Coroutine
+from concurrent.futures import Future, InvalidStateError
+from contextlib import closing, suppress
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from rafthttp.raft.errors import ConfigError
+
+_T = TypeVar("_T")
+
+
+def refuse_eventlet() -> None:
+    """Raise `ConfigError` if eventlet has patched this process."""
+    patcher = sys.modules.get("eventlet.patcher")
+    if patcher and any(map(patcher.is_monkey_patched, ("thread", "socket", "select"))):
+        raise ConfigError(
+            "Client does not work in a process that eventlet has patched. Use workers with gevent,"
+            " threads or processes, such as `gunicorn -k gevent` or `celery worker -P gevent`"
+        )
+
+
+def uses_gevent() -> bool:
+    """Return whether gevent has patched this process, which it may do at any time."""
+    monkey = sys.modules.get("gevent.monkey")
+    return monkey is not None and any(map(monkey.is_module_patched, ("threading", "socket")))
+
+
+def original(module: str, name: str) -> Any:
+    """Return a function of the standard library as it was before gevent replaced it."""
+    return sys.modules["gevent.monkey"].get_original(module, name)
+
+
+if TYPE_CHECKING:
+    _Selector = selectors.SelectSelector
+else:  # Windows has no `poll`, and eventlet removes it
+    _Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
+
+
+class PollSelector(_Selector):
+    """Lets the greenlets of its thread run while it waits: `Connector` looks up names on one.
+
+    gevent's own selectors belong to the thread that has made them.
+    """
+
+    @staticmethod
+    def _selector_cls() -> Any:
+        return original("select", "poll")() if uses_gevent() else select.poll()
+
+    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        """Wait until a descriptor is ready, and return those that are."""
+        if uses_gevent():
+            keys = self.get_map().values()
+            reading = [key.fd for key in keys if key.events & selectors.EVENT_READ]
+            writing = [key.fd for key in keys if key.events & selectors.EVENT_WRITE]
+            with suppress(OSError):  # `poll` reports a closed descriptor
+                importlib.import_module("gevent.select").select(reading, writing, [], timeout)
+            timeout = 0
+        return super().select(timeout)
+
+
+class GreenFuture(Future[_T]):
+    """A future that a real thread completes. `result` blocks only the greenlet that calls it."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        # gevent's locks would switch greenlets. No code waits or switches while it holds this one.
+        self._condition = threading.Condition(original("_thread", "RLock")())
+
+    def result(self, timeout: float | None = None) -> _T:
+        """Wait for the result, while other greenlets run."""
+        if not self.done():
+            loop = importlib.import_module("gevent").get_hub().loop
+            done = importlib.import_module("gevent.event").Event()
+            self.add_done_callback(lambda _: loop.run_callback_threadsafe(done.set))
+            with closing(loop.async_()) as watcher:
+                watcher.start(done.set)  # a hub without a watcher reports a deadlock
+                done.wait(timeout)
+        if not self.done():
+            raise TimeoutError
+        return super().result()
+
+
+def start_thread(function: Callable[[], _T]) -> Future[_T]:
+    """Call a function on a new real thread, for which the process does not wait at its end."""
+    future = GreenFuture[_T]()
+    future.set_running_or_notify_cancel()
+    hubs = importlib.import_module("gevent.hub")
+
+    def run() -> None:
+        try:
+            try:
+                result = function()
+            finally:
+                if (hub := hubs._get_hub()) is not None:  # gevent would keep its descriptors open
+                    hub.destroy(destroy_loop=True)
+        except BaseException as error:  # noqa: BLE001 - raised by `result`
+            future.set_exception(error)
+        else:
+            future.set_result(result)
+
+    original("_thread", "start_new_thread")(run, ())
+    return future
+
+
+def run_coroutine(call: Coroutine[Any, Any, _T], loop: asyncio.AbstractEventLoop) -> Future[_T]:
+    """Do what `asyncio.run_coroutine_threadsafe` does, with a `GreenFuture`."""
+    future = GreenFuture[_T]()
+
+    def begin() -> None:
+        task = loop.create_task(call)
+
+        def cancel(_: object) -> None:
+            if future.cancelled():
+                with suppress(RuntimeError):  # the loop has ended
+                    loop.call_soon_threadsafe(task.cancel)
+
+        task.add_done_callback(end)
+        future.add_done_callback(cancel)
+
+    def end(task: asyncio.Task[_T]) -> None:
+        with suppress(InvalidStateError):  # the caller has cancelled the future
+            if task.cancelled():
+                future.cancel()
+            elif (error := task.exception()) is not None:
+                future.set_exception(error)
+            else:
+                future.set_result(task.result())
+
+    loop.call_soon_threadsafe(begin)
+    return future

@@ -23,9 +23,17 @@ PAGE = """
     button.onclick = () => fetch(`/seats/${seat}?user=somebody`, {method: "POST"})
     document.getElementById("seats").append(button)
   }
-  new EventSource("/live").onmessage = event => {
-    for (const seat of JSON.parse(event.data)) document.getElementById(seat).disabled = true
+  function listen() {
+    const source = new EventSource("/live")
+    source.onmessage = event => {
+      for (const seat of JSON.parse(event.data)) document.getElementById(seat).disabled = true
+    }
+    // The browser reconnects after a lost connection, but gives up after a status such as 503.
+    source.onerror = () => {
+      if (source.readyState === EventSource.CLOSED) setTimeout(listen, 1000)
+    }
   }
+  listen()
 </script>
 """
 

@@ -3,6 +3,8 @@
 import asyncio
 from typing import Any
 
+import pytest
+
 from harness.pages import block, run_python
 from rafthttp import cli
 from rafthttp.kv.client import KVClient, etag
@@ -76,3 +78,13 @@ async def test_the_command_line_fails_if_a_condition_does_not_hold(services: Any
             arguments = ["kv", *command.split(), "--url", member.url]
             assert await asyncio.to_thread(cli.run, arguments) == code, command
         assert not member.node.state.values
+
+
+@pytest.mark.parametrize("size", [1, 10_000])
+async def test_a_part_of_a_value_is_refused(services, http, size: int) -> None:
+    async with services() as (member,), http(member) as client:
+        await client.put("/kv/a", content=b"whole")
+        headers = {"Content-Range": f"bytes 1-{size}/*"}
+        response = await client.put("/kv/a", content=bytes(size), headers=headers)
+        assert (response.status_code, "Content-Range" in response.text) == (400, True)
+        assert (await client.get("/kv/a")).content == b"whole"

@@ -179,3 +179,10 @@ async def test_watches_that_begin_among_writes_get_each_later_write_once(
         await client.delete("a")
         for seen in await asyncio.gather(*followers):
             assert seen == written[written.index(seen[0]) :]
+
+
+async def test_a_head_request_ends_and_frees_its_connection(services: Any, http: Any) -> None:
+    async with services() as (member,), http(member) as client:
+        response = await client.head("/kv?watch")
+        assert response.headers["content-type"].startswith("text/event-stream")
+        assert (await client.put("/kv/a")).status_code == 204  # on the same connection

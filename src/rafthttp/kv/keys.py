@@ -88,6 +88,7 @@ class Keys:
         try:
             key = check_key(_key_of(scope))
             if scope["method"] == "PUT":
+                _refuse_part(scope)
                 await self._write(scope, KeyValues.put, key, value)
                 return 204, [(b"etag", etag(value).encode())], b""
             if scope["method"] == "DELETE":
@@ -133,6 +134,13 @@ def _answer_read(scope: Scope, value: bytes | None) -> _Answer:
     headers.append((b"content-length", b"%d" % len(value)))
     headers.append((b"content-type", b"application/octet-stream"))
     return 200, headers, value
+
+
+def _refuse_part(scope: Scope) -> None:
+    """Refuse a part of a value, which would be stored as the whole (RFC 9110 §14.5)."""
+    for name, _ in scope["headers"]:
+        if name == b"content-range":
+            raise BadRequestError("a PUT stores the whole value: send it without Content-Range")
 
 
 def _options(scope: Scope) -> dict[bytes, list[str]]:

@@ -35,7 +35,7 @@ _CONDITIONS: Final = [
     _parameter("If-None-Match", "header", "Only if it has none of them; `*` if the key is new."),
 ]
 _FAILURES: Final[dict[str, Any]] = {
-    "400": _error("The key or a parameter is invalid."),
+    "400": _error("The key or a parameter is invalid, or a PUT has Content-Range."),
     "401": _error("A bearer token is needed."),
     "403": _error("This client, or this name for the node, is not allowed."),
     "503": _error("The change was not made (`outcome` is definite); see `Retry-After`."),

@@ -41,7 +41,8 @@ class Watches:
         self._open += 1
         try:
             await self._node.read()  # once the stream has begun, it is too late for a 503
-            body = _events(self._node, prefix, after)
+            # The server drops the body of a HEAD, but would wait for its end.
+            body = () if scope["method"] == "HEAD" else _events(self._node, prefix, after)
             await StreamingResponse(body, 200, _HEADERS, "text/event-stream")(scope, receive, send)
         finally:
             self._open -= 1

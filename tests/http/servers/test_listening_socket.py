@@ -23,6 +23,7 @@ from rafthttp.http import raft_protocol
 from rafthttp.http.dial import dial_tcp
 from rafthttp.http.handler import ForwardRequest, ForwardResponse, Handler
 from rafthttp.http.layer import Layer
+from rafthttp.http.servers import listening_socket
 from rafthttp.http.servers.aiohttp import AiohttpEndpoint
 from rafthttp.http.servers.listening_socket import Listening
 from rafthttp.raft.types import ServerAddress
@@ -124,3 +125,19 @@ def test_a_listening_socket_is_found_until_it_is_closed() -> None:
                 assert not listening.find(client.getsockname()[1]), "that one is connected"
         assert listening.find(port)
     assert not listening.find(port)
+
+
+@pytest.mark.parametrize("is_port_known", [True, False])
+def test_a_stop_is_noticed_where_the_option_cannot_be_read(is_port_known, monkeypatch) -> None:
+    monkeypatch.setattr(socket, "SO_ACCEPTCONN", 0x7FFF)  # ENOPROTOOPT, as on macOS
+    with socket.create_server(("127.0.0.1", 0)) as server, socket.socket() as client:
+        port = server.getsockname()[1] if is_port_known else None
+        client.connect(server.getsockname())
+        with server.accept()[0] as accepted:
+            sockets = [server.fileno(), client.fileno(), accepted.fileno()]
+            monkeypatch.setattr(listening_socket, "_descriptors", lambda: sockets)
+            listening = Listening()
+            assert listening.find(port)
+            assert listening.descriptor == server.fileno()
+            server.close()
+            assert not listening.find(port)

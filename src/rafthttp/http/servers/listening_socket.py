@@ -7,6 +7,7 @@ first. This module finds that socket among the process's file descriptors, which
 
 from __future__ import annotations
 
+import errno
 import gc
 import os
 import socket
@@ -92,8 +93,26 @@ def _sockets(port: int | None) -> list[int]:
 
 def _is_listening(descriptor: int, port: int | None) -> bool:
     with suppress(OSError), borrowed(descriptor) as opened:
-        accepts = opened.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN)
-        return bool(accepts) and has_port(opened, port)
+        if not has_port(opened, port):
+            return False
+        try:
+            return bool(opened.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN))
+        except (AttributeError, OSError):  # macOS has the name, but cannot read the option
+            return _seems_to_listen(opened, is_port_known=port is not None)
+    return False
+
+
+def _seems_to_listen(opened: socket.socket, *, is_port_known: bool) -> bool:
+    """Return whether a socket is a bound TCP socket without a peer."""
+    if opened.getsockopt(socket.SOL_SOCKET, socket.SO_TYPE) != socket.SOCK_STREAM:
+        return False
+    # A socket that is connecting has no peer either. Web servers set this option, clients do not.
+    if not is_port_known and not opened.getsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR):
+        return False
+    try:
+        opened.getpeername()
+    except OSError as error:  # macOS reports EINVAL for a connection that was reset
+        return error.errno == errno.ENOTCONN and opened.getsockname()[1] != 0
     return False
 
 

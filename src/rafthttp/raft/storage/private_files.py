@@ -11,7 +11,7 @@ import os
 from pathlib import Path
 from typing import Final
 
-from rafthttp.raft.storage.system import IS_WINDOWS
+from rafthttp.raft.storage.system import IS_WINDOWS, flush
 
 DIRECTORY_MODE: Final = 0o700
 FILE_MODE: Final = 0o600
@@ -46,7 +46,7 @@ def sync_directory(path: Path) -> None:
         return
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        os.fsync(descriptor)
+        flush(descriptor)
     except OSError as error:
         # Some network file systems have no such operation, and do not need it.
         if error.errno != errno.EINVAL:

@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import BinaryIO, Final, cast
 
 from rafthttp.raft.errors import CorruptSnapshotError, DataDirectoryError, StorageError
+from rafthttp.raft.inputs import parse_file_path
 from rafthttp.raft.storage.private_files import make_directory, sync_directory
 from rafthttp.raft.storage.protocols import SnapshotMeta
 from rafthttp.raft.storage.snapshot_meta import (
@@ -69,7 +70,7 @@ class FileSnapshotStore:
     def __init__(self, directory: str | Path, retain: int = 2) -> None:
         if retain < 1:
             raise ValueError(f"retain is {retain}; it must be at least 1")
-        self._directory = Path(directory).absolute()  # the process may change its directory
+        self._directory = parse_file_path(directory).absolute()  # the process may call chdir
         self._retain = retain
         self._mutex = threading.Lock()  # held while snapshots appear and disappear
         self._reported: set[str] = set()  # broken snapshots that were logged

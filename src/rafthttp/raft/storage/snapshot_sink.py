@@ -29,6 +29,7 @@ from rafthttp.raft.storage.snapshot_meta import (
     encode_meta,
 )
 from rafthttp.raft.storage.snapshot_state import STATE_FILE, open_whole
+from rafthttp.raft.storage.system import flush
 
 _logger = logging.getLogger("rafthttp.raft.storage")
 
@@ -149,7 +150,7 @@ class FileSnapshotSink:
         if not self._file.closed:
             self._write(self._buffer)
             self._buffer.clear()
-            os.fsync(self._file.fileno())
+            flush(self._file.fileno())
             self._file.close()
             self._write_meta()
             sync_directory(self._partial)
@@ -188,7 +189,7 @@ class FileSnapshotSink:
             (self._partial / META_FILE).chmod(FILE_MODE)
             file.write(data)
             file.flush()
-            os.fsync(file.fileno())
+            flush(file.fileno())
 
     def _fail(self, error: BaseException) -> NoReturn:
         """Give the snapshot up, and raise the reason. Later calls raise it, too."""

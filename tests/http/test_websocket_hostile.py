@@ -19,9 +19,9 @@ from hypothesis import strategies as st
 from fuzz.targets.frames import frame
 from harness.servers.endpoints import RecordingReceiver, raw_connection, uvicorn_server
 from harness.waiting import PROMPT_SECONDS_MAX, TIMEOUT_SECONDS, until
+from rafthttp.http import raft_protocol
 from rafthttp.http.handler import Handler
 from rafthttp.http.servers.asgi_websocket import AsgiStream
-from rafthttp.http.servers.uvicorn import raft_protocol
 
 REQUEST = (
     b"GET /raft HTTP/1.1\r\nHost: x\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"

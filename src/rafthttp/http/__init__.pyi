@@ -30,7 +30,7 @@ from rafthttp.http.secret_files import write_secret as write_secret
 from rafthttp.http.servers.accepting import clients_max as clients_max
 from rafthttp.http.servers.aiohttp import AiohttpEndpoint as AiohttpEndpoint
 from rafthttp.http.servers.standalone import Listener as Listener
-from rafthttp.http.servers.uvicorn import UvicornServer as UvicornServer
-from rafthttp.http.servers.uvicorn import raft_protocol as raft_protocol
+from rafthttp.http.servers.uvicorn_choose import UvicornServer as UvicornServer
+from rafthttp.http.servers.uvicorn_choose import raft_protocol as raft_protocol
 from rafthttp.http.tls_files import TLSFiles as TLSFiles
 from rafthttp.http.tokens import Tokens as Tokens

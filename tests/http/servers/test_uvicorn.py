@@ -29,10 +29,11 @@ from harness.servers.endpoints import (
     uvicorn_server,
 )
 from harness.waiting import until
+from rafthttp.http import raft_protocol
 from rafthttp.http.dial import dial_tcp, dial_tls
 from rafthttp.http.handler import Handler
 from rafthttp.http.layer import Layer
-from rafthttp.http.servers.uvicorn import HELD_SIZE_BYTES_MAX, RaftH11Protocol, raft_protocol
+from rafthttp.http.servers.uvicorn import HELD_SIZE_BYTES_MAX, RaftH11Protocol
 from rafthttp.http.servers.uvicorn_httptools import RaftHttpToolsProtocol
 from rafthttp.raft.errors import PeerUnreachableError
 from rafthttp.raft.types import ServerAddress

@@ -1,28 +1,22 @@
 """Let uvicorn hand over the socket of a connection, for `Upgrade: raft`.
 
-    uvicorn.Config(app, http=raft_protocol())
-
-`raft_protocol` returns a subclass of uvicorn's own protocol class. All other requests work as
-before. For uvicorn 0.30 and later, with httptools or h11, on asyncio or uvloop.
+These are the subclasses of uvicorn's protocol classes that `uvicorn_choose.py` returns. All other
+requests work as before. For uvicorn 0.30 and later, on asyncio or uvloop.
 """
 
 from __future__ import annotations
 
 import asyncio
-import importlib.util
-import socket
-import ssl
 import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, cast
 
 import h11
-import uvicorn
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from rafthttp.http.handshake import RAFT_PROTOCOL
 from rafthttp.http.messages import PeerCertificate, SocketAddress
-from rafthttp.http.servers.accepting import Acceptor, Client
+from rafthttp.http.servers.accepting import Client
 from rafthttp.http.servers.asgi import EXTENSION
 from rafthttp.http.servers.joined_writes import JoinedWrites
 from rafthttp.http.servers.uvicorn_pacing import PARSE_SECONDS, PacedFlow, slice_size
@@ -33,12 +27,6 @@ from rafthttp.raft.transport.socket_stream import (
     send_at_once,
     socket_peer,
 )
-
-if TYPE_CHECKING:
-    from uvicorn.config import Config
-    from uvicorn.server import ServerState
-
-    from rafthttp.http.servers.uvicorn_small import AnswerSmall
 
 HELD_SIZE_BYTES_MAX: Final = 64 << 10
 """Bytes kept behind an upgrade request before reading pauses. Clients should not send any."""
@@ -76,14 +64,8 @@ class HandOver(_Base):
     application responds instead, for the parser.
     """
 
-    def __init__(
-        self,
-        config: Config,
-        server_state: ServerState,
-        app_state: dict[str, Any],
-        _loop: asyncio.AbstractEventLoop | None = None,
-    ) -> None:
-        super().__init__(config=config, server_state=server_state, app_state=app_state, _loop=_loop)
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
         self._application: Any = self.app
         self.app = self._run_application
         self._held: bytearray | None = None
@@ -285,15 +267,19 @@ class HandOver(_Base):
     def _asks_for_raft(self) -> bool:
         if self.scope["method"] != "GET":
             return False
-        protocols = {RAFT_PROTOCOL.encode("ascii")}
+        protocols = {RAFT_PROTOCOL}
         if self.ws_protocol_class is None:  # otherwise uvicorn handles WebSockets itself
-            protocols.add(WEBSOCKET.encode("ascii"))
-        found = False
-        for name, value in self.headers:
-            if name == b"upgrade":
-                tokens = value.lower().split(b",")
-                found = found or not protocols.isdisjoint(token.strip() for token in tokens)
-        return found and not self._announces_body()  # with a body it is refused
+            protocols.add(WEBSOCKET)
+        return self._offers(*protocols) and not self._announces_body()  # with a body it is refused
+
+    def _offers(self, *protocols: str) -> bool:
+        """Return whether the `Upgrade` header names one of these protocols."""
+        return any(
+            token.strip().decode("latin-1") in protocols
+            for name, value in self.headers
+            if name == b"upgrade"
+            for token in value.lower().split(b",")
+        )
 
     def _announces_body(self) -> bool:
         return any(
@@ -302,7 +288,8 @@ class HandOver(_Base):
         )
 
     def _unsupported_upgrade_warning(self) -> None:
-        if not self._asks_for_raft():
+        # A server may ignore an offer, such as that of h2c (RFC 9110 §7.8).
+        if self._offers(RAFT_PROTOCOL, WEBSOCKET) and not self._asks_for_raft():
             super()._unsupported_upgrade_warning()
 
     # -- heads
@@ -440,56 +427,3 @@ class _StreamEntry:
     def shutdown(self) -> None:
         """Close the stream: the server stops."""
         self._stream.stop()
-
-
-def raft_protocol(answer_small: AnswerSmall | None = None) -> type[asyncio.Protocol]:
-    """Return the protocol class for uvicorn's option `http`: with httptools if it is installed.
-
-    Args:
-        answer_small: For the key-value service, which answers small requests without ASGI. No
-            middleware and no access log sees such a request.
-    """
-    protocol: type[asyncio.Protocol] = RaftH11Protocol
-    if importlib.util.find_spec("httptools") is not None:
-        from rafthttp.http.servers.uvicorn_httptools import RaftHttpToolsProtocol
-
-        protocol = RaftHttpToolsProtocol
-    if answer_small is None:
-        return protocol
-    from rafthttp.http.servers.uvicorn_small import SmallRequests
-
-    attributes = {"answer_small": staticmethod(answer_small)}
-    return type(protocol.__name__, (SmallRequests, protocol), attributes)
-
-
-class UvicornServer(uvicorn.Server):
-    """A `uvicorn.Server` that also limits connections which are in their TLS handshake.
-
-    uvicorn gives each a minute, and a stranger could use up the process's file descriptors.
-    """
-
-    def tls_context(self) -> ssl.SSLContext | None:
-        """Return the TLS context for a new connection, None for one without TLS."""
-        return self.config.ssl
-
-    async def startup(self, sockets: list[socket.socket] | None = None) -> None:
-        """Accept connections on `sockets`, or else at the configured host and port."""
-        config = self.config
-        await super().startup(sockets=[])
-
-        def make_protocol() -> asyncio.Protocol:
-            make: Any = config.http_protocol_class
-            return cast(
-                "asyncio.Protocol",
-                make(
-                    config=config,
-                    server_state=self.server_state,
-                    app_state=self.lifespan.state,
-                ),
-            )
-
-        self.servers: list[Any] = []
-        for listening in [config.bind_socket()] if sockets is None else sockets:
-            listening.setblocking(False)
-            listening.listen(config.backlog)
-            self.servers.append(Acceptor(listening, make_protocol, self.tls_context))

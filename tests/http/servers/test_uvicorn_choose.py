@@ -69,7 +69,6 @@ def test_the_installed_uvicorn_passes_the_trial_silently(protocol, caplog) -> No
                 "response_started",
                 "_transport",
                 "read_paused",
-                "_should_upgrade",
                 "disconnected",
                 "message_event",
             ]

@@ -55,10 +55,15 @@ class _Parser:
                 if self.again:
                     data, self.again = self.again + data, b""
                     self._renew()  # after `Connection: close`, the old one reads nothing
-                elif not data or self._protocol._should_upgrade():
+                elif not data or self._is_websocket():
                     raise
             else:
                 return
+
+    def _is_websocket(self) -> bool:
+        """Return whether uvicorn has left the last head to its class for WebSockets."""
+        cycle = self._protocol.cycle
+        return cycle is None or cycle.scope is not self._protocol.scope
 
 
 if TYPE_CHECKING:

@@ -37,8 +37,6 @@ _METHODS: Final = (
     "send_400_response",
     "shutdown",
     "timeout_keep_alive_handler",
-    "_should_upgrade",
-    "_unsupported_upgrade_warning",
 )
 """These and the attributes of `_check_attributes` are only overridden, set, or used rarely. The
 dialogue would not notice that uvicorn has renamed one."""

@@ -9,7 +9,8 @@ spec:
   serviceName: rafthttp-members
   # No member is ready without the others, so they must not be started one after the other.
   podManagementPolicy: Parallel
-  minReadySeconds: 5
+  # With Parallel, a rolling update deletes a pod even while another is down. Use restart.sh.
+  updateStrategy: {type: OnDelete}
   selector:
     matchLabels: {app: rafthttp}
   template:

@@ -97,6 +97,7 @@ def test_the_manifests_are_valid_and_fit_together(tmp_path: Path) -> None:
     assert checked.count(" passed for resource ") == len(objects), checked
     members = objects["statefulset/rafthttp"]["spec"]
     assert members["podManagementPolicy"] == "Parallel"
+    assert members["updateStrategy"] == {"type": "OnDelete"}
     names = objects[f"service/{members['serviceName']}"]["spec"]
     assert names["publishNotReadyAddresses"]
     labels = members["template"]["metadata"]["labels"]
@@ -106,6 +107,36 @@ def test_the_manifests_are_valid_and_fit_together(tmp_path: Path) -> None:
     assert members["template"]["spec"]["containers"][0]["image"] in commands
     assert set(re.findall(r"\b(?:pod|statefulset)/\S+", commands)) <= set(objects)
     assert all((ROOT / file).is_file() for file in re.findall(r"-f (\S+)", commands))
+
+
+KUBECTL = """#!/bin/sh
+# A pod is not ready for as many calls of `wait` as the file `down` says.
+echo "$*" >> calls
+case $1 in
+get) echo 3 ;;
+delete) [ "$(cat down)" = 0 ] || echo "$2" >> unsafe; echo 2 > down ;;
+wait) left=$(cat down); [ "$left" = 0 ] || { echo $((left - 1)) > down; exit 1; } ;;
+esac
+"""
+
+
+@pytest.mark.parametrize(("down", "deleted"), [(0, 3), (5, 3), (1000, 0)])
+def test_an_upgrade_deletes_no_pod_while_another_is_down(
+    tmp_path: Path, down: int, deleted: int
+) -> None:
+    (tmp_path / "deploy").symlink_to(ROOT / "deploy")
+    (tmp_path / "down").write_text(str(down))
+    for name, text in (("kubectl", KUBECTL), ("sleep", "#!/bin/sh\n")):
+        (tmp_path / name).write_text(text)
+        (tmp_path / name).chmod(0o700)
+    with Terminal(tmp_path) as terminal:
+        terminal.environment["PATH"] = f"{tmp_path}:{terminal.environment['PATH']}"
+        terminal.run(block(KUBERNETES, "restart.sh"), exit_code=0 if deleted else 1)
+    calls = (tmp_path / "calls").read_text().splitlines()
+    pods = [f"pod/rafthttp-{number}" for number in range(3)]
+    assert [call.split()[1] for call in calls if call.startswith("delete")] == pods[:deleted]
+    assert {call.partition("=5s ")[2] for call in calls if "wait" in call} == {" ".join(pods)}
+    assert not (tmp_path / "unsafe").exists()
 
 
 class Pods:

@@ -18,6 +18,7 @@ from rafthttp.client.invocation import Invocation
 from rafthttp.client.settings import Settings
 from rafthttp.http.client import MemberClient
 from rafthttp.http.dial import dial_tcp, dial_tls
+from rafthttp.http.foreign_answer import ANOTHER_SECRET
 from rafthttp.http.handshake import printable
 from rafthttp.http.identity import Identity
 from rafthttp.http.messages import OUTCOME_HEADER
@@ -220,7 +221,7 @@ class Sender:
             )
         except PeerUnreachableError as error:
             text = str(error)
-            if error.status == 403:
+            if error.status == 403 and text.endswith(ANOTHER_SECRET):
                 text = (
                     f"{address} does not accept the key from {self._key_file.path}: make one with"
                     " `rafthttp secret --client`, and set RAFTHTTP_CLIENT_KEY_FILE"

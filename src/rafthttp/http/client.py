@@ -18,6 +18,7 @@ from rafthttp.http.call_frames import CONFIRMATION, QUERY, NoCallStreamError
 from rafthttp.http.connection import ClientConnection, ClientResponse, HandshakeReceiver
 from rafthttp.http.deadlines import Deadlines
 from rafthttp.http.dial import Dial, guarded
+from rafthttp.http.foreign_answer import MAYBE_TLS, ForeignAnswerLog, describe
 from rafthttp.http.handshake import ClientHandshake, printable
 from rafthttp.http.identity import NOBODY, Identity
 from rafthttp.http.messages import (
@@ -89,6 +90,9 @@ class MemberClient:
         cluster_id: Returns the id of this server's cluster, or None while it is unknown.
         identity: Signs the requests, and checks who responds. Without it, every host at a member's
             address is that member, as in Go.
+
+    Attributes:
+        foreign_answers: Logs responses that no member has signed. Without it, errors quote them.
     """
 
     def __init__(
@@ -100,6 +104,7 @@ class MemberClient:
         identity: Identity | None = None,
     ) -> None:
         self.path = path
+        self.foreign_answers: ForeignAnswerLog | None = None
         self._dial = guarded(dial)
         self._headers = headers
         self._cluster_id = cluster_id
@@ -206,10 +211,15 @@ class MemberClient:
             try:
                 await receiver.established
             except HandshakeError as refusal:
-                if not proof or refusal.status is None or self._is_signed(proof, handshake):
+                if not proof or self._is_signed(proof, handshake):
                     raise
+                # The next dial first asks who is at this address, and reports what answers.
+                self._forget(address, receiver_id)
+                if refusal.status is None:
+                    raise
+                answer = ClientResponse(refusal.status, handshake.response_headers, handshake.body)
                 raise HandshakeError(
-                    f"it answered {refusal.status} without a member's signature",
+                    self._foreign(address, answer, is_upgrade=True),
                     status=refusal.status,
                     upgrade=refusal.upgrade,
                 ) from None
@@ -307,11 +317,8 @@ class MemberClient:
                     proof = ()
                 signature = self._check(address, proof, response)
             self._keep(member, connection)
-        except TimeoutError as error:
-            raise _no_response(_too_slow(address, timeout), connection) from error
         except (TransportError, OSError) as error:
-            text = str(error) if connection is None else f"no response from {address}: {error}"
-            raise _no_response(text, connection, getattr(error, "status", None)) from error
+            raise self._failure(address, receiver_id, connection, error, timeout) from error
         else:
             return response, signature
         finally:
@@ -323,6 +330,40 @@ class MemberClient:
             member.calls -= 1
             if not member.calls and not member.idle and self._members.get(address) is member:
                 del self._members[address]
+
+    def _failure(
+        self,
+        address: ServerAddress,
+        receiver_id: str,
+        connection: ClientConnection | None,
+        error: Exception,
+        timeout: float,
+    ) -> PeerUnreachableError:
+        """Return the error for a request that got no response from a member."""
+        status: int | None = getattr(error, "status", None)
+        begun = None if connection is None else connection.partial
+        is_broken = isinstance(error, OSError)
+        if is_broken and receiver_id and begun and SIGNATURE_HEADER not in begun.headers:
+            text, status = self._foreign(address, begun), begun.status  # a large or endless page
+        elif isinstance(error, TimeoutError):
+            text = _too_slow(address, timeout)
+        elif connection is None or status is not None:
+            text = str(error)
+        else:
+            text = f"no response from {address}: {error}"
+            if is_broken and receiver_id == NOBODY and begun is None and not connection.is_tls:
+                text += f"; {MAYBE_TLS}"
+        return _no_response(text, connection, status)
+
+    def _foreign(
+        self, address: ServerAddress, response: ClientResponse, *, is_upgrade: bool = False
+    ) -> str:
+        """Report a response that no member has signed, and return what it was."""
+        log = self.foreign_answers
+        if log is not None:
+            log.note(address, response, is_upgrade=is_upgrade)
+        text = describe(response, self.path, is_upgrade=is_upgrade, quotes=log is None)
+        return f"{'it' if is_upgrade else address} {text}"
 
     async def close(self) -> None:
         """Close all connections; calls in progress end with an unknown outcome. Idempotent."""
@@ -380,10 +421,12 @@ class MemberClient:
         """Return whether a trusted host answered a GET without `Upgrade` as Go does.
 
         A node that is starting (503) or has another secret (403) does not sign either. Taken for a
-        member in Go, it would count as having state, and never get a signed request again.
+        member in Go, it would count as having state, and never get a signed request again. The same
+        holds for middleware that refuses the Host header with 400.
         """
         return (
             response.status == 400
+            and b"upgrade" in response.body.lower()
             and SIGNATURE_HEADER not in response.headers
             and self._identity is not None
             and self._identity.trusts(ip_address(connection.client))
@@ -432,10 +475,7 @@ class MemberClient:
             request = signature_of(proof)
             signature = self._identity.check_response(response.status, request, response.headers)
             if signature is None:
-                error = PeerUnreachableError(
-                    f"{address} answered {response.status} without a member's signature: do both"
-                    " servers have the same secret?"
-                )
+                error = PeerUnreachableError(self._foreign(address, response))
                 error.status = response.status
                 raise error
             if not signature.covers(response.body):

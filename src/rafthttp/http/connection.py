@@ -57,6 +57,19 @@ class ClientConnection:
         """Whether the connection can carry another request."""
         return not self._broken and not self._stream.is_closing and self._is_idle
 
+    @property
+    def is_tls(self) -> bool:
+        """Whether the connection uses TLS."""
+        return self._stream.is_tls
+
+    @property
+    def partial(self) -> ClientResponse | None:
+        """What has arrived of a response that `send` did not return, if its head has."""
+        if self._head is None:
+            return None
+        headers = Headers(list(self._head.headers))
+        return ClientResponse(self._head.status_code, headers, b"".join(self._chunks))
+
     async def send(
         self,
         method: str,
@@ -73,11 +86,10 @@ class ClientConnection:
         Raises:
             ConnectionError: The connection broke, or the response is too large or not HTTP.
         """
-        self.sent = False
+        self.sent, self._head = False, None
         if not self.reusable:
             raise ConnectionResetError("the connection is closed")
         self._response = asyncio.get_running_loop().create_future()
-        self._head = None
         self._chunks.clear()
         self._size_bytes = 0
         self._size_bytes_max = response_size_bytes_max
@@ -135,11 +147,11 @@ class ClientConnection:
                     self._head = event
                 elif isinstance(event, h11.Data):
                     self._size_bytes += len(event.data)
+                    self._chunks.append(bytes(event.data))
                     if self._size_bytes > self._size_bytes_max:
                         text = f"the response is larger than {self._size_bytes_max} bytes"
                         self._fail(ConnectionAbortedError(text))
                         return
-                    self._chunks.append(bytes(event.data))
                 elif isinstance(event, h11.EndOfMessage):
                     self._finish_parsed(http)
                     return

@@ -145,7 +145,7 @@ def _tls_failure(error: ssl.SSLError, name: str) -> str:
             return f"its certificate is not for {name}"
         return f"its certificate is not trusted ({error.verify_message})"
     if error.reason in _NOT_TLS:
-        return "the server at this port does not speak TLS"
+        return "the server at this port does not speak TLS: use TLS on both sides, or on neither"
     if "ALERT" in (error.reason or "") or "EOF" in (error.reason or ""):
         return f"it broke off the handshake ({error.reason}); {_MAYBE_REFUSED}"
     return str(error.reason or error)

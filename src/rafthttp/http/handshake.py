@@ -119,6 +119,11 @@ class ClientHandshake:
         # Created only for a response other than the usual 101.
         self._parser: h11.Connection | None = None
 
+    @property
+    def body(self) -> bytes:
+        """The beginning of the body of a refusal."""
+        return bytes(self._body)
+
     def request(self) -> bytes:
         """Return the request's bytes, to be sent once."""
         return self._data

@@ -15,6 +15,7 @@ from rafthttp.http.carriers import CARRIERS, CarrierMemory, OwnStream
 from rafthttp.http.client import MemberClient
 from rafthttp.http.deadlines import Deadlines
 from rafthttp.http.dial import Dial
+from rafthttp.http.foreign_answer import ForeignAnswerLog
 from rafthttp.http.handler import Handler
 from rafthttp.http.handshake import ClientHandshake
 from rafthttp.http.membership import ChangeKind
@@ -89,6 +90,7 @@ class Layer:
         self._client = MemberClient(
             parse_path(path), dial, headers, lambda: self.cluster_id, handler.identity
         )
+        self._client.foreign_answers = ForeignAnswerLog(self._client.path)
         self._deadlines = Deadlines()
         self._closed = False
 

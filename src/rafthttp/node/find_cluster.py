@@ -21,6 +21,9 @@ ANSWER_SECONDS: Final = 2.0
 PAUSE_SECONDS: Final = 0.25
 """Between two rounds."""
 
+WARN_SECONDS: Final = 10.0
+"""A wait for other members is a warning after this time. An ordinary start takes less."""
+
 EMPTY_SECONDS: Final = 3.0
 """How long a server must have answered requests before it calls itself empty. By then its cluster
 has dialled it: even without a leader, voters campaign within two timeouts of one second. The time
@@ -48,12 +51,15 @@ async def find_cluster(
         async with asyncio.TaskGroup() as group:
             asked = {at: group.create_task(ask(layer, at)) for at in sorted(others)}
             # Nobody else may ask this server, and it has to know that its own address is served.
-            group.create_task(ask(layer, own.address))
+            itself = group.create_task(ask(layer, own.address))
         answers = {at: task.result() for at, task in asked.items()}
         step = formation.next_step(introduction(), answers)
         if not isinstance(step, Wait):
             return step
-        on_wait(step.reason)
+        reason = step.reason
+        if isinstance(itself.result(), str) and introduction().stage is Stage.STARTING:
+            reason += f"; it cannot reach its own address ({itself.result()})"
+        on_wait(reason)
         await asyncio.sleep(PAUSE_SECONDS * random.uniform(0.5, 1.5))  # noqa: S311 - no secret
 
 

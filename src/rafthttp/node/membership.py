@@ -16,7 +16,8 @@ from typing import Final
 from rafthttp.http.layer import Layer
 from rafthttp.http.membership import ChangeRequest
 from rafthttp.http.membership_client import Changed
-from rafthttp.node.find_cluster import EMPTY_SECONDS, find_cluster
+from rafthttp.node.find_cluster import EMPTY_SECONDS, WARN_SECONDS, find_cluster
+from rafthttp.node.find_members import MemberFinder
 from rafthttp.node.formation import Adopt, FirstConfiguration, Introduction, Join, Stage
 from rafthttp.node.join_cluster import end_join, join
 from rafthttp.node.notes import Notes
@@ -30,6 +31,7 @@ from rafthttp.raft.raft import Raft
 from rafthttp.raft.status import LatestConfiguration
 from rafthttp.raft.supervisor import Supervisor
 from rafthttp.raft.transport.network import NetworkTransport
+from rafthttp.raft.transport.repeats import Repeats
 from rafthttp.raft.types import Configuration, LogPosition, Server, ServerAddress, State
 
 _log = logging.getLogger("rafthttp.node")
@@ -81,6 +83,8 @@ class Membership:
         self.error: str | None = None
         self._asked: Sequence[ServerAddress] = ()
         """The members that were asked last to add this node."""
+        self._waits, self._changes, self._errors = Repeats(WARN_SECONDS), Repeats(), Repeats()
+        self._finder: MemberFinder | None = None
         self._raft: Raft | None = None
         self._layer: Layer
         self._transport: NetworkTransport
@@ -142,6 +146,8 @@ class Membership:
         self._raft, self._layer, self._transport, self._timeout = raft, layer, transport, timeout
         self._tasks = tasks
         self.notes.write_through(raft)
+        self._finder = MemberFinder(raft, layer, transport, introduction, self._takes_part)
+        tasks.keep("looks for the other members", self._finder.run, is_needed=False)
         latest = raft.get_configuration()
         if not self.has_state:
             work = self._find_cluster(introduction)
@@ -172,6 +178,10 @@ class Membership:
         """
         if request.address is None or request.run_id is None:
             return
+        if self._raft is not None and self._finder is not None:
+            owner = self._raft.get_configuration().configuration.by_address(request.address)
+            if owner is not None and owner.id != request.id:
+                self._finder.suspects_move = True  # the two may have exchanged their addresses
         address = self._transport.address_of(Server(request.id, request.address))
         if await self._layer.run_id_of(address, request.id, timeout) not in ("", request.run_id):
             raise ConfigurationChangeError(
@@ -219,8 +229,7 @@ class Membership:
         """Why this running node cannot serve a cluster's state, and what to do; None if it can."""
         assert self._raft is not None, "`start` comes first"
         latest = self._raft.get_configuration()
-        takes_part = self.has_state and not self.is_restoring and self.is_member(latest)
-        if self.is_joining and not takes_part:
+        if self.is_joining and not self._takes_part():
             return f"{self._id} is not a member yet: {self.error or 'it has just started'}"
         if not self.is_member(latest):
             return self._has_left_text
@@ -230,6 +239,16 @@ class Membership:
                 " addresses of all members, also if it is the only one"
             )
         return None
+
+    @property
+    def old_addresses(self) -> str:
+        """Which members have moved while no leader is known, and what to do; or empty."""
+        return "" if self._finder is None else self._finder.old_addresses
+
+    def _takes_part(self) -> bool:
+        assert self._raft is not None, "`start` comes first"
+        latest = self._raft.get_configuration()
+        return self.has_state and not self.is_restoring and self.is_member(latest)
 
     @property
     def _has_left_text(self) -> str:
@@ -290,8 +309,11 @@ class Membership:
         return True
 
     def _on_wait(self, reason: str) -> None:
-        if reason != self.error:
-            _log.info("%s: waiting to form or join a cluster: %s", self._id, reason)
+        text = "%s: waiting to form or join a cluster: %s"
+        if self._waits.is_due(reason):
+            _log.warning(text, self._id, reason)
+        elif self._changes.is_due(reason):
+            _log.info(text, self._id, reason)
         self.error = reason
 
     async def _join(self, members: Sequence[ServerAddress]) -> None:
@@ -342,7 +364,7 @@ class Membership:
         return members[first:] + members[:first]
 
     def _on_error(self, text: str) -> None:
-        if text != self.error:
+        if self._errors.is_due(text):
             _log.warning("%s: %s", self._id, text)
         self.error = text
 

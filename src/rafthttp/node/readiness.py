@@ -62,6 +62,8 @@ async def _why_not_ready(running: RunningNode) -> str | None:
     except RaftError as error:
         servers = ", ".join(server.id for server in raft.get_configuration().configuration.voters)
         if isinstance(error.__cause__ or error, NotLeaderError):
+            if moved := running.membership.old_addresses:
+                return f"{raft.id} knows no leader. {moved}"
             return (
                 f"{raft.id} knows no leader: start more than half of {servers}, and let them reach"
                 " each other"

@@ -11,6 +11,7 @@ from rafthttp.raft.errors import PeerUnreachableError, RaftHttpError, RemoteErro
 from rafthttp.raft.observer import FailedHeartbeatObservation, ResumedHeartbeatObservation
 from rafthttp.raft.runtime.log_events import event
 from rafthttp.raft.runtime.notifier import Notifier
+from rafthttp.raft.transport.repeats import Repeats
 from rafthttp.raft.types import Server, ServerID, id_and_address
 
 _log = logging.getLogger("rafthttp.raft")
@@ -47,7 +48,7 @@ class Reachability:
         self._lost_since: dict[ServerID, float] = {}
         self.failing: dict[ServerID, float] = {}
         self._refusing: set[ServerID] = set()  # those in `failing` that were logged
-        self._vote_errors: dict[ServerID, str] = {}  # the error that was logged last
+        self._vote_errors: dict[ServerID, Repeats] = {}
 
     def heartbeat_failed(self, server: Server, error: Exception) -> None:
         """A member did not answer a heartbeat, or refused it."""
@@ -125,8 +126,7 @@ class Reachability:
         leader is elected, for example because all certificates have expired.
         """
         text = str(error)
-        if self._vote_errors.get(server.id) != text:
-            self._vote_errors[server.id] = text
+        if self._vote_errors.setdefault(server.id, Repeats()).is_due(text):
             _log.warning(
                 "%s did not vote: %s. This server asks again at its next campaign.",
                 id_and_address(server),

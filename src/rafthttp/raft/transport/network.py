@@ -75,6 +75,10 @@ class NetworkTransport:
             go without progress before it is given up.
         limits: Bounds for what a peer may send.
         address_provider: Finds servers whose address is not the one in the configuration.
+
+    Attributes:
+        moved: Where to dial a server instead, by its id and its address in the configuration. The
+            address provider takes precedence.
     """
 
     def __init__(
@@ -95,6 +99,7 @@ class NetworkTransport:
         self._timeout = timeout
         self._limits = limits
         self._address_provider = address_provider
+        self.moved: dict[tuple[ServerID, ServerAddress], ServerAddress] = {}
         self._header = RPCHeader()
         self._encoder = AppendEncoder(self._header)
         self._is_started = False
@@ -148,7 +153,7 @@ class NetworkTransport:
                 return target.address
             if address is not None:
                 return address
-        return target.address
+        return self.moved.get((target.id, target.address), target.address)
 
     def pipeline(
         self,

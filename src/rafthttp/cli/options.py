@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from argparse import Namespace
 from contextlib import suppress
 from ipaddress import IPv6Address
@@ -115,7 +116,15 @@ def read_tls(options: Namespace) -> TLSFiles | None:
 
 def read_token(options: Namespace) -> str | None:
     """Return the first token of `--token-file`, or raise `ConfigError`."""
-    return None if options.token_file is None else Tokens.read(options.token_file).first
+    if options.token_file is None:
+        return None
+    # A server warns of the file's permissions once. A client would do so at every call.
+    log = logging.getLogger("rafthttp.http")
+    was_disabled, log.disabled = log.disabled, True
+    try:
+        return Tokens.read(options.token_file).first
+    finally:
+        log.disabled = was_disabled
 
 
 def one_address(text: str, name: str) -> str:

@@ -2,19 +2,14 @@
 
 from __future__ import annotations
 
-import asyncio
-import logging
-
 import httpx
 import pytest
-import uvicorn
 from fastapi import FastAPI
 from starlette.applications import Starlette
 
 from harness.memory_cluster import Recorder
 from harness.servers.in_process import address_of, loopback_listener, served
-from harness.waiting import until
-from rafthttp import Config, ConfigError, Node, ServerID, ShutdownError
+from rafthttp import Config, ConfigError, Node, ServerID
 
 
 def node(address: str = "127.0.0.1:1") -> Node:
@@ -49,28 +44,3 @@ async def test_the_endpoint_is_an_exact_route() -> None:
 def test_a_path_that_other_members_would_not_find_is_refused(path: str) -> None:
     with pytest.raises(ConfigError, match="cannot mount"):
         node().mount(Starlette(), path)
-
-
-async def test_without_lifespan_events_each_request_gets_503_and_one_warning_is_logged(
-    caplog: pytest.LogCaptureFixture,
-) -> None:
-    caplog.set_level(logging.WARNING, "rafthttp")
-    n1 = node()
-    app = FastAPI()
-    n1.mount(app)
-    listener = loopback_listener()
-    server = uvicorn.Server(uvicorn.Config(app, lifespan="off", log_config=None))
-    async with asyncio.TaskGroup() as tasks:
-        tasks.create_task(server.serve(sockets=[listener]))
-        await until(lambda: server.started, "the web server runs")
-        async with httpx.AsyncClient() as client:
-            for _ in range(3):
-                answer = await client.get(f"http://{address_of(listener)}/raft")
-                assert answer.status_code == 503
-                assert "never started" in answer.text
-        with pytest.raises(ShutdownError, match="never started"):
-            await n1.apply(b"a")
-        server.should_exit = True
-    (record,) = [record for record in caplog.records if record.name.startswith("rafthttp")]
-    assert "lifespan" in record.getMessage()
-    assert "Node.start" in record.getMessage()

@@ -29,7 +29,10 @@ def without_routine_requests(path: str) -> Generator[None]:
 
     def is_logged(record: logging.LogRecord) -> bool:
         match record.args:
-            case (_, method, target, _, HTTPStatus.OK) if (method, target) in routine:
+            # The target begins with uvicorn's `--root-path`.
+            case (_, method, str(target), _, HTTPStatus.OK) if any(
+                method == own and target.endswith(ending) for own, ending in routine
+            ):
                 return _log.isEnabledFor(logging.DEBUG)
             case _:
                 return True

@@ -1,73 +1,157 @@
-"""Add a node to a Starlette or FastAPI application: endpoint, lifetime, and answers to errors."""
+"""Add a node to an ASGI application: its paths, its lifespan, and answers to its errors."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from typing import TYPE_CHECKING, Any
+import inspect
+import sys
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
 
 from rafthttp.http.probes import probe_paths
-from rafthttp.node.access_log import without_routine_requests
-from rafthttp.raft.errors import Outcome, RaftError
+from rafthttp.http.servers.asgi import Application, Receive, Scope, Send
+from rafthttp.node.error_answers import ErrorAnswers, answer_error
+from rafthttp.node.first_request import FirstRequest
+from rafthttp.node.lifespan import Lifespan
+from rafthttp.raft.errors import ConfigError, RaftError
 
 if TYPE_CHECKING:  # an application that serves aiohttp or Django does not have it
     from starlette.applications import Starlette
-    from starlette.requests import HTTPConnection
-    from starlette.responses import Response
-    from starlette.types import ASGIApp
+
+_MOUNTS: Final = "_rafthttp_mounts"
+"""The attribute in which an application has the mounts of its nodes."""
 
 
-def mount(
-    app: Starlette,
-    path: str,
-    full_path: str,
-    endpoint: ASGIApp,
-    node: AbstractAsyncContextManager[Any],
-    jobs: AbstractAsyncContextManager[Any],
-) -> None:
-    """Serve `endpoint` and its probes at this path, and run `node` while the application runs.
+@dataclass(frozen=True, slots=True)
+class Mount:
+    """One node in one application.
 
-    The application answers a `RaftError` with 503 or 504, unless it has its own handler for it.
+    Attributes:
+        path: of the endpoint within the application.
+        full_path: the path that members request, with the prefix of the application.
+        endpoint: serves the requests of members and clients, and the probes.
+        lifespan: runs the node if the web server sends lifespan events.
+        first_request: starts it otherwise.
+        has_trust: returns whether hosts are admitted without a signature.
+    """
 
-    There is one route for HTTP and one for WebSockets. (A Starlette `Mount` would redirect requests
-    to a trailing slash, which the streams of other members do not follow.)
+    path: str
+    full_path: str
+    endpoint: Application
+    lifespan: Lifespan
+    first_request: FirstRequest
+    has_trust: Callable[[], bool]
+
+    @property
+    def paths(self) -> frozenset[str]:
+        """The paths of endpoint and probes within the application."""
+        return frozenset((self.path, *probe_paths(self.path)))
+
+
+class Front:
+    """Serves the paths of a node itself, and passes all other requests to an application.
 
     Args:
-        app: The application. Its own lifespan begins after the start of the node, and ends before
-            the node stops.
-        path: Within the application.
-        full_path: The path that members request, with the prefix of the application.
-        endpoint: Serves the requests of members and clients.
-        node: Entered when the application starts.
-        jobs: Entered last and left first, as jobs may need what the application's lifespan opens.
+        app: the application, with its middleware.
+        mount: the node.
+        has_routes: whether `app` has routes to the endpoint, behind its middleware.
     """
+
+    def __init__(self, app: Application, mount: Mount, *, has_routes: bool) -> None:
+        self.app = app
+        self._mount = mount
+        self._has_routes = has_routes
+        self._paths = mount.paths
+        self._full_paths = frozenset((mount.full_path, *probe_paths(mount.full_path)))
+        self._endings = tuple(self._paths)
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Serve one ASGI connection."""
+        mount = self._mount
+        if scope["type"] == "lifespan":
+            await mount.lifespan.serve(self.app, scope, receive, send)
+            return
+        if mount.first_request.is_due:
+            await mount.first_request.start()
+        if scope.get("path", "").endswith(self._endings) and self._serves(scope):
+            await mount.endpoint(scope, receive, send)
+        else:
+            await self.app(scope, receive, send)
+
+    def _serves(self, scope: Scope) -> bool:
+        if self._has_routes and self._mount.has_trust():
+            return False  # the application's middleware may be the only gate
+        # uvicorn puts `root_path` in front of the path that was requested; other servers do not.
+        path: str = scope["path"]
+        below_root = path.removeprefix(scope.get("root_path", "").rstrip("/"))
+        return path in self._full_paths or "/" + below_root.lstrip("/") in self._paths
+
+
+def mount(app: Any, new: Mount) -> Any:
+    """Add a node to a Starlette application, or return another application behind a `Front`.
+
+    Raises:
+        ConfigError: another node has one of its paths there, or `app` is no ASGI application.
+    """
+    mounts: tuple[Mount, ...] = getattr(app, _MOUNTS, ())
+    for other in mounts:
+        if other.endpoint is new.endpoint and other.path == new.path:
+            return app
+        if shared := other.paths & new.paths:
+            raise ConfigError(
+                f"this application already has a node at {min(shared)}. Keep all state in one"
+                " StateMachine, or give the second node its own path=, data_dir= and members="
+            )
+    starlette = sys.modules.get("starlette.applications")
+    if starlette is not None and isinstance(app, starlette.Starlette):
+        _add_to_starlette(app, new)
+    else:
+        _check_asgi(app)
+        app = Front(ErrorAnswers(app), new, has_routes=False)
+    setattr(app, _MOUNTS, (*mounts, new))
+    return app
+
+
+def _add_to_starlette(app: Starlette, new: Mount) -> None:
     from starlette.routing import Route, WebSocketRoute
 
-    app.router.routes.append(Route(path, endpoint=endpoint))
-    for probe in probe_paths(path):
-        app.router.routes.append(Route(probe, endpoint=endpoint, methods=["GET"]))
-    app.router.routes.append(WebSocketRoute(path, endpoint=endpoint))
+    # For `trust=`, and for programs that take the routes or the lifespan from the router. They come
+    # first, before a `StaticFiles` at `/`. A `Mount` would redirect to a trailing slash.
+    app.router.routes[:0] = [
+        Route(new.path, endpoint=new.endpoint),
+        *(Route(probe, endpoint=new.endpoint, methods=["GET"]) for probe in probe_paths(new.path)),
+        WebSocketRoute(new.path, endpoint=new.endpoint),
+    ]
+    app.router.lifespan_context = partial(new.lifespan.around, app.router.lifespan_context)
     app.exception_handlers.setdefault(RaftError, answer_error)
-    inner = app.router.lifespan_context
 
-    @asynccontextmanager
-    async def lifespan(running: Any) -> AsyncGenerator[Any]:
-        with without_routine_requests(full_path):
-            async with node, inner(running) as state, jobs:
-                yield state
-
-    app.router.lifespan_context = lifespan
+    # Starlette builds its middleware at the first call, so the order of the additions is free.
+    build = app.build_middleware_stack
+    vars(app)["build_middleware_stack"] = lambda: _with_front(build(), new)
+    if app.middleware_stack is not None:
+        app.middleware_stack = _with_front(app.middleware_stack, new)
 
 
-async def answer_error(request: HTTPConnection, error: Exception) -> Response:
-    """Answer a request that failed with a `RaftError`.
+def _with_front(stack: Any, new: Mount) -> Any:
+    from starlette.middleware.errors import ServerErrorMiddleware
 
-    The status is 503 if nothing was done, so that the client may repeat the request. It is 504 if
-    the command may still be applied.
-    """
-    from starlette.responses import JSONResponse
+    if not isinstance(stack, ServerErrorMiddleware):
+        return Front(stack, new, has_routes=True)
+    # It stays outermost: OpenTelemetry instruments no application that begins otherwise.
+    stack.app = Front(stack.app, new, has_routes=True)
+    return stack
 
-    if not isinstance(error, RaftError) or request.scope["type"] != "http":
-        raise error  # a WebSocket gets no response
-    status = 503 if error.outcome is Outcome.DEFINITE else 504
-    return JSONResponse({"error": str(error), "outcome": error.outcome.value}, status)
+
+def _check_asgi(app: Any) -> None:
+    """Refuse what cannot be called with scope, receive and send, such as a WSGI application."""
+    try:
+        inspect.signature(app).bind(None, None, None)
+    except ValueError:  # it has no signature to check
+        pass
+    except TypeError:
+        raise ConfigError(
+            f"node.mount takes an ASGI application, and {type(app).__name__} is none. For Django,"
+            " pass get_asgi_application(); for aiohttp, use rafthttp.http.servers.aiohttp.setup; a"
+            " WSGI application uses rafthttp.Client"
+        ) from None

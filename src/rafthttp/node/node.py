@@ -23,14 +23,17 @@ from rafthttp.http.validation import parse_path
 from rafthttp.node.autopilot import AutopilotConfig
 from rafthttp.node.connections import Connections
 from rafthttp.node.endpoint import Endpoint
+from rafthttp.node.first_request import FirstRequest
 from rafthttp.node.given_state import GivenState, TypedState
 from rafthttp.node.health import ClusterHealth
-from rafthttp.node.mount import mount
+from rafthttp.node.lifespan import Lifespan
+from rafthttp.node.mount import Mount, mount
 from rafthttp.node.overview import Overview
 from rafthttp.node.readiness import answer_probe
 from rafthttp.node.runner import ID_ALONE, Arguments, Runner
-from rafthttp.node.running import HAND_OVER_SECONDS
+from rafthttp.node.running import HAND_OVER_SECONDS, RunningNode
 from rafthttp.node.settings import Settings
+from rafthttp.node.start_up import StartUp
 from rafthttp.node.stores import own_stores
 from rafthttp.public_names import accepts_first_release
 from rafthttp.raft.config import Config
@@ -54,12 +57,9 @@ from rafthttp.state.sessions.envelope import Payload, SessionRequest
 
 if TYPE_CHECKING:
     from prometheus_client.registry import Collector
-
-    # An application that serves aiohttp or Django does not have Starlette.
-    from starlette.applications import Starlette
     from typing_extensions import TypeVar as TypeVarWithDefault
 
-    App = TypeVar("App", bound=Starlette)
+    App = TypeVar("App", bound=Callable[..., Awaitable[None]])
     M = TypeVarWithDefault("M", bound=FSM | StateMachine, default=Any)
 else:
     M = TypeVar("M")
@@ -173,7 +173,7 @@ class Node(Generic[M]):
         autopilot = AutopilotConfig() if autopilot is None else autopilot
         autopilot.validate(self.config.heartbeat_timeout)
         self.timeout = timeout
-        self.paths: Final = (self.path, *probe_paths(self.path))
+        self.paths: tuple[str, ...] = (self.path, *probe_paths(self.path))
         """The paths that `asgi` serves: the endpoint and its probes."""
         stores = own_stores(log_store, snapshot_store, data_dir)
         connections = Connections(
@@ -190,7 +190,9 @@ class Node(Generic[M]):
         """Declares a function that runs on one process of the cluster at a time."""
         arguments = Arguments(settings, stores, connections, autopilot, self._call_timeout)
         self._runner = Runner(self, arguments, given, self._typed, self.job)
-        self.asgi: Final = Endpoint(self, self._runner.why_not_running)
+        self._first_request = FirstRequest(self._runner, self.path, self.stop)
+        self._start_up: StartUp | None = None
+        self.asgi: Final = Endpoint(self, self._runner.why_not_running, self._first_request)
         """The endpoint as an ASGI application, for servers and frameworks that take one."""
 
     async def start(self) -> None:
@@ -207,7 +209,8 @@ class Node(Generic[M]):
             ReplicaFailedError: the `StateMachine` has other types than the data on the disk.
             RuntimeError: the node is running.
         """
-        await self._runner.lifetime.start()
+        if not await self._first_request.take_over():
+            await self._runner.lifetime.start()
 
     async def stop(self, *, hand_over: Duration = HAND_OVER_SECONDS) -> None:
         """Stop serving and close everything. Idempotent.
@@ -221,6 +224,7 @@ class Node(Generic[M]):
         """
         if self._runner.running is not None:
             self._runner.check_running()
+        self._first_request.give_up()
         await self._runner.lifetime.stop(seconds_of(hand_over, "hand_over"))
 
     async def __aenter__(self) -> Self:
@@ -231,24 +235,43 @@ class Node(Generic[M]):
         await self.stop()
 
     def mount(self, app: App, path: str | None = None) -> App:
-        """Add this node to a Starlette or FastAPI application, and return the application.
+        """Add this node to an ASGI application, and return the application to serve.
 
-        The application serves the node's endpoint, and starts and stops the node with itself.
+            app = node.mount(FastAPI())
+            application = node.mount(get_asgi_application())  # Django
+
+        The node starts and stops with the application; without lifespan events it starts at the
+        first request. A `RaftError` is answered with 503, or with 504 if its outcome is unknown.
+
+        The node's own paths are served in front of the application's middleware and routes. With
+        `trust=`, the middleware of a Starlette or FastAPI application stays in front.
 
         Args:
-            app: the application.
+            app: a Starlette or FastAPI application, which is changed; or any other, which is
+                wrapped.
             path: the path inside this application. It is needed only if the application is itself
                 mounted below a prefix; then it is the rest of the node's path.
 
         Raises:
-            ConfigError: the other members would not look for the endpoint there.
+            ConfigError: the other members would not look for the endpoint there; or another node
+                has this path; or `app` is no ASGI application.
         """
         path = self.path if path is None else path
         if not self.path.endswith(path) or not path.startswith("/"):
             raise ConfigError(f"cannot mount at {path!r}: the node's path is {self.path!r}")
-        mount(app, path, self.path, self.asgi, self, self.job)
-        self._runner.is_mounted = True
-        return app
+        runner = self._runner
+        mounted: App = mount(
+            app,
+            Mount(
+                path,
+                self.path,
+                self.asgi,
+                Lifespan(self, runner),
+                self._first_request,
+                has_trust=lambda: bool(runner.settings.trust),
+            ),
+        )
+        return mounted
 
     @property
     def command_size_bytes_max(self) -> int:
@@ -318,7 +341,7 @@ class Node(Generic[M]):
         Raises:
             RaftError: always definite, as a read changes nothing.
         """
-        await self._runner.check_running().requests.read_index(None)
+        await self._for_call().requests.read_index(None)
         return self.state
 
     def lock(
@@ -352,7 +375,7 @@ class Node(Generic[M]):
             ConfigError: the name is too long, or `ttl` or `timeout` is too small.
             TypeError: the name is no text, or the node has no `StateMachine`.
         """
-        coordination = self._runner.check_running().coordination
+        coordination = self._for_call().coordination
         if coordination is None:
             raise TypeError("locks need a StateMachine; an FSM has no place for them in its log")
         return LockBlock(coordination.locks, Hold(name, ttl, timeout))
@@ -393,7 +416,7 @@ class Node(Generic[M]):
         if timeout is not None:
             timeout = seconds_of(timeout, "timeout")
         try:
-            requests = self._runner.check_running().requests
+            requests = self._for_call().requests
             if self._typed is not None:
                 if not self._typed.fsm.rules.active:
                     await self._typed_calls().wait_active(timeout or self._call_timeout)
@@ -411,7 +434,7 @@ class Node(Generic[M]):
             RaftError: always definite; no session was opened.
             ConfigError: the state machine is no `SessionFSM`.
         """
-        return await self._runner.check_running().requests.open_session(_seconds(timeout))
+        return await self._for_call().requests.open_session(_seconds(timeout))
 
     @refusable
     async def read_index(self, *, timeout: Duration | None = None) -> Index:
@@ -420,7 +443,7 @@ class Node(Generic[M]):
         Raises:
             RaftError: always definite, as a read changes nothing.
         """
-        return await self._runner.check_running().requests.read_index(_seconds(timeout))
+        return await self._for_call().requests.read_index(_seconds(timeout))
 
     async def linearizable(self, *, timeout: Duration | None = None) -> None:
         """Wait until local reads are linearizable. Read the state machine after this returns.
@@ -604,10 +627,24 @@ class Node(Generic[M]):
 
     # -- inside
 
+    def _begin_start_up(self, is_over: Callable[[], bool]) -> None:
+        """Note that the web server waits for the current task before it opens its port."""
+        self._start_up = StartUp(is_over)
+
+    def _for_call(self) -> RunningNode:
+        """Return the parts of the node, for a call that needs the cluster."""
+        running = self._runner.check_running()
+        if self._start_up is not None:
+            if self._start_up.is_over():
+                self._start_up = None
+            else:
+                self._start_up.check(running)
+        return running
+
     def _replicate(
         self, entry: bytes, timeout: float, key: str | SessionRequest | None, payload: Payload
     ) -> Awaitable[Any]:
-        return self._runner.check_running().requests.apply(entry, timeout, key, payload)
+        return self._for_call().requests.apply(entry, timeout, key, payload)
 
     def _typed_calls(self) -> Calls:
         if self._typed is None:

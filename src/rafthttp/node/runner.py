@@ -115,6 +115,7 @@ class Runner:
         settings: those of the latest start; before the first one, those of the arguments.
         running: the parts of the node, or None while it does not run.
         is_mounted: whether an application starts the jobs, after its own start-up.
+        start_error: why a request could not start the node, or None.
         admission: may be replaced before the first start.
         lifetime: starts and stops the node.
     """
@@ -137,6 +138,7 @@ class Runner:
         self.settings = arguments.settings
         self.running: RunningNode | None = None
         self.is_mounted = False
+        self.start_error: str | None = None
         self.admission = Admission()
         self.hands_over = True
         """See `RunningNode`. It is false for `rafthttp serve --hand-over 0`."""
@@ -148,11 +150,13 @@ class Runner:
 
     def why_not_running(self) -> str:
         """Return a sentence for those who call the node while it does not run."""
+        if self.start_error is not None:
+            return f"{self._name} could not start: {self.start_error}"
         if self._was_started:
             return f"{self._name} is not running: it was stopped"
         return (
-            f"{self._name} is not running: it was never started. `Node.mount` makes an application"
-            " start it, if the web server runs with lifespan on; or await `Node.start` first"
+            f"{self._name} is not running: it was never started. Serve the application that"
+            " `Node.mount` returns, or await `Node.start` first"
         )
 
     def check_running(self) -> RunningNode:
@@ -165,12 +169,12 @@ class Runner:
         running = self.running
         if running is None:
             raise ShutdownError(self.why_not_running())
-        if asyncio.get_running_loop() is not running.loop:
+        if asyncio._get_running_loop() is not running.loop:
             raise RuntimeError(
-                f"{self._name} runs on another event loop, and nothing was done. From another"
-                " thread, use asyncio.run_coroutine_threadsafe(call, loop_of_the_node).result(), or"
-                " in a synchronous FastAPI endpoint anyio.from_thread.run(node.apply, command). In"
-                " a job that is a plain def, use lock.from_thread(call)"
+                f"{self._name} runs on another event loop, and nothing was done. Put the call or"
+                " the lock into an async def. Run that with async_to_sync in a Django view, with"
+                " anyio.from_thread.run in a FastAPI endpoint, with lock.from_thread in a job, and"
+                " with asyncio.run_coroutine_threadsafe on the node's loop in another thread"
             )
         return running
 

@@ -48,6 +48,7 @@ from asgiref.sync import async_to_sync
 from django.http import HttpResponse, JsonResponse
 from django.urls import path
 from project.raft import node, value
+from rafthttp import Outcome, RaftError
 
 async def put(request):
     return HttpResponse(await node.apply(request.body))
@@ -61,7 +62,11 @@ def state(request):
     voters = node.raft.get_configuration().configuration.voters
     return JsonResponse({"leader": leader and leader.id, "voters": len(voters)})
 
+def fail(request, outcome):
+    raise RaftError("no leader", outcome=Outcome(outcome))
+
 urlpatterns = [path("put", put), path("get", get), path("state", state)]
+urlpatterns += [path("fail/<outcome>", fail)]
 """
 
 
@@ -90,6 +95,10 @@ uvicorn.run(sys.argv[2], port=int(sys.argv[1]), http=raft_protocol(), ws="none")
 def command_of(server: str, port: int) -> list[str]:
     if server == "uvicorn, raft_protocol()":
         return ["-c", TAKEN_OVER, str(port), APPLICATION]
+    if server == "uvicorn --root-path":
+        return [*command_of("uvicorn", port), "--root-path", "/shop"]
+    if server == "daphne":
+        return ["-m", "daphne", "--port", str(port), APPLICATION]
     return ["-m", *COMMANDS[server](port, APPLICATION)]
 
 
@@ -115,7 +124,17 @@ def running(
         process.wait()
 
 
-@pytest.mark.parametrize("server", ["uvicorn", "uvicorn, raft_protocol()", "hypercorn", "granian"])
+@pytest.mark.parametrize(
+    "server",
+    [
+        "uvicorn",
+        "uvicorn --root-path",
+        "uvicorn, raft_protocol()",
+        "daphne",
+        "hypercorn",
+        "granian",
+    ],
+)
 def test_a_django_project_serves_the_endpoint_of_its_node(
     server: str, project: Path, hypercorns_own: Callable[[str], set[str]]
 ) -> None:
@@ -148,10 +167,17 @@ def test_a_django_project_serves_the_endpoint_of_its_node(
             assert http.get(f"{url}/no").status_code == 404
             assert http.get(f"{url}/raft/").status_code == 404, "Django's, not the endpoint's"
             assert http.get(f"{url}/raft/readyz").text == "ok\n"
+        for name in ("n1", "n2"):
+            assert "Traceback" not in log(name)
+        for outcome, status in (("definite", 503), ("unknown", 504), ("other", 500)):
+            answer = http.get(f"{first}/fail/{outcome}")
+            assert answer.status_code == status
+            assert status == 500 or answer.json() == {"error": "no leader", "outcome": outcome}
+        logged = {name: len(log(name)) for name in ("n1", "n2")}
         for name, process in zip(("n2", "n1"), reversed(processes), strict=True):
             process.send_signal(signal.SIGTERM)
             assert process.wait(5.0) in (0, -signal.SIGTERM)
-            log_text = log(name)
+            log_text = log(name)[logged[name] :]
             if server == "hypercorn":
                 log_text = without(hypercorns_own(server), log_text)
             assert "Traceback" not in log_text, log_text
@@ -167,3 +193,80 @@ def test_a_node_that_cannot_start_keeps_the_server_from_serving(server: str, pro
         process.wait(20.0)
         log_text = (project / "n1.log").read_text("utf-8")
     assert f"data directory {project / 'n1'} is not a directory" in log_text
+
+
+SEATS = """
+from rafthttp import Node, StateMachine, command
+
+class Seats(StateMachine):
+    owners: dict[str, str]
+
+    @command
+    def book(self, seat: str, user: str) -> None:
+        self.owners[seat] = user
+
+node = Node(Seats)
+
+def send_ticket(seat):
+    return f"sent {seat} to {node.state.owners[seat]}"
+"""
+BOOK_URLS = """
+from django.urls import path
+from project.views import book
+urlpatterns = [path("book/<seat>", book)]
+"""
+BY_HAND = """
+from django.core.asgi import get_asgi_application
+from project.raft import node
+django = get_asgi_application()
+
+async def application(scope, receive, send):
+    if scope["type"] == "lifespan" or scope["path"] in node.paths:
+        await node.asgi(scope, receive, send)
+    else:
+        await django(scope, receive, send)
+"""
+IN_FASTAPI = """
+from fastapi import FastAPI
+from project.raft import Seats, node, send_ticket
+application = app = node.mount(FastAPI())
+"""
+
+
+@pytest.mark.parametrize(
+    ("server", "kind"),
+    [
+        ("daphne", "Django"),
+        ("uvicorn", "FastAPI"),
+        ("daphne", "by hand"),
+        ("uvicorn --root-path", "by hand"),
+    ],
+)
+def test_a_synchronous_view_calls_a_command_and_takes_a_lock(server, kind, project) -> None:
+    asgi = {
+        "Django": recipe(),
+        "by hand": BY_HAND,
+        "FastAPI": IN_FASTAPI + block(PAGE, "from anyio import from_thread"),
+    }
+    views = block(PAGE, "# project/views.py")
+    files = {"raft": SEATS, "urls": BOOK_URLS, "views": views, "asgi": asgi[kind]}
+    for name, code in files.items():
+        (project / "project" / f"{name}.py").write_text(code)
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    with (
+        running(server, {"RAFTHTTP_ID": "n1", "RAFTHTTP_ADDRESS": address}, project) as process,
+        httpx.Client(base_url=f"http://{address}", timeout=10.0, trust_env=False) as http,
+    ):
+
+        def health() -> httpx.Response | None:
+            with suppress(httpx.TransportError):
+                return http.get("/raft/healthz")
+            return None
+
+        assert wait_until(health, "the server answers").text == "ok\n"
+        assert http.post("/book/A1?user=ann").text.strip('"') == "sent A1 to ann"
+        process.terminate()
+        assert process.wait(10.0) in (0, -signal.SIGTERM)
+    log = (project / "n1.log").read_text("utf-8")
+    assert "Traceback" not in log
+    assert "Task was destroyed" not in log

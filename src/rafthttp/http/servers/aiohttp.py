@@ -56,6 +56,8 @@ class _Node(Protocol):
 
     async def stop(self) -> None: ...
 
+    def _begin_start_up(self, is_over: Callable[[], bool]) -> None: ...
+
 
 def setup(app: web.Application, node: _Node, path: str | None = None) -> None:
     """Add a node's endpoint to an application, and start and stop the node with it.
@@ -74,8 +76,8 @@ def setup(app: web.Application, node: _Node, path: str | None = None) -> None:
         raise ConfigError(f"cannot mount at {path!r}: the node's path is {node.path!r}")
 
     async def run_node(app: web.Application) -> AsyncIterator[None]:
-        del app
         await node.start()
+        node._begin_start_up(lambda: app.frozen)  # aiohttp freezes it after the start-up
         try:
             yield
         finally:

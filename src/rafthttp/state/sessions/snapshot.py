@@ -9,6 +9,7 @@ from __future__ import annotations
 import io
 import struct
 import zlib
+from contextlib import suppress
 from itertools import chain
 from typing import Any, BinaryIO, Final
 
@@ -24,6 +25,7 @@ _MARK: Final = 0xFF
 _HEAD: Final = struct.Struct(">6sBBQQQQ")
 _SESSION: Final = struct.Struct(">16sQQQ")
 _REQUEST: Final = struct.Struct(">QI")
+_FIRST_REQUEST: Final = struct.Struct(">Q0s")
 _KEY: Final = struct.Struct(">16sQQ")
 _ANSWER: Final = struct.Struct(">BI")
 _CHECKSUM: Final = struct.Struct(">I")
@@ -101,10 +103,18 @@ def split(source: BinaryIO) -> tuple[SessionTable, BinaryIO]:
             f"the table of sessions has version {begin[-2]}; this release only reads 1 and 2"
         )
     buffered = _rejoined(begin, source)
-    return _read_table(_Reader(buffered)), buffered
+    reader = _Reader(buffered)
+    try:
+        return _read_table(reader, _REQUEST), buffered
+    except SessionFormatError:
+        # The first release wrote version 1 without fingerprints. The checksum tells them apart.
+        again = _rejoined(reader.taken, buffered)
+        with suppress(SessionFormatError):
+            return _read_table(_Reader(again), _FIRST_REQUEST), again
+        raise
 
 
-def _read_table(source: _Reader) -> SessionTable:
+def _read_table(source: _Reader, request: struct.Struct) -> SessionTable:
     table = SessionTable()
     _, _, _, table.clock_ns, table.last_ns, sessions, keys = source.unpack(_HEAD)
     for _ in range(sessions):
@@ -112,7 +122,7 @@ def _read_table(source: _Reader) -> SessionTable:
         session = Session(used_ns)
         session.lowest = lowest
         for _ in range(count):
-            sequence, fingerprint = source.unpack(_REQUEST)
+            sequence, fingerprint = source.unpack(request)
             session.answers[sequence] = source.answer()
             if fingerprint:
                 session.fingerprints[sequence] = fingerprint
@@ -153,6 +163,7 @@ class _Reader:
     def __init__(self, source: BinaryIO) -> None:
         self._source = source
         self._crc = 0
+        self.taken = bytearray()
 
     def unpack(self, form: struct.Struct) -> tuple[Any, ...]:
         return form.unpack(self._take(form.size))
@@ -172,6 +183,7 @@ class _Reader:
 
     def _take(self, size: int) -> bytes:
         data = read_up_to(self._source, size)
+        self.taken += data
         if len(data) < size:
             raise SessionFormatError("the table of sessions is incomplete")
         self._crc = zlib.crc32(data, self._crc)
@@ -191,9 +203,9 @@ def read_up_to(source: BinaryIO, size: int) -> bytes:
 class _Rest(io.RawIOBase):
     """Bytes that were read already, then the rest of a source, which this class does not close."""
 
-    def __init__(self, begin: bytes, source: BinaryIO) -> None:
+    def __init__(self, begin: bytes | bytearray, source: BinaryIO) -> None:
         super().__init__()
-        self._begin = begin
+        self._begin = memoryview(begin)
         self._source = source
 
     def readable(self) -> bool:
@@ -207,5 +219,5 @@ class _Rest(io.RawIOBase):
         return len(taken)
 
 
-def _rejoined(begin: bytes, source: BinaryIO) -> BinaryIO:
+def _rejoined(begin: bytes | bytearray, source: BinaryIO) -> BinaryIO:
     return io.BufferedReader(_Rest(begin, source), _BUFFER_SIZE_BYTES)

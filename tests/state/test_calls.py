@@ -165,7 +165,9 @@ async def test_a_mounted_application_answers_503_or_504_to_a_raft_error(
 
     @app.get("/definite")
     async def definite() -> None:
-        await node.read()  # the node was never started
+        await node.read()
+
+    await node.stop()  # so that no request starts it
 
     @app.get("/unknown")
     async def unknown() -> None:

@@ -21,6 +21,7 @@ from rafthttp.cli.output import CommandFailedError, out
 from rafthttp.cli.parser import Parser
 from rafthttp.cli.service.serve import WITHOUT_LIST, run_node
 from rafthttp.compat.commands_warning import warn
+from rafthttp.disk_flush import flush
 from rafthttp.http import Authorize, allow_everybody, bearer_token
 from rafthttp.http.address_lists import split_list
 
@@ -94,7 +95,7 @@ def _after_start(options: ServeOptions) -> None:
             (options.data_dir / WITHOUT_LIST).touch()
             directory = os.open(options.data_dir, os.O_RDONLY)
             try:
-                os.fsync(directory)
+                flush(directory)
             finally:
                 os.close(directory)
         except OSError as error:

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from rafthttp.compat.migrate_format import OldState, decode_command, read_snapshot_head
+from rafthttp.disk_flush import flush
 from rafthttp.kv.state import KeyValues
 from rafthttp.node.stores import SNAPSHOTS
 from rafthttp.raft.backup_file import BackupInfo, BackupMembers, BackupServer, write_backup
@@ -284,4 +285,4 @@ def _write_file(path: Path, info: BackupInfo, state: BinaryIO) -> None:
     with open(open_file(path, os.O_WRONLY | os.O_CREAT), "wb") as file:
         asyncio.run(write_backup(file, info, pieces()))
         file.flush()
-        os.fsync(file.fileno())
+        flush(file.fileno())

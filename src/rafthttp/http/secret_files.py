@@ -22,6 +22,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from rafthttp.disk_flush import flush
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.inputs import encoding_of, parse_file_path
 
@@ -224,7 +225,7 @@ def write_secret(path: str | Path, secret: str) -> None:
         with open(descriptor, "w") as file:
             file.write(f"{secret}\n")
             file.flush()
-            os.fsync(file.fileno())
+            flush(file.fileno())
         os.link(new, path)
     finally:
         new.unlink()  # Windows cannot remove a file that is open

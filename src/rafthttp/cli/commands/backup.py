@@ -22,6 +22,7 @@ from rafthttp.cli.output import (
     size_text,
 )
 from rafthttp.cli.parser import Parser
+from rafthttp.disk_flush import flush
 from rafthttp.raft import BackupInfo, read_backup
 from rafthttp.raft.errors import CorruptSnapshotError
 
@@ -94,13 +95,13 @@ def _replacing(path: Path) -> Generator[BinaryIO]:
         with open(descriptor, "wb") as file:
             yield file
             file.flush()
-            os.fsync(descriptor)
+            flush(descriptor)
         os.replace(partial, path)
     finally:
         Path(partial).unlink(missing_ok=True)
     with suppress(OSError):  # not every system can flush a directory
         directory = os.open(path.parent, os.O_RDONLY)
         try:
-            os.fsync(directory)
+            flush(directory)
         finally:
             os.close(directory)

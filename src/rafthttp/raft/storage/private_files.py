@@ -11,7 +11,8 @@ import os
 from pathlib import Path
 from typing import Final
 
-from rafthttp.raft.storage.system import IS_WINDOWS, flush
+from rafthttp.disk_flush import flush
+from rafthttp.raft.storage.system import IS_WINDOWS
 
 DIRECTORY_MODE: Final = 0o700
 FILE_MODE: Final = 0o600

@@ -18,6 +18,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import BinaryIO, Final, NoReturn
 
+from rafthttp.disk_flush import flush
 from rafthttp.raft.errors import StorageError
 from rafthttp.raft.storage.private_files import DIRECTORY_MODE, FILE_MODE, sync_directory
 from rafthttp.raft.storage.protocols import SnapshotMeta
@@ -29,7 +30,6 @@ from rafthttp.raft.storage.snapshot_meta import (
     encode_meta,
 )
 from rafthttp.raft.storage.snapshot_state import STATE_FILE, open_whole
-from rafthttp.raft.storage.system import flush
 
 _logger = logging.getLogger("rafthttp.raft.storage")
 

@@ -1,4 +1,4 @@
-"""The system calls of the stores that differ between Linux, macOS and Windows.
+"""The system calls of the stores that differ between POSIX and Windows.
 
 Windows cannot flush a directory, and cannot rename one while a file in it is open. That is enough
 for a node that runs alone, but not for a member, whose votes must survive a power loss.
@@ -6,7 +6,6 @@ for a node that runs alone, but not for a member, whose votes must survive a pow
 
 from __future__ import annotations
 
-import errno
 import os
 import sys
 from collections.abc import Callable
@@ -28,10 +27,6 @@ if sys.platform == "win32":
         os.lseek(descriptor, offset, os.SEEK_SET)
         return os.write(descriptor, data)
 
-    def flush(descriptor: int) -> None:
-        """Make a file survive a power loss."""
-        os.fsync(descriptor)
-
     def lock_file(descriptor: int) -> None:
         """Lock a file until it is closed; raise `BlockingIOError` if it is locked already."""
         import msvcrt
@@ -51,24 +46,6 @@ if sys.platform == "win32":
 
 else:
     import fcntl
-
-    _REFUSED: Final = (errno.ENOTSUP, errno.EOPNOTSUPP, errno.EINVAL, errno.ENOTTY, errno.ENOSYS)
-
-    def flush(descriptor: int) -> None:
-        """Make a file or a directory survive a power loss.
-
-        On macOS, `fsync` leaves the data in the cache of the drive. It is still the best that a
-        file system without `F_FULLFSYNC` offers, such as SMB.
-        """
-        if (full := getattr(fcntl, "F_FULLFSYNC", None)) is not None:
-            try:
-                fcntl.fcntl(descriptor, full)
-            except OSError as error:
-                if error.errno not in _REFUSED:
-                    raise  # after a failed write, a second flush may report success
-            else:
-                return
-        os.fsync(descriptor)
 
     def read_start(descriptor: int, size_bytes: int) -> bytes:
         """Read the first bytes of a file."""

@@ -32,6 +32,7 @@ from rafthttp.raft.errors import (
     Outcome,
     PeerUnreachableError,
 )
+from rafthttp.raft.inputs import parse_choice
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.types import ServerAddress, ServerID
 
@@ -72,10 +73,8 @@ class Layer:
         ping_seconds: Duration = PING_SECONDS,
     ) -> None:
         ping_seconds = seconds_of(ping_seconds, "ping_seconds")
-        if carrier not in CARRIERS:
-            raise ConfigError(f"carrier is {carrier!r}; it must be one of {', '.join(CARRIERS)}")
-        if scheme not in ("http", "https"):
-            raise ConfigError(f"scheme is {scheme!r}; it must be http or https")
+        carrier = parse_choice(carrier, CARRIERS, "carrier")
+        scheme = parse_choice(scheme, ("http", "https"), "scheme")
         if not ping_seconds > 0:
             raise ConfigError(f"ping_seconds is {ping_seconds}; it must be more than 0")
         try:

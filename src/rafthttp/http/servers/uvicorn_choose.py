@@ -65,8 +65,8 @@ def _tried(has_httptools: bool) -> type[asyncio.Protocol] | None:
     except Exception as error:  # noqa: BLE001 - a change in uvicorn can raise anything
         log.warning(
             "raft_protocol() does not work with uvicorn %s (%s). Plain uvicorn serves instead, and"
-            " members connect over WebSocket, which is slower and needs the package websockets or"
-            " wsproto. Upgrade raft-http, or install an earlier uvicorn",
+            " members connect over WebSocket, which is slower, and impossible with ws='none'."
+            " Upgrade raft-http, or install an earlier uvicorn",
             uvicorn.__version__,
             describe_error(error),
         )

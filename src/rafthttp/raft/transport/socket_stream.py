@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import socket
 import struct
+import sys
 from collections import deque
 from collections.abc import Callable
 from typing import Any, Final, cast
@@ -297,7 +298,7 @@ class TransportStream(asyncio.Protocol):
         if transport is None:
             return 0
         raw: Any = transport.get_extra_info("socket")
-        if raw is not None and hasattr(socket, "TCP_INFO"):
+        if raw is not None and sys.platform == "linux":  # other systems have another layout
             with contextlib.suppress(*_SOCKET_CLOSED, struct.error):
                 info = raw.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 256)
                 return int(_BYTES_ACKED.unpack_from(info, _BYTES_ACKED_AT)[0])

@@ -42,7 +42,7 @@ async def main(data_dir, *steps):
             session = (await node.open_session()).key
             # Request 2 overtakes request 1, and both are repeated.
             for sequence in (2, 1, 2, 1):
-                request = SessionRequest(session, sequence, 1)
+                request = SessionRequest(session, sequence, 0 if "lowest=0" in steps else 1)
                 await node.apply(b"%d" % sequence, request_id=request)
         if "snapshot" in steps:
             await node.raft.snapshot()

@@ -9,6 +9,8 @@ from rafthttp import FSM, Config, Configuration, Server, ServerAddress, ServerID
 from rafthttp.compat.transports import with_todays_calls
 from rafthttp.compat.warn import deprecated
 from rafthttp.raft import LatestConfiguration, LogBatch, LogPosition, LogStore, Raft, SnapshotStore
+from rafthttp.state.sessions.first_log import convert_first_log
+from rafthttp.state.sessions.fsm import SessionFSM
 
 
 @runtime_checkable
@@ -100,7 +102,15 @@ def start(
     """Do `Raft.start`."""
     deprecated("Raft.start with a stable_store", "leave it out, and write serving= for takes_part=")
     store, transport = _one(log_store, stable_store), with_todays_calls(transport)
-    return today(cls, config, fsm, store, snapshot_store, transport, serving=takes_part, **options)
+
+    async def converted() -> Raft:
+        if isinstance(fsm, SessionFSM):
+            await convert_first_log(fsm, store, snapshot_store)
+        return await today(
+            cls, config, fsm, store, snapshot_store, transport, serving=takes_part, **options
+        )
+
+    return converted()
 
 
 def identify(

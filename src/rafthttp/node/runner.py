@@ -51,6 +51,7 @@ from rafthttp.raft.supervisor import Supervisor
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import ServerAddress, ServerID, State
 from rafthttp.state.jobs import Jobs
+from rafthttp.state.sessions.first_log import convert_first_log
 from rafthttp.state.sessions.fsm import SessionFSM
 from rafthttp.state.stored_log import Mark, check_marks, find_marks, refuse_format_0
 
@@ -208,6 +209,7 @@ class Runner:
             if self._typed and settings.data_dir and stores.snapshots:
                 kept = (stores.log, stores.snapshots, settings.data_dir / SNAPSHOTS)
                 await asyncio.to_thread(refuse_format_0, *kept)
+            await convert_first_log(self._state.fsm, stores.log, stores.snapshots)
             self.settings = replace(settings, id=server_id, address=address)
             tasks.owner = server_id
             config = replace(self._node.config, local_id=server_id)

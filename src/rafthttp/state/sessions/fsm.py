@@ -43,7 +43,6 @@ class SessionFSM(FSM):
         self._inner = inner
         self._configurations = inner if isinstance(inner, ConfigurationStore) else None
         self._table = SessionTable()
-        self._may_be_format_0 = not isinstance(inner, Remembering)  # it had no `StateMachine`
         self._encode = (
             inner.to_remember if isinstance(inner, Remembering) else answers.Encoder().encode
         )
@@ -72,7 +71,7 @@ class SessionFSM(FSM):
         data = log.data
         if not data.startswith(MAGIC):
             return self._inner.apply(log)
-        decided = self._table.decide(data, log.appended_at_ns, self._may_be_format_0)
+        decided = self._table.decide(data, log.appended_at_ns)
         if isinstance(decided, Place):
             return self._apply_new(replace(log, data=data[ENVELOPE_SIZE_BYTES:]), decided)
         if decided is None:

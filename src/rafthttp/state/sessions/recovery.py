@@ -10,6 +10,7 @@ from rafthttp.raft.recover import Recovered
 from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
 from rafthttp.raft.types import Configuration
 from rafthttp.state.machine import StateMachine
+from rafthttp.state.sessions.first_log import convert_first_log
 from rafthttp.state.sessions.fsm import SessionFSM
 from rafthttp.state.typed_fsm import TypedFSM
 
@@ -59,4 +60,5 @@ async def recover_cluster(
         fsm = TypedFSM(fsm)
     # If the log has no envelopes, the snapshot is that of the state machine alone.
     whole = fsm if isinstance(fsm, SessionFSM) else SessionFSM(fsm)
+    await convert_first_log(whole, log_store, snapshot_store)
     return await recover.recover_cluster(config, whole, log_store, snapshot_store, configuration)

@@ -150,16 +150,12 @@ class SessionTable:
         """Whether the table was never used, so that a snapshot needs none."""
         return not (self.last_ns or self.sessions or self.keys)
 
-    def decide(
-        self, data: bytes, appended_at_ns: int | None, may_be_format_0: bool = False
-    ) -> Place | bytes | Exception | None:
+    def decide(self, data: bytes, appended_at_ns: int | None) -> Place | bytes | Exception | None:
         """Decide what to do with the command in an envelope.
 
         Args:
             data: the envelope, and the command behind it.
             appended_at_ns: time of the entry, if it has one.
-            may_be_format_0: whether the first release may have written the entry. Its requests
-                have `lowest` in all of `b`.
 
         Returns:
             A `Place` if the command is new and must be applied; the remembered answer, as bytes, if
@@ -176,8 +172,6 @@ class SessionTable:
         if appended_at_ns != self.last_ns:
             self._advance_clock(appended_at_ns)
         if kind == REQUEST:
-            if may_be_format_0 and 0 < b <= a:
-                return self._request(key, a, b, 0)
             return self._request(key, a, a - (b >> 32), b & 0xFFFFFFFF)
         if kind == _ONCE:
             return self._once(key, b)

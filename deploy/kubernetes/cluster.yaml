@@ -10,7 +10,7 @@ spec:
   # No member is ready without the others, so they must not be started one after the other.
   podManagementPolicy: Parallel
   # With Parallel, a rolling update deletes a pod even while another is down. Use restart.sh.
-  updateStrategy: {type: OnDelete}
+  updateStrategy: {type: OnDelete, rollingUpdate: null}  # null clears that of an earlier manifest
   selector:
     matchLabels: {app: rafthttp}
   template:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import gc
+import inspect
 import os
 import random
 import secrets
@@ -61,7 +62,7 @@ def deterministic(loop: VirtualLoop, rng: random.Random) -> Generator[None]:
     8. The garbage collector, which is off: the moment of a collection would show in `__del__`.
     """
     state = random.getstate()
-    defaults: Any = Raft.start.__func__.__kwdefaults__  # type: ignore[attr-defined] # a classmethod
+    defaults: Any = inspect.unwrap(Raft.start).__kwdefaults__
     collects = gc.isenabled()
     numbers = count(1)
 

@@ -118,7 +118,7 @@ _OLD_CALLS: dict[str, tuple[str, _IsOld]] = {
     ),
     "simulate": ("testing.simulate", lambda _, kwargs: "faults" in kwargs or "events" in kwargs),
 }
-"""Who takes a call that fits the first release, and how to recognise it by its arguments.
+"""For each call of the first release: its function in `compat`, and a test of the arguments.
 
 That function gets today's function, and then the arguments."""
 

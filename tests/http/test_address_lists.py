@@ -8,7 +8,7 @@ import re
 
 import pytest
 
-from rafthttp.http.address_lists import parse_addresses, parse_members, parse_urls
+from rafthttp.http.address_lists import names_tls, parse_addresses, parse_members, parse_urls
 from rafthttp.raft.errors import ConfigError
 
 ADDRESSES = ["10.0.0.1:8000", "[::1]:81", "[fd00::2]:82", "Web-1.example:443", "db:5"]
@@ -73,3 +73,26 @@ def test_unset_variables_do_not_make_a_node_run_alone() -> None:
 def test_a_url_keeps_its_scheme_and_path() -> None:
     urls = parse_urls("a, HTTPS://b/kv/ [::1]:8", "--url", "http")
     assert list(map(str, urls)) == ["http://a:80", "https://b:443/kv", "http://[::1]:8"]
+
+
+@pytest.mark.parametrize(
+    ("text", "remedy"),
+    [
+        ("a:1, #b:1, c:1", "hides all later entries"),
+        ("a:1 # b:1 c:1", "hides all later entries"),
+        ("n1=a:1,n2=b:1", "write only 'a:1'"),
+        ("n1=http://a:1", "write only 'http://a:1'"),
+    ],
+)
+def test_a_list_that_may_mean_something_else_is_refused(text, remedy):
+    with pytest.raises(ConfigError, match=remedy):
+        parse_members(text, None)
+
+
+def test_a_comment_may_name_one_address():
+    assert parse_members("a:1, b:1 # was c:1\n# d:1, e:1", None) == ("a:1", "b:1")
+
+
+def test_a_list_with_both_schemes_is_refused():
+    with pytest.raises(ConfigError, match="'http://a:1' and 'https://b:1'"):
+        names_tls("http://a:1, c:1, https://b:1", "members")

@@ -47,7 +47,9 @@ def test_serve_refuses_an_unknown_carrier(capsys: pytest.CaptureFixture[str]) ->
 
 async def test_a_node_that_does_not_run_refuses_websockets() -> None:
     app = Starlette()
-    Node(Nothing(), id="n1", address="127.0.0.1:1").mount(app)
+    node = Node(Nothing(), id="n1", address="127.0.0.1:1")
+    node.mount(app)
+    await node.stop()  # so that no request starts it
     async with (
         uvicorn_server(app, "auto", ws="websockets-sansio") as (port, _),
         raw_connection(port) as raw,

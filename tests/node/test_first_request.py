@@ -125,3 +125,4 @@ def test_a_test_client_without_with_has_an_event_loop_for_each_request(is_kept, 
     assert caplog.text.count("with TestClient(app)") == (not is_kept)
     with client:
         assert client.post("/up").json() == (4 if is_kept else 1)
+    assert client.post("/up").json() == (5 if is_kept else 1), "also after a lifespan"

@@ -71,7 +71,7 @@ async def lifespan_of(node, app):
         (ignores, WHOLE, None),
         (answers_http, WHOLE, None),
         (returns_early, WHOLE, None),
-        (raises_at_start, [("startup.failed", False)], "no database"),
+        (raises_at_start, WHOLE, None),
         (reports_at_start, [("startup.failed", False)], "no database"),
         (raises_at_end, [("startup.complete", True), ("shutdown.failed", False)], "no database"),
     ],

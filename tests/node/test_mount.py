@@ -204,3 +204,39 @@ async def test_the_lifespan_of_the_router_still_runs_the_node():
 
 def test_the_outermost_middleware_is_the_one_that_opentelemetry_expects():
     assert isinstance(Node(Count).mount(FastAPI()).build_middleware_stack(), ServerErrorMiddleware)
+
+
+async def test_a_sub_application_answers_a_raft_error_too():
+    async with Node(Count) as node:
+        app, sub, inner = node.mount(FastAPI()), FastAPI(), FastAPI()
+        app.mount("/sub", sub)
+        sub.mount("/inner", inner)
+
+        @inner.get("/")
+        async def fail():
+            raise RaftError("no leader")
+
+        async with client_of(app) as client:
+            assert (await client.get("/sub/inner/")).status_code == 503
+
+
+class Gate:
+    def __init__(self, app):
+        self.app = app
+
+    async def __call__(self, scope, receive, send):
+        has_key = any(name == b"x-key" for name, _ in scope["headers"])
+        await (self.app if has_key else Response(status_code=401))(scope, receive, send)
+
+
+@pytest.mark.parametrize("has_routes", [True, False])
+async def test_with_trust_a_gate_around_the_application_stays_in_front(has_routes, caplog):
+    app = Gate(FastAPI() if has_routes else Response(status_code=404))
+    async with (
+        Node(Recorder(), trust=["127.0.0.0/8"]) as node,
+        client_of(node.mount(app)) as client,
+    ):
+        assert (await client.patch("/raft")).status_code == 401
+        admitted = await client.patch("/raft", headers={"X-Key": "1"})
+    assert admitted.status_code == (405 if has_routes else 404)
+    assert caplog.text.count("node.asgi yourself") == (not has_routes)

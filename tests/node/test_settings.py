@@ -49,3 +49,19 @@ def test_other_settings_are_read_as_people_write_them() -> None:
     assert (settings.id, settings.data_dir) == ("n1", None)
     assert settings.trust == ("10.0.0.0/8", "fd00::/8")
     assert Node(NoState, carrier="WebSocket", scheme="HTTPS", timeout="1m").timeout == 60
+
+
+@pytest.mark.parametrize(
+    ("line", "warns"),
+    [
+        ("RAFTHTTP_MEMBERS=a:1,b:1", True),
+        ('\ufeffexport RAFTHTTP_MEMBERS = "a:1"', True),
+        ("# RAFTHTTP_MEMBERS=a:1", False),
+        ("RAFTHTTP_MEMBERS=", False),
+    ],
+)
+def test_a_list_that_is_only_in_an_env_file_is_named(line, warns, tmp_path, monkeypatch, caplog):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / ".env").write_text(f"{line}\r\nDEBUG=1\r\n", "utf-8")
+    Settings().with_environment().check_complete(keeps_data=False, is_typed=True)
+    assert ("--env-file" in caplog.text) is warns

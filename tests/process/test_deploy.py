@@ -97,7 +97,7 @@ def test_the_manifests_are_valid_and_fit_together(tmp_path: Path) -> None:
     assert checked.count(" passed for resource ") == len(objects), checked
     members = objects["statefulset/rafthttp"]["spec"]
     assert members["podManagementPolicy"] == "Parallel"
-    assert members["updateStrategy"] == {"type": "OnDelete"}
+    assert members["updateStrategy"] == {"type": "OnDelete", "rollingUpdate": None}
     names = objects[f"service/{members['serviceName']}"]["spec"]
     assert names["publishNotReadyAddresses"]
     labels = members["template"]["metadata"]["labels"]
@@ -114,24 +114,31 @@ KUBECTL = """#!/bin/sh
 echo "$*" >> calls
 case $1 in
 get) echo 3 ;;
-delete) [ "$(cat down)" = 0 ] || echo "$2" >> unsafe; echo 2 > down ;;
+delete) [ "$(cat down)" = 0 ] || echo "$2" >> unsafe; cat "$(basename "$2")" > down ;;
 wait) left=$(cat down); [ "$left" = 0 ] || { echo $((left - 1)) > down; exit 1; } ;;
 esac
 """
 
 
-@pytest.mark.parametrize(("down", "deleted"), [(0, 3), (5, 3), (1000, 0)])
+@pytest.mark.parametrize(
+    ("down", "broken", "deleted"),
+    [(0, None, 3), (5, None, 3), (1000, None, 0), (0, 0, 1), (0, 2, 3)],
+)
 def test_an_upgrade_deletes_no_pod_while_another_is_down(
-    tmp_path: Path, down: int, deleted: int
+    tmp_path: Path, down: int, broken: int | None, deleted: int
 ) -> None:
     (tmp_path / "deploy").symlink_to(ROOT / "deploy")
     (tmp_path / "down").write_text(str(down))
+    for number in range(3):  # how long each new pod is not ready
+        (tmp_path / f"rafthttp-{number}").write_text("1000" if number == broken else "2")
     for name, text in (("kubectl", KUBECTL), ("sleep", "#!/bin/sh\n")):
         (tmp_path / name).write_text(text)
         (tmp_path / name).chmod(0o700)
     with Terminal(tmp_path) as terminal:
         terminal.environment["PATH"] = f"{tmp_path}:{terminal.environment['PATH']}"
-        terminal.run(block(KUBERNETES, "restart.sh"), exit_code=0 if deleted else 1)
+        terminal.run(
+            block(KUBERNETES, "restart.sh"), exit_code=int(not deleted or broken is not None)
+        )
     calls = (tmp_path / "calls").read_text().splitlines()
     pods = [f"pod/rafthttp-{number}" for number in range(3)]
     assert [call.split()[1] for call in calls if call.startswith("delete")] == pods[:deleted]

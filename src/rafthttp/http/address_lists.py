@@ -55,7 +55,7 @@ def split_list(texts: str | Iterable[str], name: str) -> list[str]:
     for item in items:
         if not isinstance(item, str):
             raise ConfigError(f"{name}: {item!r:.100} is not a text")
-        text = unquoted(re.sub(r"(?<!\S)#.*", "", unquoted(item)))
+        text = unquoted("\n".join(_uncommented(line, name) for line in unquoted(item).splitlines()))
         # The brackets of an IPv6 address stay.
         if re.fullmatch(r"(?s)\[(?![0-9A-Fa-f.]*:[0-9A-Fa-f.]*:[\w:.%]*\]).*\]", text):
             text = text[1:-1]
@@ -63,6 +63,17 @@ def split_list(texts: str | Iterable[str], name: str) -> list[str]:
     if not entries and (len(items) > 1 or any("," in item and "#" not in item for item in items)):
         raise ConfigError(f"{name}: {texts!r:.100} has only empty entries; is a variable not set?")
     return entries
+
+
+def _uncommented(line: str, name: str) -> str:
+    """Return a line without its comment. Refuse one that may hide more than was meant."""
+    text, *comment = re.split(r"(?<!\S)#", line, maxsplit=1)
+    if comment and text.strip() and re.search(r"\S:\d+/?[\s,;\"']+\S+:\d", comment[0]):
+        raise ConfigError(
+            f"{name}: the # in {_quoted(line)} hides all later entries. Delete the entry that is"
+            " not wanted, or write one entry a line"
+        )
+    return text
 
 
 def parse_urls(texts: str | Iterable[str], name: str, default_scheme: str = "") -> list[Url]:
@@ -110,6 +121,11 @@ def parse_addresses(texts: str | Iterable[str], name: str) -> list[ServerAddress
     """
     addresses = []
     for entry in split_list(texts, name):
+        if named := re.fullmatch(r"[\w.-]+=(.+)", entry):
+            raise ConfigError(
+                f"{name}: {_quoted(entry)} has a name; write only {_quoted(named[1])}, and give"
+                " each member its name by RAFTHTTP_ID"
+            )
         url = _parse_url(entry, name, "")
         if url.path or url.user or "?" in entry or "#" in entry:
             raise ConfigError(
@@ -124,8 +140,17 @@ def parse_addresses(texts: str | Iterable[str], name: str) -> list[ServerAddress
 
 
 def names_tls(texts: str | Iterable[str], name: str) -> bool:
-    """Return whether an entry of a list begins with `https://`."""
-    return any(url.scheme == "https" for url in parse_urls(texts, name))
+    """Return whether an entry of a list begins with `https://`.
+
+    Raises:
+        ConfigError: An entry is malformed, or another one begins with `http://`.
+    """
+    example = {url.scheme: _quoted(str(url)) for url in parse_urls(texts, name)}
+    if "http" in example and "https" in example:
+        raise ConfigError(
+            f"{name} has both {example['http']} and {example['https']}; use TLS for all, or none"
+        )
+    return "https" in example
 
 
 def sorted_members(addresses: Iterable[str]) -> tuple[ServerAddress, ...]:

@@ -113,5 +113,6 @@ def _advice(status: int, location: str, body: bytes, path: str) -> str:
         return "the application fails, or a proxy cannot reach it. Start it, or read its log"
     return (
         f"no node is at {path} there. Check that the port is not another application's, that the"
-        " application calls `node.mount`, and that `path` (--path) is the same on both sides"
+        " application calls `node.mount`, and that `path` (--path) is the same on both sides. In"
+        " a sub-application, `path` begins with its prefix. With `trust=`, middleware is in front"
     )

@@ -10,6 +10,7 @@ secret (`role_key`). Members recognise these keys, and allow them far less (`adm
 
 from __future__ import annotations
 
+import logging
 import secrets as random
 from collections.abc import Iterable, Sequence
 from enum import Enum, auto
@@ -20,7 +21,7 @@ from rafthttp.http import signatures
 from rafthttp.http.access import IPAddress, parse_networks
 from rafthttp.http.messages import HeaderFields, Headers
 from rafthttp.http.roles import Role, role_key
-from rafthttp.http.secret_files import entry_error
+from rafthttp.http.secret_files import entry_error, place_below_comment
 from rafthttp.http.signatures import Key, Signature
 from rafthttp.raft.errors import ConfigError
 
@@ -32,6 +33,8 @@ COUNTS_KEPT: Final = 1024
 time (64 calls and a few streams)."""
 
 _KEPT_BITS: Final = (1 << COUNTS_KEPT) - 1
+
+_log: Final = logging.getLogger("rafthttp.http")
 
 SENDERS_MAX: Final = 4096
 """Processes whose counts are kept, about 300 bytes each. A member that restarts is another one."""
@@ -101,6 +104,7 @@ class Identity:
                 " `rafthttp secret` prints a new one",
             )
         self._secrets = tuple(values)
+        self._below_comment = place_below_comment(values[0])
         self._keys = [Key(value) for value in values]
         self._keys_of_all_roles = [
             Key(role_key(value, role), role) for role in Role for value in values
@@ -131,7 +135,17 @@ class Identity:
 
         See `freshness`, too.
         """
-        return signatures.check_request(self._keys_of_all_roles, method, query, headers)
+        signature = signatures.check_request(self._keys_of_all_roles, method, query, headers)
+        if signature is None and self._below_comment is not None and "Signature" in headers:
+            _log.warning(
+                "%s refused a request that is signed with another secret. Its own is below a"
+                " comment (%s), and earlier releases sign with that comment. If members or clients"
+                " run one, move the comment below the secret on all hosts: see the page Upgrade",
+                self.server_id,
+                self._below_comment,
+            )
+            self._below_comment = None
+        return signature
 
     def check_response(self, status: int, request: str, headers: Headers) -> Signature | None:
         """Return the signature of the response to one's own request, None without a valid one."""

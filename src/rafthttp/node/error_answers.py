@@ -47,14 +47,14 @@ class ErrorAnswers:
     """
 
     def __init__(self, app: Application) -> None:
-        self._app = app
+        self.app = app
         if (signals := sys.modules.get("django.core.signals")) is not None:
             signals.got_request_exception.connect(_note_error)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve one ASGI connection."""
         if scope["type"] != "http":
-            await self._app(scope, receive, send)
+            await self.app(scope, receive, send)
             return
         errors: list[BaseException | None] = []
         has_begun = is_replaced = False
@@ -71,7 +71,7 @@ class ErrorAnswers:
 
         token = _errors.set(errors)
         try:
-            await self._app(scope, receive, send_or_replace)
+            await self.app(scope, receive, send_or_replace)
         except RaftError as error:
             if has_begun:
                 raise

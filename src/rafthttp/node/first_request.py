@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import sys
+import weakref
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack
 from contextvars import Context
@@ -40,6 +41,7 @@ class FirstRequest:
         self._path = path
         self._stop = stop
         self._is_in_charge = True
+        self._ended_loop: Callable[[], object] | None = None
         self._task: asyncio.Task[None] | None = None
         self._retry_at = 0.0
         self._has_started = False
@@ -49,7 +51,15 @@ class FirstRequest:
     @property
     def is_due(self) -> bool:
         """Whether a request must await `start`."""
-        return self._is_in_charge and self._runner.running is None
+        if self._runner.running is not None:
+            return False
+        if self._ended_loop is not None and self._ended_loop() is not asyncio.get_running_loop():
+            self._is_in_charge, self._ended_loop, self._has_started = True, None, False
+        return self._is_in_charge
+
+    def resume_on_other_loops(self) -> None:
+        """After a lifespan, let a request of another web server, as in the next test, start it."""
+        self._ended_loop = weakref.ref(asyncio.get_running_loop())
 
     async def start(self) -> None:
         """Start the node, or wait for the start that is under way. A failure is logged."""
@@ -62,12 +72,12 @@ class FirstRequest:
 
     def give_up(self) -> None:
         """Leave the node to the program from now on."""
-        self._is_in_charge = False
+        self._is_in_charge, self._ended_loop = False, None
         self._quiet_access_log.close()
 
     async def take_over(self) -> bool:
         """Do the same, and return whether the node runs because a request has started it."""
-        was_in_charge, self._is_in_charge = self._is_in_charge, False
+        was_in_charge, self._is_in_charge, self._ended_loop = self._is_in_charge, False, None
         await self._wait()
         self.give_up()
         self._runner.start_error = None

@@ -6,6 +6,7 @@ between, as they may need what the application opens.
 
 from __future__ import annotations
 
+import logging
 import traceback
 from collections.abc import AsyncGenerator, Callable, MutableMapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext
@@ -13,7 +14,10 @@ from typing import Any, Protocol, TypeAlias
 
 from rafthttp.http.servers.asgi import Application, Receive, Scope, Send
 from rafthttp.node.access_log import without_routine_requests
+from rafthttp.node.first_request import FirstRequest
 from rafthttp.node.runner import Runner
+
+_log = logging.getLogger("rafthttp.node")
 
 _Context: TypeAlias = AbstractAsyncContextManager[Any]
 _Message: TypeAlias = MutableMapping[str, Any]
@@ -37,7 +41,8 @@ class _Node(Protocol):
 class Lifespan:
     """Runs one node. Of nested lifespans, the outermost one does that."""
 
-    def __init__(self, node: _Node, runner: Runner) -> None:
+    def __init__(self, node: _Node, runner: Runner, first_request: FirstRequest) -> None:
+        self._first_request = first_request
         self._node = node
         self._runner = runner
 
@@ -79,9 +84,12 @@ class Lifespan:
                 await running.enter_async_context(serving)
                 try:
                     await app(scope, receive_next, send_next)
-                except Exception:
-                    if not unread:  # otherwise it has no lifespan, by the rules of ASGI
+                except Exception as error:
+                    if sent:
                         raise
+                    # By the rules of ASGI, such an application has no lifespan.
+                    if not unread:
+                        _log.warning("the application goes on without its lifespan: %r", error)
                 unread.clear()
                 if not sent:
                     await send_next({"type": "lifespan.startup.complete"})
@@ -116,6 +124,7 @@ class Lifespan:
             stack.callback(setattr, runner, "is_mounted", False)
             stack.enter_context(without_routine_requests(node.path))
             await node.start()
+            stack.callback(self._first_request.resume_on_other_loops)
             stack.push_async_callback(node.stop)
             node._begin_start_up(lambda: is_over)
             try:

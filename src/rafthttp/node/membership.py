@@ -185,8 +185,8 @@ class Membership:
         address = self._transport.address_of(Server(request.id, request.address))
         if await self._layer.run_id_of(address, request.id, timeout) not in ("", request.run_id):
             raise ConfigurationChangeError(
-                f"another process with the id {request.id} answers at {request.address}: stop one"
-                " of the two, or give the new one its own id and address"
+                f"another process with the id {request.id} answers at {address}: stop one of the"
+                " two, or give the new one its own id (RAFTHTTP_ID) and address"
             )
 
     def introduction(self, answers_since: float | None) -> Introduction:

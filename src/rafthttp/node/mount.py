@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import logging
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -18,6 +19,10 @@ from rafthttp.raft.errors import ConfigError, RaftError
 
 if TYPE_CHECKING:  # an application that serves aiohttp or Django does not have it
     from starlette.applications import Starlette
+
+_log: Final = logging.getLogger("rafthttp.node")
+
+_WRAPPERS_MAX: Final = 32
 
 _MOUNTS: Final = "_rafthttp_mounts"
 """The attribute in which an application has the mounts of its nodes."""
@@ -62,6 +67,7 @@ class Front:
         self.app = app
         self._mount = mount
         self._has_routes = has_routes
+        self._has_warned = False
         self._paths = mount.paths
         self._full_paths = frozenset((mount.full_path, *probe_paths(mount.full_path)))
         self._endings = tuple(self._paths)
@@ -80,12 +86,23 @@ class Front:
             await self.app(scope, receive, send)
 
     def _serves(self, scope: Scope) -> bool:
-        if self._has_routes and self._mount.has_trust():
-            return False  # the application's middleware may be the only gate
         # uvicorn puts `root_path` in front of the path that was requested; other servers do not.
         path: str = scope["path"]
         below_root = path.removeprefix(scope.get("root_path", "").rstrip("/"))
-        return path in self._full_paths or "/" + below_root.lstrip("/") in self._paths
+        if path not in self._full_paths and "/" + below_root.lstrip("/") not in self._paths:
+            return False
+        if not self._mount.has_trust():
+            return True
+        # The application's middleware may be the only gate.
+        if not self._has_routes and not self._has_warned:
+            self._has_warned = True
+            _log.error(
+                "with trust=, the application's middleware stays in front of %s, but node.mount"
+                " cannot add a route behind it, so no member can connect. Pass the requests for"
+                " node.paths to node.asgi yourself, behind your gate",
+                self._mount.full_path,
+            )
+        return False
 
 
 def mount(app: Any, new: Mount) -> Any:
@@ -94,8 +111,9 @@ def mount(app: Any, new: Mount) -> Any:
     Raises:
         ConfigError: another node has one of its paths there, or `app` is no ASGI application.
     """
+    starlette = _starlette_in(app)
     mounts: tuple[Mount, ...] = getattr(app, _MOUNTS, ())
-    for other in mounts:
+    for other in (*mounts, *getattr(starlette, _MOUNTS, ())):
         if other.endpoint is new.endpoint and other.path == new.path:
             return app
         if shared := other.paths & new.paths:
@@ -103,14 +121,24 @@ def mount(app: Any, new: Mount) -> Any:
                 f"this application already has a node at {min(shared)}. Keep all state in one"
                 " StateMachine, or give the second node its own path=, data_dir= and members="
             )
-    starlette = sys.modules.get("starlette.applications")
-    if starlette is not None and isinstance(app, starlette.Starlette):
-        _add_to_starlette(app, new)
-    else:
+    if starlette is not None:
+        _add_to_starlette(starlette, new)
+    if starlette is not app:
         _check_asgi(app)
-        app = Front(ErrorAnswers(app), new, has_routes=False)
+        app = Front(ErrorAnswers(app), new, has_routes=starlette is not None)
     setattr(app, _MOUNTS, (*mounts, new))
     return app
+
+
+def _starlette_in(app: Any) -> Starlette | None:
+    """Return the application if it is Starlette's, or the one that its middleware wraps."""
+    if (module := sys.modules.get("starlette.applications")) is not None:
+        for _ in range(_WRAPPERS_MAX):
+            if isinstance(app, module.Starlette):
+                found: Starlette = app
+                return found
+            app = getattr(app, "app", None)
+    return None
 
 
 def _add_to_starlette(app: Starlette, new: Mount) -> None:
@@ -124,13 +152,27 @@ def _add_to_starlette(app: Starlette, new: Mount) -> None:
         WebSocketRoute(new.path, endpoint=new.endpoint),
     ]
     app.router.lifespan_context = partial(new.lifespan.around, app.router.lifespan_context)
-    app.exception_handlers.setdefault(RaftError, answer_error)
+    _answer_errors(app)
 
     # Starlette builds its middleware at the first call, so the order of the additions is free.
     build = app.build_middleware_stack
-    vars(app)["build_middleware_stack"] = lambda: _with_front(build(), new)
+
+    def build_with_front() -> Any:
+        _answer_errors(app)  # for sub-applications that were mounted later
+        return _with_front(build(), new)
+
+    vars(app)["build_middleware_stack"] = build_with_front
     if app.middleware_stack is not None:
         app.middleware_stack = _with_front(app.middleware_stack, new)
+
+
+def _answer_errors(app: Any) -> None:
+    """Add the handler to an application and those mounted in it, unless they have their own."""
+    if isinstance(handlers := getattr(app, "exception_handlers", None), dict):
+        handlers.setdefault(RaftError, answer_error)
+    for route in getattr(app, "routes", ()):
+        if hasattr(route, "routes"):  # a `Mount` or a `Host`
+            _answer_errors(getattr(route, "app", None))
 
 
 def _with_front(stack: Any, new: Mount) -> Any:

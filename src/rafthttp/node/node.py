@@ -244,7 +244,7 @@ class Node(Generic[M]):
         first request. A `RaftError` is answered with 503, or with 504 if its outcome is unknown.
 
         The node's own paths are served in front of the application's middleware and routes. With
-        `trust=`, the middleware of a Starlette or FastAPI application stays in front.
+        `trust=`, the middleware stays in front, so it needs Starlette or FastAPI.
 
         Args:
             app: a Starlette or FastAPI application, which is changed; or any other, which is
@@ -266,7 +266,7 @@ class Node(Generic[M]):
                 path,
                 self.path,
                 self.asgi,
-                Lifespan(self, runner),
+                Lifespan(self, runner, self._first_request),
                 self._first_request,
                 has_trust=lambda: bool(runner.settings.trust),
             ),

@@ -157,7 +157,8 @@ class Runner:
             return f"{self._name} is not running: it was stopped"
         return (
             f"{self._name} is not running: it was never started. Serve the application that"
-            " `Node.mount` returns, or await `Node.start` first"
+            " `Node.mount` returns, or use `async with node:`. Django's runserver serves it only"
+            " with daphne in INSTALLED_APPS, and its test clients never do"
         )
 
     def check_running(self) -> RunningNode:

@@ -6,8 +6,11 @@ the node starts. So a module that creates a `Node` can be imported anywhere.
 
 from __future__ import annotations
 
+import logging
 import os
+import re
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from ipaddress import ip_address
 from pathlib import Path
@@ -21,6 +24,8 @@ from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.inputs import parse_file_path, unquoted
 from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.types import ServerAddress, ServerID
+
+_log: Final = logging.getLogger("rafthttp.node")
 
 NO_ADDRESS: Final = ServerAddress("localhost:1")
 """Stands in the configuration for the address of a node that runs alone and has none."""
@@ -136,6 +141,8 @@ class Settings:
                 " StateMachine. Remove the setting, or write an FSM, whose commands are bytes"
             )
         if not self.members:
+            if "RAFTHTTP_MEMBERS" not in os.environ:
+                _warn_of_env_file()
             return
         if IS_WINDOWS:
             raise ConfigError(
@@ -159,6 +166,21 @@ class Settings:
                 f"members on other machines ({', '.join(elsewhere)}) need the same secret: write"
                 " one with `rafthttp secret FILE`, copy the file to all, and set"
                 " RAFTHTTP_SECRET_FILE or pass secret_file="
+            )
+
+
+def _warn_of_env_file() -> None:
+    """Warn if the list of members is only in `.env`, which pydantic-settings does not export."""
+    with suppress(OSError):
+        path = Path(".env")
+        if path.is_file() and re.search(
+            r"(?m)^ *(export )?RAFTHTTP_MEMBERS *= *['\"]?[\w\[]",
+            path.read_text("utf-8-sig", "replace"),
+        ):
+            _log.warning(
+                "%s has RAFTHTTP_MEMBERS, but the environment has not, so this node runs alone. To"
+                " use the file, run uvicorn with --env-file .env, or call load_dotenv()",
+                path.absolute(),
             )
 
 

@@ -25,7 +25,7 @@ from rafthttp.cli.options import (
 from rafthttp.cli.output import CommandFailedError, ExitCode, out, size_text
 from rafthttp.cli.parser import Parser
 from rafthttp.http import Administrator, TLSFiles, dial_tcp, dial_tls, read_secrets
-from rafthttp.http.address_lists import split_list
+from rafthttp.http.address_lists import parse_urls
 from rafthttp.raft.errors import ConfigError
 
 _T = TypeVar("_T")
@@ -180,11 +180,7 @@ def member_url(options: Namespace) -> tuple[SplitResult, TLSFiles | None]:
     tls = read_tls(options)
     given: str = options.url
     with suppress(ValueError, ConfigError):
-        (given,) = split_list(given, "--url")
-        url = urlsplit(given if "://" in given else f"//{given}", "https" if tls else "http")
-        if url.scheme in ("http", "https") and url.hostname:
-            if url.port is None:
-                url = url._replace(netloc=f"{url.netloc}:{80 if url.scheme == 'http' else 443}")
-            return url, None if url.scheme == "http" else tls or TLSFiles()
+        (url,) = parse_urls(given, "--url", "https" if tls else "http")
+        return urlsplit(str(url)), None if url.scheme == "http" else tls or TLSFiles()
     text = f"{given!r} is not a URL of the form http[s]://HOST:PORT"
     raise CommandFailedError(text, ExitCode.USAGE)

@@ -11,7 +11,6 @@ import math
 import random
 import uuid
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from ssl import SSLContext
@@ -20,8 +19,8 @@ from urllib.parse import quote, urlsplit
 
 import httpx
 
-from rafthttp import ClientSession, ConfigError, Outcome, SessionRequest
-from rafthttp.http.address_lists import parse_urls, split_list
+from rafthttp import ClientSession, Outcome, SessionRequest
+from rafthttp.http.address_lists import split_list
 from rafthttp.kv import answers
 from rafthttp.kv.answers import IdRefusedError, ServiceError
 from rafthttp.kv.consistency import Consistency
@@ -489,8 +488,12 @@ def _key_path(key: str) -> str:
 
 
 def _base_url(text: str, default_scheme: str) -> str:
-    with suppress(ValueError, ConfigError, httpx.InvalidURL):
-        (url,) = parse_urls(text, "urls", default_scheme)
-        if httpx.URL(str(url)).host:
-            return str(url)
+    url = text if "://" in text else f"{default_scheme}://{text}"
+    try:
+        parts = urlsplit(url)
+        usable = parts.scheme in {"http", "https"} and parts.hostname and parts.port != 0
+        if usable and httpx.URL(url).host and not any(map(str.isspace, url)):
+            return f"{parts.scheme}://{parts.netloc}{parts.path.rstrip('/')}"
+    except (ValueError, httpx.InvalidURL):
+        pass
     raise ValueError(f"{text!r} is not http[s]://HOST:PORT")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from rafthttp.raft.wire.entries import EntriesDecoder
-from rafthttp.raft.wire.reader import Reader, run
+from rafthttp.raft.wire.reader import WireReader, run
 from rafthttp.raft.wire.records import Entries
 
 
@@ -16,6 +16,6 @@ def entries_of(records: Sequence[bytes]) -> Entries:
         ProtocolError: one of them is not an entry, or they are not consecutive.
     """
     decoder = EntriesDecoder()
-    reader = Reader(data=b"".join(records))
+    reader = WireReader(data=b"".join(records))
     run(decoder.decode(reader, len(records)))
     return decoder.finish(0)

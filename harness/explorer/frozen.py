@@ -19,11 +19,11 @@ from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.core.leadership import Leadership
 from rafthttp.raft.core.lease import ReadLease, ReadRounds
 from rafthttp.raft.core.ready import CoreConfig, Ready, SoftState
-from rafthttp.raft.core.requests import Requests
+from rafthttp.raft.core.requests import RequestHandlers
 from rafthttp.raft.core.responses import Responses
-from rafthttp.raft.core.role import Role
-from rafthttp.raft.core.server import Server
-from rafthttp.raft.core.snapshots import Snapshots
+from rafthttp.raft.core.role import RoleChanges
+from rafthttp.raft.core.server import ServerState
+from rafthttp.raft.core.snapshots import SnapshotEvents
 from rafthttp.raft.core.termruns import SizeWindow
 
 NOW_NS: Final = 100_000_000_000
@@ -159,17 +159,17 @@ def thaw(value: Any, config: CoreConfig) -> Any:
             setattr(made, name, thaw(part, config))
         elif name in _OF_LEASES:
             setattr(made, name, _OF_LEASES[name])
-    if kind is Server:
+    if kind is ServerState:
         made.rng, made.config, made.out = FixedRandom(), config, Ready()
         made.sizes = SizeWindow(made.log.last_index)
     elif kind is Leadership and not config.lease_reads:
         made.reads, made.read_lease = ReadRounds(), ReadLease(1)
-    elif kind is Role and made.leadership is not None:
+    elif kind is RoleChanges and made.leadership is not None:
         made.leadership._server = made.server
     elif kind is Consensus:
         role = made._role
         server = made._server = role.server
         made._soft_state = SoftState(server.state, server.term, server.leader)
-        made.requests, made.responses = Requests(role), Responses(role)
-        made.clients, made.snapshots = Clients(role), Snapshots(role)
+        made.requests, made.responses = RequestHandlers(role), Responses(role)
+        made.clients, made.snapshots = Clients(role), SnapshotEvents(role)
     return made

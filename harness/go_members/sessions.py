@@ -18,7 +18,7 @@ from harness.go_members.cluster import MixedCluster
 from harness.go_members.ledger import command
 from harness.go_members.member import Member
 from harness.waiting import TIMEOUT_SECONDS
-from rafthttp.state.sessions.envelope import HEAD, MAGIC, VERSION, Kind
+from rafthttp.state.sessions.envelope import HEAD, MAGIC, VERSION, EnvelopeKind
 
 _PAUSE_SECONDS: Final = 0.02
 # Short, so that a client whose leader is paused soon tries the next member.
@@ -94,13 +94,13 @@ class SessionClients:
             with httpx.Client(trust_env=False, timeout=_CALL_SECONDS) as http:
                 session = (client + 1).to_bytes(16, "big")
                 asked, _ = self._until_answered(
-                    http, HEAD.pack(*_head(Kind.OPEN, session)), client, client
+                    http, HEAD.pack(*_head(EnvelopeKind.OPEN, session)), client, client
                 )
                 number = 0
                 while not self._stopping.is_set():
                     number += 1
                     name = f"{self._prefix}-{client}-{number}"
-                    head = HEAD.pack(*_head(Kind.REQUEST, session, number, number))
+                    head = HEAD.pack(*_head(EnvelopeKind.REQUEST, session, number, number))
                     envelope = head + command(name)
                     asked, answer = self._until_answered(http, envelope, client, asked)
                     assert answer is not None, f"{name} was answered with nothing"
@@ -165,6 +165,6 @@ class SessionClients:
 
 
 def _head(
-    kind: Kind, session: bytes, sequence: int = 0, lowest: int = 0
+    kind: EnvelopeKind, session: bytes, sequence: int = 0, lowest: int = 0
 ) -> tuple[bytes, int, int, bytes, int, int]:
     return MAGIC, VERSION, kind, session, sequence, lowest

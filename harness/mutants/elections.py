@@ -12,16 +12,16 @@ from rafthttp.raft.core.election import Campaign, Phase
 from rafthttp.raft.core.leadership import Leadership
 from rafthttp.raft.core.lease import ReadRounds
 from rafthttp.raft.core.pauses import Pauses
-from rafthttp.raft.core.requests import Requests
-from rafthttp.raft.core.role import Role
-from rafthttp.raft.core.server import Server
+from rafthttp.raft.core.requests import RequestHandlers
+from rafthttp.raft.core.role import RoleChanges
+from rafthttp.raft.core.server import ServerState
 from rafthttp.raft.types import Configuration, Index, ServerID, Term
 
 
 def minority(patch: Patch) -> None:
     """Raft §5.2: one voter less than a majority elects."""
 
-    def is_won(self: Campaign, server: Server) -> bool:
+    def is_won(self: Campaign, server: ServerState) -> bool:
         votes = sum(v in self.granted for v in server.members.voters)
         return votes >= server.members.quorum - 1
 
@@ -40,80 +40,80 @@ def half_is_a_quorum(patch: Patch) -> None:
 def two_votes(patch: Patch) -> None:
     """Raft §5.2: a server does not remember its vote."""
 
-    def vote_for(_self: Server, _candidate: ServerID) -> None:
+    def vote_for(_self: ServerState, _candidate: ServerID) -> None:
         pass
 
-    patch.set(Server, "vote_for", vote_for)
+    patch.set(ServerState, "vote_for", vote_for)
 
 
 def short_logs_win(patch: Patch) -> None:
     """Raft §5.4.1: a server votes for any candidate, whatever its log."""
 
-    def is_up_to_date(_self: Server, _last_index: Index, _last_term: Term) -> bool:
+    def is_up_to_date(_self: ServerState, _last_index: Index, _last_term: Term) -> bool:
         return True
 
-    patch.set(Server, "is_up_to_date", is_up_to_date)
+    patch.set(ServerState, "is_up_to_date", is_up_to_date)
 
 
 def longer_logs_win(patch: Patch) -> None:
     """Raft §5.4.1: only the length of the logs is compared, not their last terms."""
 
-    def is_up_to_date(self: Server, last_index: Index, _last_term: Term) -> bool:
+    def is_up_to_date(self: ServerState, last_index: Index, _last_term: Term) -> bool:
         return last_index >= self.log.last_index
 
-    patch.set(Server, "is_up_to_date", is_up_to_date)
+    patch.set(ServerState, "is_up_to_date", is_up_to_date)
 
 
 def vote_kept_into_the_next_term(patch: Patch) -> None:
     """Raft §5.2: a server keeps its vote when a new term starts."""
-    original = Server.enter_term
+    original = ServerState.enter_term
 
-    def enter_term(self: Server, term: Term, vote: ServerID | None) -> None:
+    def enter_term(self: ServerState, term: Term, vote: ServerID | None) -> None:
         original(self, term, self.voted_for if vote is None else vote)
 
-    patch.set(Server, "enter_term", enter_term)
+    patch.set(ServerState, "enter_term", enter_term)
 
 
 def own_vote_at_once(patch: Patch) -> None:
     """Thesis §10.2.1: a candidate requests votes before its own vote is durable."""
-    original = Role._start_campaign
+    original = RoleChanges._start_campaign
 
-    def start_campaign(self: Role, phase: Phase, *, transfer: bool = False) -> None:
+    def start_campaign(self: RoleChanges, phase: Phase, *, transfer: bool = False) -> None:
         original(self, phase, transfer=transfer)
         campaign = self.campaign
         if campaign is not None and campaign.after is not None:
             campaign.ask(self.server)
             campaign.record(self.server.local_id, granted=True)
 
-    patch.set(Role, "_start_campaign", start_campaign)
+    patch.set(RoleChanges, "_start_campaign", start_campaign)
 
 
 def pre_vote_refreshes_contact(patch: Patch) -> None:
     """S21: granting a pre-vote counts as contact with the leader."""
     original = election.grants_pre_vote
 
-    def grants_pre_vote(server: Server, *args: Any) -> bool:
+    def grants_pre_vote(server: ServerState, *args: Any) -> bool:
         granted = original(server, *args)
         if granted:
             # What refreshes the timer for a real vote.
             roles[server].waiting_since_ns = server.now_ns
         return granted
 
-    roles: dict[Server, Role] = {}
-    original_init = Role.__init__
+    roles: dict[ServerState, RoleChanges] = {}
+    original_init = RoleChanges.__init__
 
-    def init(self: Role, server: Server) -> None:
+    def init(self: RoleChanges, server: ServerState) -> None:
         original_init(self, server)
         roles[server] = self
 
-    patch.set(Role, "__init__", init)
+    patch.set(RoleChanges, "__init__", init)
     patch.set(requests, "grants_pre_vote", grants_pre_vote)
 
 
 def disturbed_by_anybody(patch: Patch) -> None:
     """S16, S53: a server votes although it hears from a leader."""
 
-    def sticks_to_leader(_server: Server, _candidate: ServerID) -> bool:
+    def sticks_to_leader(_server: ServerState, _candidate: ServerID) -> bool:
         return False
 
     patch.set(requests, "sticks_to_leader", sticks_to_leader)
@@ -131,38 +131,38 @@ def no_check_quorum(patch: Patch) -> None:
 
 def old_leaders_are_heard(patch: Patch) -> None:
     """Raft §5.1: a server accepts AppendEntries of an old term."""
-    original = Requests.on_append_entries
+    original = RequestHandlers.on_append_entries
 
     def on_append_entries(
-        self: Requests, rpc: int, leader: ServerID, term: Term, *args: Any
+        self: RequestHandlers, rpc: int, leader: ServerID, term: Term, *args: Any
     ) -> Index | None:
         return original(self, rpc, leader, max(term, self._server.term), *args)
 
-    patch.set(Requests, "on_append_entries", on_append_entries)
+    patch.set(RequestHandlers, "on_append_entries", on_append_entries)
 
 
 def higher_terms_are_ignored(patch: Patch) -> None:
     """Raft §5.1: a reply with a higher term does not end leadership."""
-    original = Role.hear_response
+    original = RoleChanges.hear_response
 
     def hear_response(
-        self: Role, peer: ServerID, term: Term, request_term: Term, now_ns: int
+        self: RoleChanges, peer: ServerID, term: Term, request_term: Term, now_ns: int
     ) -> Leadership | None:
         return original(self, peer, min(term, self.server.term), request_term, now_ns)
 
-    patch.set(Role, "hear_response", hear_response)
+    patch.set(RoleChanges, "hear_response", hear_response)
 
 
 def no_noop(patch: Patch) -> None:
     """Raft §8: a new leader appends no entry of its own term."""
-    original = Role.lead
+    original = RoleChanges.lead
 
-    def lead(self: Role, leadership: Leadership, out: Any) -> None:
+    def lead(self: RoleChanges, leadership: Leadership, out: Any) -> None:
         if leadership.first_index is None:
             leadership.first_index = self.server.log.last_index + 1
         original(self, leadership, out)
 
-    patch.set(Role, "lead", lead)
+    patch.set(RoleChanges, "lead", lead)
 
 
 def stale_rounds(patch: Patch) -> None:
@@ -197,10 +197,10 @@ def lease_outlives_the_promise(patch: Patch) -> None:
 def no_promise(patch: Patch) -> None:
     """Thesis §6.4.1: leaders take leases, but voters do not respect them."""
 
-    def is_promised_to_another(_self: Server, _candidate: ServerID) -> bool:
+    def is_promised_to_another(_self: ServerState, _candidate: ServerID) -> bool:
         return False
 
-    patch.set(Server, "is_promised_to_another", is_promised_to_another)
+    patch.set(ServerState, "is_promised_to_another", is_promised_to_another)
 
 
 def lease_beside_fast_failover(patch: Patch) -> None:
@@ -218,13 +218,13 @@ def lease_beside_fast_failover(patch: Patch) -> None:
 
 def outsiders_terms_are_forgotten(patch: Patch) -> None:
     """Raft §6: a new campaign uses a term in which an outsider was refused."""
-    original = Requests.on_request_vote
+    original = RequestHandlers.on_request_vote
 
-    def on_request_vote(self: Requests, *args: Any, **kwargs: Any) -> None:
+    def on_request_vote(self: RequestHandlers, *args: Any, **kwargs: Any) -> None:
         original(self, *args, **kwargs)
         self._server.outsider_term = 0
 
-    patch.set(Requests, "on_request_vote", on_request_vote)
+    patch.set(RequestHandlers, "on_request_vote", on_request_vote)
 
 
 def pauses_are_blamed(patch: Patch) -> None:
@@ -251,12 +251,12 @@ def leases_leave_pauses_out(patch: Patch) -> None:
 
 def slow_disks_end_leadership(patch: Patch) -> None:
     """S74: a leader with a slow disk steps down although the other replicas commit."""
-    original = Server.disk_is_late
+    original = ServerState.disk_is_late
 
-    def disk_is_late(self: Server, timeout_ns: int) -> bool:
+    def disk_is_late(self: ServerState, timeout_ns: int) -> bool:
         return original(self, timeout_ns // 2)
 
-    patch.set(Server, "disk_is_late", disk_is_late)
+    patch.set(ServerState, "disk_is_late", disk_is_late)
 
 
 BUGS: Final = (

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any, Final
 
 from harness.mutants.mutant import Patch
-from rafthttp.raft.core.requests import Requests
-from rafthttp.raft.core.server import Server
+from rafthttp.raft.core.requests import RequestHandlers
+from rafthttp.raft.core.server import ServerState
 from rafthttp.raft.types import Index
 
 
@@ -15,9 +15,9 @@ def entries_are_taken_during_an_install(patch: Patch) -> None:
 
     If the snapshot is a backup that a deposed leader was about to restore, they are lost.
     """
-    original = Requests.on_append_entries
+    original = RequestHandlers.on_append_entries
 
-    def on_append_entries(self: Requests, *args: Any) -> Index | None:
+    def on_append_entries(self: RequestHandlers, *args: Any) -> Index | None:
         server = self._server
         installing, server.installing = server.installing, None
         try:
@@ -25,18 +25,18 @@ def entries_are_taken_during_an_install(patch: Patch) -> None:
         finally:
             server.installing = installing
 
-    patch.set(Requests, "on_append_entries", on_append_entries)
+    patch.set(RequestHandlers, "on_append_entries", on_append_entries)
 
 
 def promises_end_with_the_process(patch: Patch) -> None:
     """Thesis §6.4.1: a restarted voter forgets that a leader's lease may depend on it."""
-    original = Server.__init__
+    original = ServerState.__init__
 
-    def init(self: Server, *args: Any) -> None:
+    def init(self: ServerState, *args: Any) -> None:
         original(self, *args)
         self.promised_until_ns = self.now_ns
 
-    patch.set(Server, "__init__", init)
+    patch.set(ServerState, "__init__", init)
 
 
 BUGS: Final = (

@@ -7,8 +7,8 @@ from typing import Final
 from harness.mutants.mutant import Patch
 from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.core.leadership import Leadership
-from rafthttp.raft.core.membership import Membership
-from rafthttp.raft.core.server import Server
+from rafthttp.raft.core.membership import ConfigurationHistory
+from rafthttp.raft.core.server import ServerState
 from rafthttp.raft.types import Configuration, Index, LogPosition, Term
 
 
@@ -33,10 +33,10 @@ def two_configurations(patch: Patch) -> None:
 def no_rollback(patch: Patch) -> None:
     """S52: a configuration stays in force after its entry was truncated."""
 
-    def truncate_from(_self: Membership, _index: Index) -> None:
+    def truncate_from(_self: ConfigurationHistory, _index: Index) -> None:
         pass
 
-    patch.set(Membership, "truncate_from", truncate_from)
+    patch.set(ConfigurationHistory, "truncate_from", truncate_from)
 
 
 def nonvoters_vote(patch: Patch) -> None:
@@ -50,37 +50,37 @@ def nonvoters_vote(patch: Patch) -> None:
 
 def configuration_counts_late(patch: Patch) -> None:
     """Thesis §4.1: a configuration takes effect when it is committed, not when it is appended."""
-    original, commit = Membership.append, Membership.commit
+    original, commit = ConfigurationHistory.append, ConfigurationHistory.commit
 
-    def append(self: Membership, index: Index, configuration: Configuration) -> None:
+    def append(self: ConfigurationHistory, index: Index, configuration: Configuration) -> None:
         voters, quorum, is_voter = self.voters, self.quorum, self.is_voter
         original(self, index, configuration)
         self.voters, self.quorum, self.is_voter = voters, quorum, is_voter
 
-    def commit_late(self: Membership, index: Index) -> None:
+    def commit_late(self: ConfigurationHistory, index: Index) -> None:
         commit(self, index)
         self._refresh()
 
-    patch.set(Membership, "append", append)
-    patch.set(Membership, "commit", commit_late)
+    patch.set(ConfigurationHistory, "append", append)
+    patch.set(ConfigurationHistory, "commit", commit_late)
 
 
 def votes_at_once(patch: Patch) -> None:
     """docs/adr/0009: a readmitted server votes before its log contains its own removal."""
 
-    def may_vote(_self: Server) -> bool:
+    def may_vote(_self: ServerState) -> bool:
         return True
 
-    patch.set(Server, "may_vote", may_vote)
+    patch.set(ServerState, "may_vote", may_vote)
 
 
 def votes_only_when_caught_up(patch: Patch) -> None:
     """docs/adr/0009: a readmitted server refuses even candidates that have its removal."""
 
-    def may_vote_for(self: Server, _last_index: Index, _last_term: Term) -> bool:
+    def may_vote_for(self: ServerState, _last_index: Index, _last_term: Term) -> bool:
         return self.may_vote()
 
-    patch.set(Server, "may_vote_for", may_vote_for)
+    patch.set(ServerState, "may_vote_for", may_vote_for)
 
 
 def hears_deposed_leaders(patch: Patch) -> None:

@@ -9,7 +9,7 @@ from harness.mutants.mutant import Patch
 from rafthttp.raft.core import following, leadership
 from rafthttp.raft.core.leadership import Leadership
 from rafthttp.raft.core.replication import Progress
-from rafthttp.raft.core.server import Server
+from rafthttp.raft.core.server import ServerState
 from rafthttp.raft.types import Index, Term
 
 
@@ -43,7 +43,9 @@ def go_commit(patch: Patch) -> None:
 def always_truncate(patch: Patch) -> None:
     """S29: a frame replaces everything after its first entry, also entries that match."""
 
-    def first_new_index(server: Server, prev_index: Index, terms: Sequence[Term]) -> Index | None:
+    def first_new_index(
+        server: ServerState, prev_index: Index, terms: Sequence[Term]
+    ) -> Index | None:
         first = max(prev_index, server.commit_index) + 1
         return first if first <= prev_index + len(terms) else None
 
@@ -53,7 +55,9 @@ def always_truncate(patch: Patch) -> None:
 def never_truncate(patch: Patch) -> None:
     """Raft §5.3: a conflicting entry stays in the log."""
 
-    def first_new_index(server: Server, prev_index: Index, terms: Sequence[Term]) -> Index | None:
+    def first_new_index(
+        server: ServerState, prev_index: Index, terms: Sequence[Term]
+    ) -> Index | None:
         last = prev_index + len(terms)
         return server.log.last_index + 1 if last > server.log.last_index else None
 
@@ -63,7 +67,7 @@ def never_truncate(patch: Patch) -> None:
 def no_consistency_check(patch: Patch) -> None:
     """Raft §5.3: the follower does not compare the entry before the frame."""
 
-    def matches(server: Server, prev_index: Index, _prev_term: Term) -> bool:
+    def matches(server: ServerState, prev_index: Index, _prev_term: Term) -> bool:
         return prev_index <= server.log.last_index
 
     patch.set(following, "matches", matches)

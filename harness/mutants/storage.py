@@ -11,8 +11,8 @@ from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.core.durability import Durability
 from rafthttp.raft.core.leadership import Leadership
 from rafthttp.raft.core.messages import Persist, Seq
-from rafthttp.raft.core.server import Server
-from rafthttp.raft.core.snapshots import Snapshots
+from rafthttp.raft.core.server import ServerState
+from rafthttp.raft.core.snapshots import SnapshotEvents
 from rafthttp.raft.types import Index, Term
 
 
@@ -104,34 +104,34 @@ def truncation_not_written(patch: Patch) -> None:
 
 def divergent_log_behind_a_snapshot(patch: Patch) -> None:
     """S38: a log that contradicts the end of a snapshot is kept after it."""
-    original = Snapshots.on_installed
+    original = SnapshotEvents.on_installed
 
     def on_installed(
-        self: Snapshots, rpc: int, last_index: Index, _last_term: Term, *args: Any
+        self: SnapshotEvents, rpc: int, last_index: Index, _last_term: Term, *args: Any
     ) -> bool:
         held = self._server.log.term_at(last_index)
         return original(self, rpc, last_index, _last_term if held is None else held, *args)
 
-    patch.set(Snapshots, "on_installed", on_installed)
+    patch.set(SnapshotEvents, "on_installed", on_installed)
 
 
 def snapshot_term_forgotten(patch: Patch) -> None:
     """Raft §7: after a snapshot, the term before the first entry is wrong."""
-    original = Server.reset
+    original = ServerState.reset
 
-    def reset(self: Server, index: Index, term: Term, *args: Any) -> None:
+    def reset(self: ServerState, index: Index, term: Term, *args: Any) -> None:
         original(self, index, max(term - 1, 0), *args)
 
-    patch.set(Server, "reset", reset)
+    patch.set(ServerState, "reset", reset)
 
 
 def lost_backup_vouches(patch: Patch) -> None:
     """A server acknowledges entries that a backup covers which only this server has."""
 
-    def begins_unconfirmed(_self: Server) -> bool:
+    def begins_unconfirmed(_self: ServerState) -> bool:
         return False
 
-    patch.set(Server, "begins_unconfirmed", property(begins_unconfirmed))
+    patch.set(ServerState, "begins_unconfirmed", property(begins_unconfirmed))
 
 
 BUGS: Final = (

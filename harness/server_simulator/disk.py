@@ -16,7 +16,7 @@ from harness.cores.server import Entry
 from harness.server_simulator.jobs import VirtualJobs
 from harness.server_simulator.loop import VirtualLoop
 from rafthttp.raft.errors import CorruptLogError, CorruptSnapshotError, StorageError
-from rafthttp.raft.runtime.disk import _Write
+from rafthttp.raft.runtime.disk import _QueuedWrite
 from rafthttp.raft.runtime.stored_state import VOTES_FROM
 from rafthttp.raft.storage.memory import MemorySnapshotStore, MemoryStore, _MemorySink
 from rafthttp.raft.storage.protocols import SnapshotMeta
@@ -85,7 +85,7 @@ class Disk:
     def crash(self) -> None:
         """End with the process: of its writes in progress, a random prefix survives."""
         for jobs in self._threads:
-            writes = [job for job in jobs.under_way() if isinstance(job, _Write)]
+            writes = [job for job in jobs.under_way() if isinstance(job, _QueuedWrite)]
             kept = self.rng.randrange(len(writes) + 1)
             if len(writes) > 1 and self.rng.random() < self.torn_chance:
                 self.seen["torn_write"] += 1

@@ -20,7 +20,7 @@ from harness.server_simulator.jobs import DEVICE
 from harness.server_simulator.loop import Process, VirtualLoop
 from harness.server_simulator.machine import Registers
 from harness.server_simulator.network import VirtualNetwork
-from rafthttp.http.servers.accepting import Acceptor
+from rafthttp.http.servers.accepting import SocketAcceptor
 from rafthttp.http.servers.standalone import Listener
 from rafthttp.node.autopilot import AutopilotConfig
 from rafthttp.node.node import Node
@@ -250,7 +250,7 @@ class RaftMember(Member):
 class VirtualListener(Listener):
     """A `Listener` in the virtual network, which has no sockets."""
 
-    async def _listen(self) -> list[Acceptor]:
+    async def _listen(self) -> list[SocketAcceptor]:
         server = await asyncio.get_running_loop().create_server(
             lambda: TransportStream(self._connected), self._host, self._port
         )

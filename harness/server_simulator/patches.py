@@ -51,7 +51,7 @@ def deterministic(loop: VirtualLoop, rng: random.Random) -> Generator[None]:
        import.
     2. The functions of `random`, `random.SystemRandom`, `os.urandom` (which `uuid4` uses), and
        `secrets.token_bytes`.
-    3. `threads.Jobs`. The event loop itself replaces `asyncio.to_thread`.
+    3. `threads.JobThread`. The event loop itself replaces `asyncio.to_thread`.
     4. `__hash__` of the objects that the product keeps in sets.
     5. Limits of memory (`memory`) and the applier's batch size, which are small here; and the
        applier's time slices and the pauses of nodes that look for their cluster, which are a tenth,
@@ -90,7 +90,7 @@ def deterministic(loop: VirtualLoop, rng: random.Random) -> Generator[None]:
         patch(mock.patch.object(random, "SystemRandom", seeded))
         patch(mock.patch.object(os, "urandom", rng.randbytes))
         patch(mock.patch.object(secrets, "token_bytes", rng.randbytes))
-        patch(mock.patch.object(threads, "Jobs", VirtualJobs))
+        patch(mock.patch.object(threads, "JobThread", VirtualJobs))
         for kind in _KEPT_IN_SETS:
             patch(mock.patch.object(kind, "__init__", _numbered(kind.__init__, numbers)))
             patch(mock.patch.object(kind, "__hash__", _number_of))

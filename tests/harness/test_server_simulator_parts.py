@@ -30,15 +30,15 @@ from harness.server_simulator.loop import Process
 from harness.server_simulator.machine import COMMAND
 from harness.server_simulator.run import SimulatedCluster
 from rafthttp.http.handler import Handler
-from rafthttp.raft.calls import Calls
+from rafthttp.raft.calls import CallChecks
 from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.core.election import Campaign
 from rafthttp.raft.core.leadership import Leadership
-from rafthttp.raft.core.server import Server
+from rafthttp.raft.core.server import ServerState
 from rafthttp.raft.errors import Outcome, StorageError, TimedOutError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.reading import Reads
-from rafthttp.raft.runtime.disk import ThreadDiskQueue, _Write
+from rafthttp.raft.runtime.disk import ThreadDiskQueue, _QueuedWrite
 from rafthttp.raft.transport.pipeline import Pipeline
 from rafthttp.raft.types import Configuration, LogWrite, ServerID, State
 from rafthttp.state.sessions.client import OnceClient
@@ -325,14 +325,14 @@ def test_a_snapshot_that_ends_after_the_faults_does_not_fail() -> None:
 
 
 def _submit_early(self: ThreadDiskQueue, seq: int, write: LogWrite) -> bool:
-    self._jobs.put(_Write(seq, write))
+    self._jobs.put(_QueuedWrite(seq, write))
     return True
 
 
-_within = Calls.within
+_within = CallChecks.within
 
 
-async def _timeouts_are_definite(self: Calls, *args: Any) -> Any:
+async def _timeouts_are_definite(self: CallChecks, *args: Any) -> Any:
     try:
         return await _within(self, *args)
     except TimedOutError as error:
@@ -378,15 +378,15 @@ async def _answer_without_applying(self: Raft, data: bytes, *, timeout: float | 
     return value if value % 8 == 7 else await _apply(self, data, timeout=timeout)
 
 
-def _win_with_one_vote_less(self: Campaign, server: Server) -> bool:
+def _win_with_one_vote_less(self: Campaign, server: ServerState) -> bool:
     votes = sum(voter in self.granted for voter in server.members.voters)
     return votes >= server.members.quorum - 1
 
 
-_enter_term = Server.enter_term
+_enter_term = ServerState.enter_term
 
 
-def _skip_terms(self: Server, term: int, vote: ServerID | None) -> None:
+def _skip_terms(self: ServerState, term: int, vote: ServerID | None) -> None:
     _enter_term(self, term + 200 * (vote == self.local_id), vote)
 
 
@@ -429,7 +429,14 @@ def _change_at_any_time(self: Leadership) -> bool:
             _accept_other_clusters,
         ),
         ("acknowledged", "raft", None, Raft, "apply", _answer_without_applying),
-        ("errors", "raft", Faults(hung_fsync_rate=10), Calls, "within", _timeouts_are_definite),
+        (
+            "errors",
+            "raft",
+            Faults(hung_fsync_rate=10),
+            CallChecks,
+            "within",
+            _timeouts_are_definite,
+        ),
         (
             "linearizable",
             "raft",
@@ -448,7 +455,7 @@ def _change_at_any_time(self: Leadership) -> bool:
         ),
         ("healed", "raft", Faults(reset_rate=20), Pipeline, "fail", _ignore_failure),
         ("election safety", None, None, Campaign, "is_won", _win_with_one_vote_less),
-        ("bounded", None, None, Server, "enter_term", _skip_terms),
+        ("bounded", None, None, ServerState, "enter_term", _skip_terms),
         ("leader append-only", None, None, Consensus, "on_persisted", _truncate_own_log),
         ("order", None, None, Consensus, "commit_index", property(_report_lower_commit_index)),
         (

@@ -13,7 +13,7 @@ from harness.mutants import MUTANTS, Mutant, Patch, planted
 from harness.server_simulator.run import SimulatedCluster
 from harness.simulate import main
 from harness.simulator.process import Process
-from rafthttp.raft.core.requests import Requests
+from rafthttp.raft.core.requests import RequestHandlers
 
 
 def test_two_processes_do_the_seeds(capfd: pytest.CaptureFixture[str]) -> None:
@@ -41,7 +41,9 @@ def test_a_failure_is_printed_with_its_seed_and_the_smallest_test(
     assert re.search(r"\n    def test_seed_\d+\(\) -> None: simulate_core\(.*\)\n", printed.out)
 
 
-@pytest.mark.parametrize(("owner", "where"), [(Requests, "on_request_vote"), (Process, "start")])
+@pytest.mark.parametrize(
+    ("owner", "where"), [(RequestHandlers, "on_request_vote"), (Process, "start")]
+)
 def test_any_error_is_a_failure_and_the_other_seeds_still_run(
     owner: type, where: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -90,11 +92,11 @@ def test_a_failure_of_whole_servers_is_printed(
 def test_a_failure_that_does_not_repeat_is_reported(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def fail(self: Requests, *_: Any) -> None:
+    def fail(self: RequestHandlers, *_: Any) -> None:
         monkeypatch.undo()
         raise RuntimeError("once")
 
-    monkeypatch.setattr(Requests, "on_request_vote", fail)
+    monkeypatch.setattr(RequestHandlers, "on_request_vote", fail)
     assert main(["--seeds", "1", "--jobs", "1"]) == 1
     printed = capsys.readouterr().out
     assert "seed 0: RuntimeError: once\n" in printed

@@ -9,10 +9,10 @@ import pytest
 
 from rafthttp.http import signatures
 from rafthttp.http.messages import Headers
-from rafthttp.http.signatures import Key
+from rafthttp.http.signatures import SigningKey
 
-SECRET = Key("correct-horse-battery-staple-2026")
-OTHER = Key("the-new-secret-after-a-rotation-0")
+SECRET = SigningKey("correct-horse-battery-staple-2026")
+OTHER = SigningKey("the-new-secret-after-a-rotation-0")
 CLUSTER = ("Raft-Cluster-Id", "7d1f0c52")
 REQUEST = (
     CLUSTER,
@@ -121,7 +121,7 @@ def test_a_request_cannot_leave_out_what_must_be_signed() -> None:
 
 @pytest.mark.parametrize("secret", ["a" * 32, "b" * 63, "c" * 64, "d" * 65, "é" * 33, "f" * 500])
 def test_a_key_of_any_length_signs_as_the_standard_library_does(secret: str) -> None:
-    key = Key(secret)
+    key = SigningKey(secret)
     for text in ("", "text", "long" * 100):
         expected = hmac.digest(secret.encode(), text.encode(), "sha256")
         assert key.sign(text) == f":{base64.b64encode(expected).decode()}:"

@@ -13,9 +13,9 @@ from harness.servers.in_process import address_of, loopback_listener
 from harness.waiting import until
 from rafthttp.http import secret_files
 from rafthttp.http.dial import dial_tls
-from rafthttp.http.servers.accepting import Acceptor
+from rafthttp.http.servers.accepting import SocketAcceptor
 from rafthttp.http.tls_files import TLSFiles
-from rafthttp.node.settings import Settings
+from rafthttp.node.settings import NodeSettings
 from rafthttp.raft.errors import ConfigError, PeerUnreachableError
 from rafthttp.raft.transport.socket_stream import TransportStream
 from rafthttp.raft.types import ServerAddress
@@ -36,7 +36,7 @@ async def test_a_changed_authority_admits_others_than_before(
 ) -> None:
     monkeypatch.setattr(secret_files, "FOLLOW_SECONDS", 0.02)
     old, new = trustme.CA(), trustme.CA()
-    member = Settings().with_environment(issue(tmp_path, old)).tls
+    member = NodeSettings().with_environment(issue(tmp_path, old)).tls
     assert member is not None
     strangers = [
         dial_tls(TLSFiles(cert=files["RAFTHTTP_TLS_CERT"], key=files["RAFTHTTP_TLS_KEY"], ca=ca))
@@ -48,7 +48,9 @@ async def test_a_changed_authority_admits_others_than_before(
     listener = loopback_listener()
     address = ServerAddress(address_of(listener))
     accepted: list[TransportStream] = []
-    acceptor = Acceptor(listener, lambda: TransportStream(accepted.append), lambda: member.server)
+    acceptor = SocketAcceptor(
+        listener, lambda: TransportStream(accepted.append), lambda: member.server
+    )
     following = asyncio.create_task(member.follow())
 
     async def admits(number: int) -> bool:
@@ -77,13 +79,13 @@ async def test_a_changed_authority_admits_others_than_before(
 
 def test_the_environment_names_the_files_of_a_node(tmp_path: Path) -> None:
     files = issue(tmp_path, trustme.CA())
-    assert Settings().with_environment({}).tls is None
+    assert NodeSettings().with_environment({}).tls is None
     given = TLSFiles()
-    assert Settings(tls=given).with_environment(files).tls is given
+    assert NodeSettings(tls=given).with_environment(files).tls is given
     with pytest.raises(ConfigError, match="go together"):
-        Settings().with_environment({"RAFTHTTP_TLS_CERT": files["RAFTHTTP_TLS_CERT"]})
+        NodeSettings().with_environment({"RAFTHTTP_TLS_CERT": files["RAFTHTTP_TLS_CERT"]})
     networks = {"RAFTHTTP_TRUST": "10.0.0.0/8, fd00::/8"}
-    assert Settings().with_environment(networks).trust == ("10.0.0.0/8", "fd00::/8")
+    assert NodeSettings().with_environment(networks).trust == ("10.0.0.0/8", "fd00::/8")
 
 
 @pytest.mark.parametrize(("mode", "warnings"), [(0o600, 0), (0o644, 1)])

@@ -29,9 +29,9 @@ from rafthttp.state.sessions.table import (
     SESSION_COST_BYTES,
     SESSION_SIZE_BYTES_MAX,
     SMALL_SIZE_BYTES_MAX,
-    Key,
-    Session,
+    KeyedRequest,
     SessionTable,
+    StoredSession,
 )
 from rafthttp.testing.replicas import results_of
 
@@ -220,9 +220,9 @@ def fill(size: int, cost: int) -> Iterable[bytes]:
         yield bytes((RAISED,)) + b"x" * (part - cost)
 
 
-def session_of(size: int, first: int = 1) -> Session:
+def session_of(size: int, first: int = 1) -> StoredSession:
     """Return a session that counts `size` bytes. Its results have numbers from `first` on."""
-    session = Session(0)
+    session = StoredSession(0)
     if size > SESSION_COST_BYTES:
         content = fill(size - SESSION_COST_BYTES, ANSWER_COST_BYTES)
         session.answers = dict(enumerate(content, first))
@@ -291,9 +291,9 @@ def with_keys(directory: Path, answer_size: int) -> tuple[Path, int]:
     table.last_ns = BEGIN
     answer = bytes((RAISED,)) + b"x" * answer_size
     number = KEYS_SIZE_BYTES_MAX // (KEY_COST_BYTES + answer_size)
-    table.add_key(envelope.once("0", None, b"")[8:24], Key(0, 0, answer))
+    table.add_key(envelope.once("0", None, b"")[8:24], KeyedRequest(0, 0, answer))
     for name in range(1, number):
-        table.add_key(ident(name), Key(0, 0, answer))
+        table.add_key(ident(name), KeyedRequest(0, 0, answer))
     return snapshot(directory, table), number
 
 
@@ -338,7 +338,7 @@ def test_random_entries_at_the_limits_have_the_same_results(tmp_path: Path, seed
     for name in large:  # used so often that they are never evicted
         table.add_session(name, session_of(SESSION_SIZE_BYTES_MAX - 300, first=1 << 30))
     for number, answer in enumerate(fill(KEYS_SIZE_BYTES_MAX - 4000, KEY_COST_BYTES)):
-        table.add_key(envelope.once(f"k{number}", None, b"")[8:24], Key(0, 0, answer))
+        table.add_key(envelope.once(f"k{number}", None, b"")[8:24], KeyedRequest(0, 0, answer))
     begin = snapshot(tmp_path, table)
     script = Script()
     source = SessionEntries(

@@ -11,7 +11,7 @@ import pytest
 from harness.go_members.cluster import MixedCluster
 from harness.go_members.member import Member, RefusedError
 from harness.waiting import wait_until
-from rafthttp.state.sessions.envelope import HEAD, MAGIC, VERSION, Kind
+from rafthttp.state.sessions.envelope import HEAD, MAGIC, VERSION, EnvelopeKind
 
 pytestmark = pytest.mark.interop
 
@@ -59,15 +59,18 @@ def test_a_retry_over_a_change_of_leader(make_cluster: ClusterFactory) -> None:
     """Members in both languages remember the same result."""
     cluster = make_cluster("gp")
     cluster.start_all()
-    request = envelope(Kind.REQUEST, 1, 1, 1, b"once")
-    keyed = envelope(Kind.ONCE, 2, 0, 77, b"keyed")
+    request = envelope(EnvelopeKind.REQUEST, 1, 1, 1, b"once")
+    keyed = envelope(EnvelopeKind.ONCE, 2, 0, 77, b"keyed")
     go = hand_over(cluster, "go")
-    assert send(go, envelope(Kind.OPEN, 1)) == ("ok", None)
+    assert send(go, envelope(EnvelopeKind.OPEN, 1)) == ("ok", None)
     assert [send(go, request), send(go, keyed)] == [("ok", 1), ("ok", 2)]
     for language in ("python", "go"):
         leader = hand_over(cluster, language)
         assert [send(leader, request), send(leader, keyed)] == [("ok", 1), ("ok", 2)]
-        assert send(leader, envelope(Kind.ONCE, 2, 0, 78, b"keyed")) == ("RequestReusedError", None)
+        assert send(leader, envelope(EnvelopeKind.ONCE, 2, 0, 78, b"keyed")) == (
+            "RequestReusedError",
+            None,
+        )
     figures = cluster.wait_converged()
     assert (figures["applied"], figures["twice"]) == (2, [])
     assert_same_snapshots(cluster)
@@ -78,14 +81,16 @@ def random_envelope(rng: random.Random, number: int) -> bytes:
     name = rng.randrange(4)
     match rng.choice(["open", "request", "request", "request", "once", "once", "odd", "bare"]):
         case "open":
-            return envelope(Kind.OPEN, name)
+            return envelope(EnvelopeKind.OPEN, name)
         case "request":
             sequence = rng.randrange(1, 12)
-            return envelope(Kind.REQUEST, name, sequence, rng.choice([0, 1, sequence]), command)
+            return envelope(
+                EnvelopeKind.REQUEST, name, sequence, rng.choice([0, 1, sequence]), command
+            )
         case "once":
-            return envelope(Kind.ONCE, rng.randrange(40), 0, rng.randrange(3), command)
+            return envelope(EnvelopeKind.ONCE, rng.randrange(40), 0, rng.randrange(3), command)
         case "odd":
-            whole = envelope(rng.choice([Kind.PLAIN, 4, 255]), 0, 0, 0, command)
+            whole = envelope(rng.choice([EnvelopeKind.PLAIN, 4, 255]), 0, 0, 0, command)
             return rng.choice([whole, whole[: rng.randrange(6, 40)]])
         case _:
             return command
@@ -112,8 +117,8 @@ def test_a_wiped_follower_receives_the_sessions(make_cluster: ClusterFactory, sh
     """It gets them with a snapshot from the other language, and recognizes a repeated request."""
     cluster = make_cluster(shape, options={"trailing_logs": 0})
     leader = cluster.start_all()
-    request = envelope(Kind.REQUEST, 1, 1, 1, b"once")
-    send(leader, envelope(Kind.OPEN, 1))
+    request = envelope(EnvelopeKind.REQUEST, 1, 1, 1, b"once")
+    send(leader, envelope(EnvelopeKind.OPEN, 1))
     send(leader, request)
     for number in range(50):
         leader.apply(b"%d" % number)

@@ -9,6 +9,7 @@ import pytest
 from rafthttp.http.address_lists import sorted_members
 from rafthttp.node.formation import (
     Adopt,
+    AskAgain,
     FirstConfiguration,
     FirstServer,
     Form,
@@ -16,7 +17,6 @@ from rafthttp.node.formation import (
     Introduction,
     Join,
     Stage,
-    Wait,
 )
 from rafthttp.raft.types import ServerAddress, ServerID
 
@@ -45,7 +45,7 @@ def answers(*servers: Introduction) -> dict[ServerAddress, Introduction | str]:
 
 def test_the_first_of_the_list_forms_the_cluster_after_asking_twice() -> None:
     formation = Formation()
-    assert isinstance(formation.next_step(N1, answers(N2, N3)), Wait)
+    assert isinstance(formation.next_step(N1, answers(N2, N3)), AskAgain)
     assert formation.next_step(N1, answers(N2, N3)) == Form(FIRST.servers)
 
 
@@ -53,7 +53,7 @@ def test_the_others_wait_for_the_first() -> None:
     formation = Formation()
     for _ in range(3):
         step = formation.next_step(N2, answers(N1, N3))
-        assert step == Wait("10.0.0.1:8101 is forming the cluster")
+        assert step == AskAgain("10.0.0.1:8101 is forming the cluster")
 
 
 @pytest.mark.parametrize(
@@ -69,8 +69,8 @@ def test_it_asks_anew_if_anything_changed_between_the_two_rounds(
 ) -> None:
     formation = Formation()
     formation.next_step(N1, answers(N2, N3))
-    assert isinstance(formation.next_step(N1, between), Wait)
-    assert isinstance(formation.next_step(N1, answers(N2, N3)), Wait)
+    assert isinstance(formation.next_step(N1, between), AskAgain)
+    assert isinstance(formation.next_step(N1, answers(N2, N3)), AskAgain)
     assert isinstance(formation.next_step(N1, answers(N2, N3)), Form)
 
 
@@ -108,7 +108,7 @@ def test_otherwise_it_waits_and_says_for_whom(
     formation = Formation()
     for _ in range(3):
         step = formation.next_step(own, heard)
-        assert isinstance(step, Wait)
+        assert isinstance(step, AskAgain)
         assert reason in step.reason
 
 

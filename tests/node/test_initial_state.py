@@ -8,7 +8,7 @@ from typing import BinaryIO
 import pytest
 
 from rafthttp import FSM, BytesSnapshot, ConfigError, Log
-from rafthttp.node.initial_state import INITIAL_STATE_SIZE_BYTES_MAX, InitialState
+from rafthttp.node.initial_state import INITIAL_STATE_SIZE_BYTES_MAX, SavedInitialState
 
 
 class Value(FSM):
@@ -40,7 +40,7 @@ class Unsaved(Value):
 
 async def test_every_later_start_restores_the_state_before_the_first() -> None:
     fsm = Value()
-    initial = InitialState(fsm)
+    initial = SavedInitialState(fsm)
     for _ in range(3):
         await initial.enter()
         assert fsm.value == b"initial"
@@ -57,7 +57,7 @@ async def test_every_later_start_restores_the_state_before_the_first() -> None:
     ids=["no space", "a panic", "too large"],
 )
 async def test_only_a_second_start_needs_the_saved_state(fsm: FSM, message: str) -> None:
-    initial = InitialState(fsm)
+    initial = SavedInitialState(fsm)
     await initial.enter()
     with pytest.raises(ConfigError, match=message):
         await initial.enter()

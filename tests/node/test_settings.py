@@ -8,8 +8,8 @@ import pytest
 
 from harness.memory_cluster import Recorder
 from rafthttp import ConfigError, Node, StateMachine
-from rafthttp.client.settings import Settings as ClientSettings
-from rafthttp.node.settings import Settings
+from rafthttp.client.settings import ClientSettings as ClientSettings
+from rafthttp.node.settings import NodeSettings
 
 
 class NoState(StateMachine):
@@ -37,7 +37,7 @@ def test_a_node_and_a_client_read_the_same_list(
 ) -> None:
     monkeypatch.setenv("RAFTHTTP_MEMBERS", f'"{scheme}a:1/,\r\n {scheme}b:2,"')
     monkeypatch.setenv("RAFTHTTP_ADDRESS", f"{scheme}a:1/\r")
-    node = Settings().with_environment()
+    node = NodeSettings().with_environment()
     addresses, tls = ClientSettings(None, None, None, "/raft", None, 1).find_members()
     assert (node.address, node.members, addresses) == ("a:1", ("a:1", "b:2"), ["a:1", "b:2"])
     assert (node.tls is not None) == (tls is not None) == (scheme == "HTTPS://")
@@ -45,7 +45,7 @@ def test_a_node_and_a_client_read_the_same_list(
 
 def test_other_settings_are_read_as_people_write_them() -> None:
     environment = {"RAFTHTTP_ID": '"n1"\r', "RAFTHTTP_TRUST": "10.0.0.0/8 fd00::/8,\n"}
-    settings = Settings().with_environment(environment | {"RAFTHTTP_DATA_DIR": '""'})
+    settings = NodeSettings().with_environment(environment | {"RAFTHTTP_DATA_DIR": '""'})
     assert (settings.id, settings.data_dir) == ("n1", None)
     assert settings.trust == ("10.0.0.0/8", "fd00::/8")
     assert Node(NoState, carrier="WebSocket", scheme="HTTPS", timeout="1m").timeout == 60
@@ -63,5 +63,5 @@ def test_other_settings_are_read_as_people_write_them() -> None:
 def test_a_list_that_is_only_in_an_env_file_is_named(line, warns, tmp_path, monkeypatch, caplog):
     monkeypatch.chdir(tmp_path)
     (tmp_path / ".env").write_text(f"{line}\r\nDEBUG=1\r\n", "utf-8")
-    Settings().with_environment().check_complete(keeps_data=False, is_typed=True)
+    NodeSettings().with_environment().check_complete(keeps_data=False, is_typed=True)
     assert ("--env-file" in caplog.text) is warns

@@ -105,7 +105,7 @@ def test_the_length_of_an_answer_does_not_decide_which_requests_are_applied(monk
         for number in range(300):
             request = SessionRequest(session, number, 0)
             for data in (once(str(number), None, b""), numbered(request, None, b"")):
-                if isinstance(place := known.decide(data, 1), table.Place):
+                if isinstance(place := known.decide(data, 1), table.AnswerSlot):
                     known.remember(place, encode_outcome(bytes(size), is_refusal=number % 2 == 0))
                     count += 1
         kept = [key.answer for key in known.keys.values()], known.sessions[session].answers.values()

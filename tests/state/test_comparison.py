@@ -15,7 +15,7 @@ from harness.typed_members import Members
 from rafthttp import StateMachine, command
 from rafthttp.state import comparison
 from rafthttp.state.cluster import ClusterState
-from rafthttp.state.comparison import Sweep, checksum_of, whole_checksum
+from rafthttp.state.comparison import StateDivider, checksum_of, whole_checksum
 from rafthttp.state.values import checksums
 
 
@@ -45,7 +45,7 @@ def small_parts(monkeypatch):
 
 def sweep(members, between=lambda: None):
     """Compare all copies. Return whether they are equal, and the number of entries."""
-    before, parts = len(members.log), Sweep(members.first.fsm.rules)
+    before, parts = len(members.log), StateDivider(members.first.fsm.rules)
     while found := parts.next_parts(members.first.fsm.rules):
         members.call(ClusterState.compare, found)
         between()
@@ -196,9 +196,9 @@ SHAPES += [linked, chain, graph, doubling, long_text]
 @pytest.fixture
 def readers(monkeypatch):
     """Collect the readers, of which each plans or applies one entry."""
-    made, reader = [], comparison._Reader
+    made, reader = [], comparison._PartReader
     monkeypatch.setattr(
-        comparison, "_Reader", lambda *given: made.append(reader(*given)) or made[-1]
+        comparison, "_PartReader", lambda *given: made.append(reader(*given)) or made[-1]
     )
     return made
 
@@ -212,7 +212,7 @@ def test_each_entry_is_bounded_and_the_work_grows_as_the_state_does(make, reader
         members = Members(Store)
         members.first.state.content = make(size)
         rules = members.first.fsm.rules
-        plan = Sweep(rules)
+        plan = StateDivider(rules)
         while parts := plan.next_parts(rules):
             checksum_of(rules, parts)
             assert readers[-1].found == readers[-2].found[: len(readers[-1].found)]

@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 from rafthttp.client import green_threads
 from rafthttp.client.remote_claims import RemoteClaims
 from rafthttp.client.sender import Sender
-from rafthttp.client.settings import Settings
+from rafthttp.client.settings import ClientSettings
 from rafthttp.raft.errors import Outcome, ShutdownError
 from rafthttp.state.hold import works_under_lock
 from rafthttp.state.lock_keeper import LockKeeper
@@ -31,7 +31,7 @@ class Background:
         ConfigError: a setting is missing or malformed, or eventlet has patched the process.
     """
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: ClientSettings) -> None:
         green_threads.refuse_eventlet()
         self._sender = Sender(settings)
         self._claims = RemoteClaims(self._sender)

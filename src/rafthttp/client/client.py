@@ -17,7 +17,7 @@ from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
 from rafthttp.client.background import Background
 from rafthttp.client.invocation import Invocation
-from rafthttp.client.settings import Settings
+from rafthttp.client.settings import ClientSettings
 from rafthttp.http.access import HeadersFactory
 from rafthttp.http.tls_files import TLSFiles
 from rafthttp.http.validation import parse_path
@@ -46,7 +46,7 @@ class _BaseClient:
         timeout = seconds_of(timeout, "timeout")
         if not timeout > 0:
             raise ConfigError(f"timeout is {timeout}; it must be above 0")
-        self._settings = Settings(members, key_file, tls, parse_path(path), headers, timeout)
+        self._settings = ClientSettings(members, key_file, tls, parse_path(path), headers, timeout)
         self._backgrounds: dict[int, Background] = {}
         """By process id. A forked child must use neither the session nor the connections of its
         parent: its commands would be taken for repetitions of the parent's."""

@@ -27,7 +27,7 @@ from rafthttp.state.values.table import Table
 _decode_given: Final = msgspec.msgpack.Decoder(tuple[str, list[tuple[str, msgspec.Raw]]]).decode
 
 
-class _Class(NamedTuple):
+class _CalledClass(NamedTuple):
     """The class of a state machine, as a client has it."""
 
     definition: Definition
@@ -101,7 +101,7 @@ class Invocation:
 
 
 @lru_cache(maxsize=1024)  # more methods than an application has
-def _find(function: Callable[..., Any]) -> tuple[_Class, Method, str]:
+def _find(function: Callable[..., Any]) -> tuple[_CalledClass, Method, str]:
     """Return the class and the method that a function stands for, and the class that defines it."""
     label: str = getattr(function, "__qualname__", repr(function))
     if getattr(function, KIND, None) is None or inspect.ismethod(function):
@@ -121,7 +121,7 @@ def _find(function: Callable[..., Any]) -> tuple[_Class, Method, str]:
 
 
 @lru_cache(maxsize=1024)
-def _described(machine: type[StateMachine], named_as: type | None = None) -> _Class:
+def _described(machine: type[StateMachine], named_as: type | None = None) -> _CalledClass:
     definition = machine._define()
     description = describe_caller(definition, named_as or machine)
-    return _Class(definition, description, caller_id(description))
+    return _CalledClass(definition, description, caller_id(description))

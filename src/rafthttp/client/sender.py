@@ -15,7 +15,7 @@ from typing import Any, Final, NoReturn
 import msgspec
 
 from rafthttp.client.invocation import Invocation
-from rafthttp.client.settings import Settings
+from rafthttp.client.settings import ClientSettings
 from rafthttp.http.client import MemberClient
 from rafthttp.http.dial import dial_tcp, dial_tls
 from rafthttp.http.foreign_answer import ANOTHER_SECRET
@@ -73,7 +73,7 @@ class Sender:
         ConfigError: a setting is missing or malformed.
     """
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: ClientSettings) -> None:
         self.timeout = settings.timeout
         self._addresses, self._tls = settings.find_members()
         self._key_file = settings.find_key_file()

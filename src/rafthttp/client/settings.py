@@ -30,7 +30,7 @@ class KeyFile:
 
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class ClientSettings:
     """The arguments of `Client`; see there."""
 
     members: Sequence[str] | None

@@ -17,8 +17,8 @@ from rafthttp.http.validation import parse_address
 from rafthttp.node.connections import Connections
 from rafthttp.node.formation import Introduction
 from rafthttp.node.membership import Membership
-from rafthttp.node.runner import Admission
-from rafthttp.node.settings import Settings
+from rafthttp.node.runner import MemberSetup
+from rafthttp.node.settings import NodeSettings
 from rafthttp.node.stores import Stores
 from rafthttp.raft.bootstrap import has_existing_state
 from rafthttp.raft.supervisor import Supervisor
@@ -26,7 +26,7 @@ from rafthttp.raft.supervisor import Supervisor
 _log = logging.getLogger("rafthttp.node")
 
 
-class FirstAdmission(Admission):
+class FirstAdmission(MemberSetup):
     """Admits members without a list and a secret.
 
     Args:
@@ -48,7 +48,7 @@ class FirstAdmission(Admission):
         self._authorize = None if token is None else bearer_token(token)
         self._headers = None if token is None else token_headers(token)
 
-    def complete(self, settings: Settings, *, keeps_data: bool, is_typed: bool) -> Settings:
+    def complete(self, settings: NodeSettings, *, keeps_data: bool, is_typed: bool) -> NodeSettings:
         """Return the arguments alone: the first release's `Node` read no variables."""
         del keeps_data, is_typed
         return settings
@@ -62,7 +62,7 @@ class FirstAdmission(Admission):
         )
 
     async def membership(
-        self, config: Config, address: ServerAddress, settings: Settings, stores: Stores
+        self, config: Config, address: ServerAddress, settings: NodeSettings, stores: Stores
     ) -> Membership:
         """Return the membership, after it has written the first state of a new cluster."""
         del settings
@@ -81,7 +81,7 @@ class FirstAdmission(Admission):
         return membership
 
     async def identity(
-        self, server_id: ServerID, settings: Settings, tasks: Supervisor
+        self, server_id: ServerID, settings: NodeSettings, tasks: Supervisor
     ) -> Identity | None:
         """Return None, unless the node was given a secret file as well."""
         if settings.secret_file is None:

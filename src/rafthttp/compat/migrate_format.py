@@ -16,7 +16,7 @@ from rafthttp.raft.errors import CorruptLogError, CorruptSnapshotError
 from rafthttp.raft.types import Log
 from rafthttp.state.sessions import envelope
 from rafthttp.state.sessions.snapshot import read_up_to
-from rafthttp.state.sessions.table import Key, Place, Session, SessionTable
+from rafthttp.state.sessions.table import AnswerSlot, KeyedRequest, SessionTable, StoredSession
 
 _COMMAND: Final = struct.Struct(">BBH")
 """Version, operation, and the size of the key."""
@@ -43,7 +43,7 @@ class _OldTable(SessionTable):
 
     def _request(
         self, key: bytes, sequence: int, lowest: int, fingerprint: int
-    ) -> Place | bytes | Exception:
+    ) -> AnswerSlot | bytes | Exception:
         return super()._request(key, sequence, (sequence - lowest) << 32 | fingerprint, 0)
 
 
@@ -83,7 +83,7 @@ class OldState:
         data = log.data
         if data.startswith(envelope.MAGIC):
             decided = self.table.decide(data, log.appended_at_ns)
-            if not isinstance(decided, Place):
+            if not isinstance(decided, AnswerSlot):
                 return
             self.table.remember(decided, _DONE)
             data = data[envelope.ENVELOPE_SIZE_BYTES :]
@@ -141,7 +141,7 @@ def _read_table(source: BinaryIO, table: SessionTable) -> bool:
         table.clock_ns, table.last_ns, sessions, keys = take(_TABLE)
         for _ in range(sessions):
             key, used_ns, lowest, count = take(_SESSION)
-            session = Session(used_ns)
+            session = StoredSession(used_ns)
             session.lowest = lowest
             for _ in range(count):
                 (sequence,) = take(_SEQUENCE)
@@ -149,7 +149,7 @@ def _read_table(source: BinaryIO, table: SessionTable) -> bool:
             table.add_session(key, session)
         for _ in range(keys):
             key, fingerprint, at_ns = take(_KEY)
-            table.add_key(key, Key(at_ns, fingerprint, answer()))
+            table.add_key(key, KeyedRequest(at_ns, fingerprint, answer()))
         calculated = checksum
         return take(_CHECKSUM) == (calculated,)
     except struct.error:

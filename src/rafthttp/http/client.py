@@ -56,7 +56,7 @@ IDLE_SECONDS_MAX: Final = 4.0
 that is sent at that moment has an unknown outcome."""
 
 
-class _Request(NamedTuple):
+class _PlainRequest(NamedTuple):
     """A request that does not become a stream; see `MemberClient.call`."""
 
     method: str
@@ -66,11 +66,11 @@ class _Request(NamedTuple):
     keep_alive: bool
 
 
-_WHO_ARE_YOU: Final = _Request("GET", "", b"", INTRODUCTION_SIZE_BYTES_MAX, keep_alive=False)
+_WHO_ARE_YOU: Final = _PlainRequest("GET", "", b"", INTRODUCTION_SIZE_BYTES_MAX, keep_alive=False)
 
 
 @dataclass(slots=True)
-class _Member:
+class _MemberConnections:
     """The connections to one member."""
 
     slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(CONNECTIONS_MAX))
@@ -115,7 +115,7 @@ class MemberClient:
         """The id that each of these processes proved."""
         self._asking: dict[ServerAddress, asyncio.Lock] = {}
         """Held while a member is asked who it is."""
-        self._members: dict[ServerAddress, _Member] = {}
+        self._members: dict[ServerAddress, _MemberConnections] = {}
         self._busy: set[ClientConnection] = set()
         self._deadlines = Deadlines()
         self._closed = False
@@ -264,7 +264,7 @@ class MemberClient:
             PeerUnreachableError: There is no response. `never_sent` says whether the member cannot
                 have received any of the request.
         """
-        request = _Request(method, query, body, response_size_bytes_max, keep_alive)
+        request = _PlainRequest(method, query, body, response_size_bytes_max, keep_alive)
         deadline = time.monotonic() + timeout
         refused_by = ""
         while True:
@@ -280,13 +280,13 @@ class MemberClient:
             refused_by = receiver_id
 
     async def _exchange(
-        self, address: ServerAddress, receiver_id: str, request: _Request, timeout: float
+        self, address: ServerAddress, receiver_id: str, request: _PlainRequest, timeout: float
     ) -> tuple[ClientResponse, Signature | None]:
         """Send a request once, signed for the process `receiver_id`, and check the response."""
         method, query, body, response_size_bytes_max, keep_alive = request
         member = self._members.get(address)
         if member is None:
-            member = self._members[address] = _Member()
+            member = self._members[address] = _MemberConnections()
         member.calls += 1
         connection: ClientConnection | None = None
         has_slot = False
@@ -497,7 +497,7 @@ class MemberClient:
             and self._identity.check_response(status, signature_of(proof), headers) is not None
         )
 
-    def _idle_connection(self, member: _Member) -> ClientConnection | None:
+    def _idle_connection(self, member: _MemberConnections) -> ClientConnection | None:
         oldest = time.monotonic() - IDLE_SECONDS_MAX
         while member.idle:
             connection, since = member.idle.pop()
@@ -506,7 +506,7 @@ class MemberClient:
             connection.abort()
         return None
 
-    def _keep(self, member: _Member, connection: ClientConnection) -> None:
+    def _keep(self, member: _MemberConnections, connection: ClientConnection) -> None:
         """Keep a connection for the next call, if both sides allow it and there is room."""
         if connection.reusable and not self._closed and len(member.idle) < IDLE_CONNECTIONS_MAX:
             self._busy.discard(connection)

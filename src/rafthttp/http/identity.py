@@ -22,7 +22,7 @@ from rafthttp.http.access import IPAddress, parse_networks
 from rafthttp.http.messages import HeaderFields, Headers
 from rafthttp.http.roles import Role, role_key
 from rafthttp.http.secret_files import entry_error, place_below_comment
-from rafthttp.http.signatures import Key, Signature
+from rafthttp.http.signatures import Signature, SigningKey
 from rafthttp.raft.errors import ConfigError
 
 SECRET_LENGTH_MIN: Final = 32
@@ -105,9 +105,9 @@ class Identity:
             )
         self._secrets = tuple(values)
         self._below_comment = place_below_comment(values[0])
-        self._keys = [Key(value) for value in values]
+        self._keys = [SigningKey(value) for value in values]
         self._keys_of_all_roles = [
-            Key(role_key(value, role), role) for role in Role for value in values
+            SigningKey(role_key(value, role), role) for role in Role for value in values
         ]
 
     def trusts(self, address: IPAddress | None) -> bool:

@@ -148,7 +148,7 @@ def refusal_of(
 # -- the leader's side
 
 
-class LatestConfiguration(Protocol):
+class PositionedConfiguration(Protocol):
     """A configuration and its position in the log."""
 
     @property
@@ -174,7 +174,7 @@ class MembershipRaft(Protocol):
         """Return the leader that this server knows."""
         ...
 
-    def get_configuration(self) -> LatestConfiguration:
+    def get_configuration(self) -> PositionedConfiguration:
         """Return the latest configuration, committed or not."""
         ...
 
@@ -338,7 +338,7 @@ async def _make_change(
             if check_sender is not None and _leads(raft):
                 await check_sender(request, _remaining(deadline) / 4)
             if request.kind is ChangeKind.JOIN:
-                await _Join(raft, request, deadline, wait_stable).run()
+                await _JoinInProgress(raft, request, deadline, wait_stable).run()
             elif request.kind is ChangeKind.READMIT:
                 votes_from = await _readmit(raft, request, deadline)
             else:
@@ -356,7 +356,7 @@ async def _make_change(
         request.respond(votes_from)
 
 
-class _Join:
+class _JoinInProgress:
     """One join. Each step reads the configuration again, because it may change during each wait.
 
     1. If the server is a voter, `add_voter` changes its address, or has a quorum confirm that there
@@ -413,7 +413,7 @@ class _Join:
             return await self._change(latest, is_voter=True)
         return False
 
-    async def _change(self, latest: LatestConfiguration, *, is_voter: bool) -> bool:
+    async def _change(self, latest: PositionedConfiguration, *, is_voter: bool) -> bool:
         """Add or promote the server; return False if the configuration changed in the meantime."""
         change = self._raft.add_voter if is_voter else self._raft.add_staging
         timeout = _remaining(self._deadline)

@@ -152,7 +152,9 @@ async def request_change(
         members = [parse_address(member) for member in targets]
     except ValueError as error:
         raise ConfigError(str(error)) from None
-    return await _Change(client, kind, ServerID(server_id), query, scheme).run(members, timeout)
+    return await _RequestedChange(client, kind, ServerID(server_id), query, scheme).run(
+        members, timeout
+    )
 
 
 def pauses() -> Iterator[float]:
@@ -163,7 +165,7 @@ def pauses() -> Iterator[float]:
         pause = min(pause * 2, pause_max)
 
 
-class _Change:
+class _RequestedChange:
     """One change, requested until the leader has made it."""
 
     def __init__(

@@ -12,7 +12,7 @@ from rafthttp.raft.transport.protocols import NO_STATE
 from rafthttp.raft.types import Configuration, Server, ServerID
 
 
-class _Leader(Protocol):
+class _RemovingLeader(Protocol):
     @property
     def id(self) -> ServerID: ...
 
@@ -20,7 +20,7 @@ class _Leader(Protocol):
 
 
 async def check_quorum_without(
-    leaving: Server, configuration: Configuration, raft: _Leader, timeout: float
+    leaving: Server, configuration: Configuration, raft: _RemovingLeader, timeout: float
 ) -> None:
     """Refuse to remove a voter that answers, if the other voters that answer are no quorum.
 
@@ -55,7 +55,7 @@ async def check_quorum_without(
         )
 
 
-async def check_state_lost(raft: _Leader, server: Server, timeout: float) -> None:
+async def check_state_lost(raft: _RemovingLeader, server: Server, timeout: float) -> None:
     """Ask the server itself, at its address: only the server knows that its state is lost."""
     try:
         await raft.identify(server, timeout=timeout)

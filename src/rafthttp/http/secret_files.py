@@ -43,7 +43,7 @@ _ACL_USER, _ACL_OWN_GROUP, _ACL_GROUP = 0x02, 0x04, 0x08
 _log: Final = logging.getLogger("rafthttp.http")
 
 
-class _Entry(str):  # noqa: SLOT000 - a subclass of `str` can have no slot
+class _FileEntry(str):  # noqa: SLOT000 - a subclass of `str` can have no slot
     """An entry of a file, which knows its place for `entry_error`."""
 
     place: str
@@ -52,12 +52,12 @@ class _Entry(str):  # noqa: SLOT000 - a subclass of `str` can have no slot
 
 def place_below_comment(entry: str) -> str | None:
     """Return file and line of an entry if a line with a comment comes before it."""
-    return entry.place if isinstance(entry, _Entry) and entry.follows_comment else None
+    return entry.place if isinstance(entry, _FileEntry) and entry.follows_comment else None
 
 
 def entry_error(entry: str, text: str) -> ConfigError:
     """Make the error for a wrong secret or token; it names file and line if it is from a file."""
-    return ConfigError(f"{entry.place}: {text}" if isinstance(entry, _Entry) else text)
+    return ConfigError(f"{entry.place}: {text}" if isinstance(entry, _FileEntry) else text)
 
 
 def read_lines(path: str | Path) -> tuple[str, ...]:
@@ -87,7 +87,7 @@ def _read(path: Path, *, may_revoke_all: bool = False) -> tuple[tuple[str, ...],
     entries = []
     has_comment = False
     for number, line in enumerate(re.split(r"\r\n|\r|\n", text), 1):
-        if entry := _Entry(_without_comment(line.strip())):
+        if entry := _FileEntry(_without_comment(line.strip())):
             entry.place = f"{path}, line {number}"
             entry.follows_comment = has_comment
             if not entry.isascii() or "\0" in entry:

@@ -48,7 +48,7 @@ _INPUT: Final = re.compile(
 _SIGNATURE: Final = re.compile(r"(?:^|, *)raft=(:[A-Za-z0-9+/]{43}=:)(?:$|, *)")
 
 
-class Key:
+class SigningKey:
     """A secret that is ready to sign, and the role of those who have it.
 
     This is HMAC with the two padded keys hashed in advance (RFC 2104 §4). The module `hmac` takes
@@ -87,7 +87,7 @@ class Signature:
     __slots__ = ("fields", "key", "nonce", "server_id", "value")
 
     def __init__(
-        self, server_id: str, nonce: str, fields: dict[str, str], value: str, key: Key
+        self, server_id: str, nonce: str, fields: dict[str, str], value: str, key: SigningKey
     ) -> None:
         self.server_id = server_id
         self.nonce = nonce
@@ -107,7 +107,7 @@ def digest(body: bytes) -> str:
 
 
 def sign_request(
-    key: Key,
+    key: SigningKey,
     server_id: str,
     nonce: str,
     method: str,
@@ -119,7 +119,7 @@ def sign_request(
 
 
 def sign_response(
-    key: Key,
+    key: SigningKey,
     server_id: str,
     nonce: str,
     status: int,
@@ -130,13 +130,15 @@ def sign_response(
     return _sign(key, server_id, nonce, _OF_RESPONSE, _response_lines(status, request), headers)
 
 
-def check_request(keys: list[Key], method: str, query: str, headers: Headers) -> Signature | None:
+def check_request(
+    keys: list[SigningKey], method: str, query: str, headers: Headers
+) -> Signature | None:
     """Return the signature of a request, or None if it has none that fits a secret."""
     return _check(keys, _OF_REQUEST, _request_lines(method, query), headers)
 
 
 def check_response(
-    keys: list[Key], status: int, request: str, headers: Headers
+    keys: list[SigningKey], status: int, request: str, headers: Headers
 ) -> Signature | None:
     """Return the signature of the response to the request with the signature `request`, or None."""
     return _check(keys, _OF_RESPONSE, _response_lines(status, request), headers)
@@ -158,7 +160,7 @@ def _response_lines(status: int, request: str) -> str:
 
 
 def _sign(
-    key: Key, server_id: str, nonce: str, names: str, lines: str, headers: HeaderFields
+    key: SigningKey, server_id: str, nonce: str, names: str, lines: str, headers: HeaderFields
 ) -> HeaderFields:
     for name, value in headers:
         plain = name.lower()
@@ -170,7 +172,7 @@ def _sign(
     return ((SIGNATURE_INPUT_HEADER, f"raft={parameters}"), (SIGNATURE_HEADER, f"raft={signature}"))
 
 
-def _check(keys: list[Key], names: str, lines: str, headers: Headers) -> Signature | None:
+def _check(keys: list[SigningKey], names: str, lines: str, headers: Headers) -> Signature | None:
     given = _INPUT.search(headers.joined("signature-input"))
     shown = _SIGNATURE.search(headers.joined("signature"))
     if given is None or shown is None:

@@ -45,16 +45,16 @@ class Session(TypedDict):
     session: Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{32}$")]
 
 
-class _Member(TypedDict):
+class _MemberFields(TypedDict):
     id: str
     address: str
 
 
-class _Server(_Member):
+class _ServerFields(_MemberFields):
     suffrage: str
 
 
-class Status(_Member):
+class Status(_MemberFields):
     """The fields that every status has."""
 
     state: str
@@ -62,8 +62,8 @@ class Status(_Member):
     commit_index: int
     applied_index: int
     last_index: int
-    leader: _Member | None
-    servers: list[_Server]
+    leader: _MemberFields | None
+    servers: list[_ServerFields]
 
 
 class ServiceError(RaftHttpError):

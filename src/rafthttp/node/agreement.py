@@ -30,7 +30,7 @@ from rafthttp.raft.raft import Raft
 from rafthttp.raft.supervisor import Supervisor
 from rafthttp.raft.types import Index, Leader, Server, ServerAddress, ServerID, State
 from rafthttp.state.cluster import ClusterState
-from rafthttp.state.comparison import Sweep
+from rafthttp.state.comparison import StateDivider
 from rafthttp.state.sessions.envelope import plain
 from rafthttp.state.typed_fsm import TypedFSM
 from rafthttp.state.whole_state import WholeState
@@ -38,7 +38,7 @@ from rafthttp.state.whole_state import WholeState
 _log = logging.getLogger("rafthttp.node")
 
 STATE: Final = "state"
-"""The operation that asks a member for its `Report`. The body is a log index in decimal digits,
+"""The operation that asks a member for its `StateReport`. The body is a log index in decimal digits,
 `WHOLE` or `CHECK`."""
 
 WHOLE: Final = b"whole"
@@ -74,7 +74,7 @@ _SWEEP_PAUSE_FACTOR: Final = 4
 """After each part of the state, the comparison pauses so many times as long as it took."""
 
 
-class Report(NamedTuple):
+class StateReport(NamedTuple):
     """What a member says of its copy of the state.
 
     Attributes:
@@ -89,7 +89,7 @@ class Report(NamedTuple):
     snapshot_index: int = 0
 
 
-_DECODER: Final = msgspec.msgpack.Decoder(Report)
+_DECODER: Final = msgspec.msgpack.Decoder(StateReport)
 
 
 class Agreement:
@@ -143,9 +143,11 @@ class Agreement:
         self._format.repeat_check()
 
     def report(self, index: Index) -> bytes:
-        """Return this member's `Report`, encoded."""
+        """Return this member's `StateReport`, encoded."""
         fsm = self._fsm
-        report = Report(self._format.digest, fsm.history.checksum_at(index), fsm.snapshot_index)
+        report = StateReport(
+            self._format.digest, fsm.history.checksum_at(index), fsm.snapshot_index
+        )
         return msgspec.msgpack.encode(report if fsm.rules.is_format_2 else report[:2])
 
     async def _ask_again_and_again(self) -> None:
@@ -189,7 +191,7 @@ class Agreement:
         if is_due and fsm.rules.is_format_2:
             self._is_sweep_due.set()
 
-    def _activation(self, reports: Sequence[Report | None]) -> bytes | None:
+    def _activation(self, reports: Sequence[StateReport | None]) -> bytes | None:
         """Return the entry that makes this program active, if all members run it."""
         rules, digest = self._fsm.rules, self._fsm.digest
         if not rules.differ or rules.refusal is not None or (rules.active and None in reports):
@@ -200,14 +202,14 @@ class Agreement:
         checked = {digest, digest + OUTDATED, digest + UNFIT}
         return rules.old_activation() if digest + UNFIT in digests and digests <= checked else None
 
-    def _waits_for_outdated_checks(self, reports: Sequence[Report | None]) -> bool:
+    def _waits_for_outdated_checks(self, reports: Sequence[StateReport | None]) -> bool:
         """Return whether nothing else keeps the cluster from changing to format 2."""
         digest = self._fsm.digest
         digests = {self._format.digest, *(one.digest if one else None for one in reports)}
         return digests - {digest} == {digest + OUTDATED}
 
     def _warn_if_inactive(
-        self, members: Sequence[Server], reports: Sequence[Report | None]
+        self, members: Sequence[Server], reports: Sequence[StateReport | None]
     ) -> None:
         """Name the members that have kept this program from becoming active for long."""
         rules, digest, now = self._fsm.rules, self._fsm.digest, time.monotonic()
@@ -256,7 +258,7 @@ class Agreement:
 
     async def _sweep(self) -> None:
         """Let all copies add their whole state to their checksums."""
-        fsm, sweep = self._fsm, Sweep(self._fsm.rules)
+        fsm, sweep = self._fsm, StateDivider(self._fsm.rules)
         while fsm.rules.is_format_2:
             began = time.perf_counter()
             parts = sweep.next_parts(fsm.rules)
@@ -269,11 +271,11 @@ class Agreement:
             await asyncio.sleep(pause)
         self._index = fsm.history.index
 
-    async def _ask(self, member: Server, index: Index) -> Report | None:
+    async def _ask(self, member: Server, index: Index) -> StateReport | None:
         """Return what a member reports, or None if it does not answer."""
         return await self._request(member, str(index).encode())
 
-    async def _request(self, member: Server, body: bytes) -> Report | None:
+    async def _request(self, member: Server, body: bytes) -> StateReport | None:
         address = self._address_of(Leader(member.id, member.address))
         try:
             response = await self._layer.forward(address, STATE, body, _ANSWER_SECONDS)
@@ -282,12 +284,14 @@ class Agreement:
         if response.status == 503:  # it is starting or stopping
             return None
         try:
-            return _DECODER.decode(response.body) if response.status == 200 else Report(b"", None)
+            return (
+                _DECODER.decode(response.body) if response.status == 200 else StateReport(b"", None)
+            )
         except msgspec.MsgspecError:  # of a later release
-            return Report(b"", None)
+            return StateReport(b"", None)
 
     async def _compare(
-        self, index: Index, members: Sequence[Server], reports: Sequence[Report | None]
+        self, index: Index, members: Sequence[Server], reports: Sequence[StateReport | None]
     ) -> None:
         """Find the members whose checksum is not that of most members."""
         own = self._fsm.history.checksum_at(index)
@@ -374,7 +378,7 @@ async def answer_state_request(
     answer: Callable[[ForwardRequest], Awaitable[ForwardResponse]],
     request: ForwardRequest,
 ) -> ForwardResponse:
-    """Answer a member that asks for a `Report`, and pass other requests to `answer`."""
+    """Answer a member that asks for a `StateReport`, and pass other requests to `answer`."""
     if request.op != STATE:
         return await answer(request)
     if request.body == WHOLE:

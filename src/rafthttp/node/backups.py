@@ -47,7 +47,7 @@ def describe(meta: SnapshotMeta, cluster_id: str | None) -> BackupInfo:
 
 
 @dataclass(slots=True)
-class _Open:
+class _OpenBackup:
     file: BinaryIO
     left_bytes: int
     expiry: asyncio.TimerHandle
@@ -71,7 +71,7 @@ class Backups:
         self._node = node
         self._store = store
         self._others = others
-        self._open: dict[str, _Open] = {}
+        self._open: dict[str, _OpenBackup] = {}
 
     def answer(self, request: ForwardRequest) -> Awaitable[ForwardResponse]:
         """Answer any forwarded call."""
@@ -144,7 +144,7 @@ class Backups:
             file.close()
             return
         expiry = asyncio.get_running_loop().call_later(IDLE_SECONDS, self._close, key)
-        self._open[key] = _Open(file, left_bytes, expiry)
+        self._open[key] = _OpenBackup(file, left_bytes, expiry)
 
     def _close(self, key: str) -> None:
         opened = self._open.pop(key)

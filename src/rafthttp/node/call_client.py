@@ -68,10 +68,10 @@ class CallClient:
         self._needs_receipts = needs_receipts
         self._member: Leader | None = None
         """The receiver of the latest call. Only streams to it are kept, as there is one leader."""
-        self._idle: list[_CallStream] = []
+        self._idle: list[_CallingEnd] = []
         """The one that was used last is the last."""
         self._requests_until = -math.inf
-        self._streams: dict[bytes, _CallStream] = {}
+        self._streams: dict[bytes, _CallingEnd] = {}
         """By name, those that are open or wait for a receipt."""
         self._opening: dict[asyncio.Timeout, Leader] = {}
         """Dials and pings under way. `follow` ends them: a stopping web server may never answer."""
@@ -125,7 +125,7 @@ class CallClient:
             stream.abort("this server is shutting down")
 
     def _send(
-        self, stream: _CallStream, op: str, body: bytes, deadline: float, answer_bytes_max: int
+        self, stream: _CallingEnd, op: str, body: bytes, deadline: float, answer_bytes_max: int
     ) -> asyncio.Future[ForwardResponse]:
         """Send a call, and keep the stream for the next one."""
         answer = self._exchange(stream, op, body, deadline, answer_bytes_max)
@@ -133,7 +133,7 @@ class CallClient:
         return answer
 
     def _exchange(
-        self, stream: _CallStream, op: str, body: bytes, deadline: float, answer_bytes_max: int
+        self, stream: _CallingEnd, op: str, body: bytes, deadline: float, answer_bytes_max: int
     ) -> asyncio.Future[ForwardResponse]:
         answer: asyncio.Future[ForwardResponse] = self._loop.create_future()
         stream.needs_receipt = self._needs_receipts and op == APPLY
@@ -141,7 +141,7 @@ class CallClient:
         self._timeouts.add(answer, deadline, stream.time_out)
         return answer
 
-    def _keep(self, stream: _CallStream) -> None:
+    def _keep(self, stream: _CallingEnd) -> None:
         """Keep a stream whose call has ended, unless an answer may still arrive on it."""
         is_wanted = stream.member == self._member and len(self._idle) < IDLE_CONNECTIONS_MAX
         if is_wanted and stream.is_open and stream.answer is None:
@@ -173,7 +173,7 @@ class CallClient:
             member.address, op, body, seconds, response_size_bytes_max=answer_bytes_max
         )
 
-    async def _stream_to(self, member: Leader, deadline: float) -> _CallStream:
+    async def _stream_to(self, member: Leader, deadline: float) -> _CallingEnd:
         opening = asyncio.timeout(None)
         self._opening[opening] = member
         try:
@@ -189,7 +189,7 @@ class CallClient:
             if member.id != leader.id and not opening.expired():
                 opening.reschedule(self._loop.time())
 
-    async def _ping(self, member: Leader, deadline: float) -> _CallStream | None:
+    async def _ping(self, member: Leader, deadline: float) -> _CallingEnd | None:
         """Return a kept stream that has just answered, or None."""
         if member != self._member or not self._idle:
             return None
@@ -199,7 +199,7 @@ class CallClient:
         self._close_idle()  # they have been idle for even longer
         return None
 
-    async def _answers_ping(self, stream: _CallStream, body: bytes, deadline: float) -> bool:
+    async def _answers_ping(self, stream: _CallingEnd, body: bytes, deadline: float) -> bool:
         """Send a ping, and close the stream unless the member accepts it."""
         is_alive = False
         try:
@@ -212,7 +212,7 @@ class CallClient:
                 stream.abort()
         return is_alive
 
-    async def _open(self, member: Leader, deadline: float) -> _CallStream:
+    async def _open(self, member: Leader, deadline: float) -> _CallingEnd:
         # Ends before the caller's own timeout, which could not report that nothing was sent.
         deadline -= 0.1 * (deadline - self._loop.time())
         stream = await self._dial(member, deadline)
@@ -221,10 +221,10 @@ class CallClient:
             raise TransportError(f"{member.address} takes no calls on the new stream")
         return stream
 
-    async def _dial(self, member: Leader, deadline: float) -> _CallStream:
+    async def _dial(self, member: Leader, deadline: float) -> _CallingEnd:
         seconds = deadline - self._loop.time()
         dialled = await self._layer.dial_calls(member.address, seconds, member.id)
-        stream = _CallStream(dialled, member, self._streams)
+        stream = _CallingEnd(dialled, member, self._streams)
         dialled.start(stream)
         if self._is_closed or not stream.is_open:
             stream.abort()
@@ -236,7 +236,7 @@ class CallClient:
             self._idle.pop().abort()
 
 
-class _CallStream:
+class _CallingEnd:
     """The calling end of one stream; implements `StreamReceiver`.
 
     It is in `streams` until it is aborted.
@@ -247,7 +247,7 @@ class _CallStream:
     """
 
     def __init__(
-        self, stream: OwnStream, member: Leader, streams: dict[bytes, _CallStream]
+        self, stream: OwnStream, member: Leader, streams: dict[bytes, _CallingEnd]
     ) -> None:
         self.member = member
         self.answer: asyncio.Future[ForwardResponse] | None = None

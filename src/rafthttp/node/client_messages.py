@@ -29,15 +29,15 @@ WAIT_SECONDS_MAX: Final = 2.0
 """How long one request waits for a lock. A web server that stops waits for such requests."""
 
 
-class _Request(Struct, array_like=True, tag=str.lower, frozen=True):
+class _ClientRequest(Struct, array_like=True, tag=str.lower, frozen=True):
     pass
 
 
-class Open(_Request, frozen=True):
+class Open(_ClientRequest, frozen=True):
     """Open a session. The answer is its key."""
 
 
-class Call(_Request, frozen=True):
+class Call(_ClientRequest, frozen=True):
     """Call a command or a query of the application in format 1, as earlier releases do.
 
     Attributes:
@@ -52,7 +52,7 @@ class Call(_Request, frozen=True):
     request_id: str | SessionRequest | None
 
 
-class Invoke(_Request, frozen=True):
+class Invoke(_ClientRequest, frozen=True):
     """Call a command or a query of the application. The answer is encoded (`state.results`).
 
     The answer is nil if the member needs the `description`; nothing was done then. A member of an
@@ -77,7 +77,7 @@ class Invoke(_Request, frozen=True):
     description: bytes
 
 
-class Acquire(_Request, frozen=True):
+class Acquire(_ClientRequest, frozen=True):
     """Call `Locks.acquire`, and wait at most `wait` seconds until the lock is held.
 
     The answer is the fence, and the owner of the lock if that is still another process.
@@ -89,13 +89,13 @@ class Acquire(_Request, frozen=True):
     wait: Annotated[float, Meta(ge=0, le=WAIT_SECONDS_MAX)]
 
 
-class Renew(_Request, frozen=True):
+class Renew(_ClientRequest, frozen=True):
     """Renew a claim. The answer is whether it still exists."""
 
     fence: int
 
 
-class Release(_Request, frozen=True):
+class Release(_ClientRequest, frozen=True):
     """Call `Locks.withdraw`."""
 
     name: str
@@ -105,7 +105,7 @@ class Release(_Request, frozen=True):
 # A member of an earlier release answers 400 to the requests below, and gets those above.
 
 
-class Change(_Request, frozen=True):
+class Change(_ClientRequest, frozen=True):
     """Carry out several requests in their order, without waiting for a lock.
 
     The answer has one item for each: its own answer, or a text if the cluster is overloaded.
@@ -114,13 +114,13 @@ class Change(_Request, frozen=True):
     changes: Annotated[list[Acquire | Release], Meta(max_length=CHANGES_MAX)]
 
 
-class RenewAll(_Request, frozen=True):
+class RenewAll(_ClientRequest, frozen=True):
     """Renew claims. The answer has the fences of those that still exist."""
 
     fences: Annotated[list[int], Meta(max_length=FENCES_MAX)]
 
 
-class Wait(_Request, frozen=True):
+class Wait(_ClientRequest, frozen=True):
     """Wait at most `wait` seconds until one of these claims holds its lock, or is removed.
 
     It writes nothing to the log. The answer has the fences of the holders, those of the removed
@@ -131,7 +131,7 @@ class Wait(_Request, frozen=True):
     wait: Annotated[float, Meta(ge=0, le=WAIT_SECONDS_MAX)]
 
 
-class Look(_Request, frozen=True):
+class Look(_ClientRequest, frozen=True):
     """Call `Claims.queue`. The answer is its result."""
 
     name: str

@@ -18,7 +18,7 @@ from rafthttp.node.first_request import FirstRequest
 _log = logging.getLogger("rafthttp.node")
 
 
-class _Node(Protocol):
+class _EndpointNode(Protocol):
     """What the endpoint needs of a `Node`."""
 
     path: str
@@ -50,7 +50,7 @@ class Endpoint:
     """
 
     def __init__(
-        self, node: _Node, why_not_running: Callable[[], str], first_request: FirstRequest
+        self, node: _EndpointNode, why_not_running: Callable[[], str], first_request: FirstRequest
     ) -> None:
         self._node = node
         self._first_request = first_request

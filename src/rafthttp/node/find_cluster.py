@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from rafthttp.http.layer import Layer
-from rafthttp.node.formation import Adopt, Form, Formation, Introduction, Join, Stage, Wait
+from rafthttp.node.formation import Adopt, AskAgain, Form, Formation, Introduction, Join, Stage
 from rafthttp.raft.errors import PeerUnreachableError
 from rafthttp.raft.types import ServerAddress, ServerID
 
@@ -54,7 +54,7 @@ async def find_cluster(
             itself = group.create_task(ask(layer, own.address))
         answers = {at: task.result() for at, task in asked.items()}
         step = formation.next_step(introduction(), answers)
-        if not isinstance(step, Wait):
+        if not isinstance(step, AskAgain):
             return step
         reason = step.reason
         if isinstance(itself.result(), str) and introduction().stage is Stage.STARTING:

@@ -143,13 +143,13 @@ class Form(NamedTuple):
     servers: tuple[FirstServer, ...]
 
 
-class Wait(NamedTuple):
+class AskAgain(NamedTuple):
     """Ask again. `reason` says for whom this server waits."""
 
     reason: str
 
 
-Step: TypeAlias = Adopt | Join | Form | Wait
+Step: TypeAlias = Adopt | Join | Form | AskAgain
 
 
 class Formation:
@@ -182,13 +182,13 @@ class Formation:
         everybody = {own.address: own, **others}
         obstacle = _obstacle(own, answers, everybody)
         if obstacle:
-            return Wait(obstacle)
+            return AskAgain(obstacle)
         listed = [everybody[at] for at in own.members]
         if own.address != own.members[0]:
-            return Wait(f"{own.members[0]} is forming the cluster")
+            return AskAgain(f"{own.members[0]} is forming the cluster")
         self._all_empty = frozenset(one.directory_id for one in listed)
         if before != self._all_empty:
-            return Wait("all listed servers are empty; asking them once more")
+            return AskAgain("all listed servers are empty; asking them once more")
         return Form(
             tuple(
                 FirstServer(one.id, at, one.directory_id)

@@ -60,21 +60,21 @@ may have at most so many bytes, or raises `RaftError`."""
 
 
 @dataclass(slots=True, eq=False)
-class _Command:
+class _WaitingCommand:
     """A command whose caller waits for the answer."""
 
     data: bytes
     timeout: float
     answer: asyncio.Future[Any]
-    request: _Request | None = None
+    request: _SentBatch | None = None
     """None until it is sent."""
 
 
 @dataclass(slots=True, eq=False)
-class _Request:
+class _SentBatch:
     """A request under way."""
 
-    commands: list[_Command]
+    commands: list[_WaitingCommand]
     callers: int
     """How many callers still wait for it."""
     response: asyncio.Future[ForwardResponse]
@@ -82,12 +82,12 @@ class _Request:
 
 
 @dataclass(slots=True, eq=False)
-class _Queue:
+class _LeaderQueue:
     """The commands that wait for one leader, and the requests under way to it."""
 
     leader: Leader
-    waiting: dict[_Command, None] = field(default_factory=dict["_Command", None])
-    requests: set[_Request] = field(default_factory=set["_Request"])
+    waiting: dict[_WaitingCommand, None] = field(default_factory=dict["_WaitingCommand", None])
+    requests: set[_SentBatch] = field(default_factory=set["_SentBatch"])
     commands_max: int = BATCH_COMMANDS_MAX // 4
     """For the next batch. It grows while answers are small, and shrinks if they are large, so that
     a response has about `BATCH_SIZE_BYTES_MAX` too, and neither side is busy with it for long."""
@@ -103,9 +103,9 @@ class _Queue:
         """Whether nothing waits and nothing is under way."""
         return not (self.waiting or self.requests)
 
-    def take_batch(self) -> list[_Command]:
+    def take_batch(self) -> list[_WaitingCommand]:
         """Remove and return the next batch."""
-        batch: list[_Command] = []
+        batch: list[_WaitingCommand] = []
         size = 0
         for command in self.waiting:
             size += len(command.data)
@@ -137,7 +137,7 @@ class Forwarder:
         self._send = send
         self._pending_bytes_max = pending_bytes_max
         self._pending_bytes = 0
-        self._queues: dict[Leader, _Queue] = {}
+        self._queues: dict[Leader, _LeaderQueue] = {}
         self._is_scheduled = False
 
     async def apply(self, leader: Leader, data: bytes, timeout: float) -> Any:
@@ -153,12 +153,12 @@ class Forwarder:
         if self._pending_bytes and self._pending_bytes + len(data) > self._pending_bytes_max:
             raise OverloadedError("too many bytes wait to be forwarded", leader=leader)
         loop = self._loop
-        command = _Command(data, timeout, loop.create_future())
+        command = _WaitingCommand(data, timeout, loop.create_future())
         self._pending_bytes += len(data)
         queue = self._queues.get(leader)
         if queue is None:  # another server leads now
             self._queues = {key: old for key, old in self._queues.items() if not old.is_empty}
-            queue = self._queues[leader] = _Queue(leader)
+            queue = self._queues[leader] = _LeaderQueue(leader)
         queue.waiting[command] = None
         if not self._is_scheduled:
             self._is_scheduled = True
@@ -210,7 +210,7 @@ class Forwarder:
             response.cancel()
         await asyncio.gather(*responses, return_exceptions=True)
 
-    def _drop(self, queue: _Queue, command: _Command) -> None:
+    def _drop(self, queue: _LeaderQueue, command: _WaitingCommand) -> None:
         """Forget a command whose caller has its answer, or waits no longer."""
         request = command.request
         if request is None:
@@ -221,7 +221,7 @@ class Forwarder:
         if not request.callers:
             request.response.cancel()  # no effect if it has ended
 
-    def _time_out(self, queue: _Queue, command: _Command, _: object) -> None:
+    def _time_out(self, queue: _LeaderQueue, command: _WaitingCommand, _: object) -> None:
         queue.waiting.pop(command, None)  # now, or it could be sent before its caller runs again
         text = f"no answer from the leader {queue.leader.id} within {command.timeout:.3g} s"
         outcome = Outcome.DEFINITE if command.request is None else Outcome.UNKNOWN
@@ -232,11 +232,11 @@ class Forwarder:
         for queue in list(self._queues.values()):
             self._send_batches(queue)
 
-    def _send_batches(self, queue: _Queue) -> None:
+    def _send_batches(self, queue: _LeaderQueue) -> None:
         loop = self._loop
         while queue.waiting and queue.may_send:
             batch = queue.take_batch()
-            request = _Request(batch, len(batch), self._send_batch(queue.leader, batch))
+            request = _SentBatch(batch, len(batch), self._send_batch(queue.leader, batch))
             for command in batch:
                 command.request = request
             queue.requests.add(request)
@@ -244,7 +244,9 @@ class Forwarder:
             self._timeouts.add(request.response, loop.time() + RECENT_SECONDS, let_pass)
             request.response.add_done_callback(partial(self._end, queue, request))
 
-    def _send_batch(self, leader: Leader, batch: list[_Command]) -> asyncio.Future[ForwardResponse]:
+    def _send_batch(
+        self, leader: Leader, batch: list[_WaitingCommand]
+    ) -> asyncio.Future[ForwardResponse]:
         timeout = max(command.timeout for command in batch)
         response_bytes_max = len(batch) * (ANSWER_SIZE_BYTES_MAX + _ANSWER_EXTRA_BYTES)
         try:
@@ -255,12 +257,12 @@ class Forwarder:
             failed.set_exception(error)
             return failed
 
-    def _let_pass(self, queue: _Queue, request: _Request, _: object) -> None:
+    def _let_pass(self, queue: _LeaderQueue, request: _SentBatch, _: object) -> None:
         """Let other requests overtake one that has taken long."""
         request.is_recent = False
         self._send_batches(queue)
 
-    def _end(self, queue: _Queue, request: _Request, _: object) -> None:
+    def _end(self, queue: _LeaderQueue, request: _SentBatch, _: object) -> None:
         """Answer the callers of a request that has ended, and let another one take its place."""
         for command, answer in zip(request.commands, _answers(queue, request), strict=True):
             if isinstance(answer, Exception):
@@ -271,7 +273,7 @@ class Forwarder:
         self._send_batches(queue)
 
 
-def _answers(queue: _Queue, request: _Request) -> Sequence[object]:
+def _answers(queue: _LeaderQueue, request: _SentBatch) -> Sequence[object]:
     """Return the leader's answer or an exception for each command of a request that has ended."""
     leader, count = queue.leader, len(request.commands)
     if request.response.cancelled():  # callers still wait only if `close` did that
@@ -295,6 +297,6 @@ def _answers(queue: _Queue, request: _Request) -> Sequence[object]:
         return [ForwardError(f"internal error: {error!r}", leader=leader)] * count
 
 
-def _fail(command: _Command, error: Exception) -> None:
+def _fail(command: _WaitingCommand, error: Exception) -> None:
     if not command.answer.done():
         command.answer.set_exception(error)

@@ -78,7 +78,7 @@ class MemberContact(NamedTuple):
 
 
 @dataclass(slots=True)
-class _Record:
+class _MemberCounts:
     """What is counted for one member."""
 
     contact: float
@@ -105,7 +105,7 @@ class HealthCounter:
         self._threshold = last_contact_threshold
         self._lag_max = max_trailing_logs
         self._interval_max = 2 * interval
-        self._records: dict[ServerID, _Record] = {}
+        self._records: dict[ServerID, _MemberCounts] = {}
         self._updated_at: float | None = None
 
     def update(self, now: float, members: Sequence[MemberContact]) -> None:
@@ -114,9 +114,11 @@ class HealthCounter:
         elapsed = 0.0 if last is None else now - last
         if elapsed > self._interval_max or not self._has_quorum(last, members):
             elapsed = 0.0
-        records: dict[ServerID, _Record] = {}
+        records: dict[ServerID, _MemberCounts] = {}
         for member in members:
-            record = records[member.id] = self._records.get(member.id) or _Record(member.contact)
+            record = records[member.id] = self._records.get(member.id) or _MemberCounts(
+                member.contact
+            )
             if member.contact > record.contact:
                 record.contact, record.silent = member.contact, 0.0
             else:
@@ -132,7 +134,7 @@ class HealthCounter:
         return tuple(self._health(now, member) for member in members)
 
     def _health(self, now: float, member: MemberContact) -> ServerHealth:
-        record = self._records.get(member.id) or _Record(member.contact)
+        record = self._records.get(member.id) or _MemberCounts(member.contact)
         healthy = self._is_healthy(now, member)
         since = record.stable_since
         return ServerHealth(

@@ -7,7 +7,7 @@ import logging
 
 from rafthttp.http.identity import Identity
 from rafthttp.http.secret_files import follow, new_secret, read_lines, shared_secret_file
-from rafthttp.node.settings import Settings
+from rafthttp.node.settings import NodeSettings
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.supervisor import Supervisor
 from rafthttp.raft.types import ServerID
@@ -15,7 +15,7 @@ from rafthttp.raft.types import ServerID
 _log = logging.getLogger("rafthttp.node")
 
 
-async def open_identity(server_id: ServerID, settings: Settings, tasks: Supervisor) -> Identity:
+async def open_identity(server_id: ServerID, settings: NodeSettings, tasks: Supervisor) -> Identity:
     """Read the members' secret, and follow its changes until `tasks` is closed.
 
     Without a secret file, this user's programs on this machine share one.

@@ -21,7 +21,7 @@ log; this leaves room for default content."""
 _T = TypeVar("_T")
 
 
-class InitialState:
+class SavedInitialState:
     """Saves the state of a state machine before its first start, and restores it at later ones.
 
     Args:

@@ -23,7 +23,7 @@ _Context: TypeAlias = AbstractAsyncContextManager[Any]
 _Message: TypeAlias = MutableMapping[str, Any]
 
 
-class _Node(Protocol):
+class _LifespanNode(Protocol):
     """What the lifespan needs of a `Node`."""
 
     path: str
@@ -41,7 +41,7 @@ class _Node(Protocol):
 class Lifespan:
     """Runs one node. Of nested lifespans, the outermost one does that."""
 
-    def __init__(self, node: _Node, runner: Runner, first_request: FirstRequest) -> None:
+    def __init__(self, node: _LifespanNode, runner: Runner, first_request: FirstRequest) -> None:
         self._first_request = first_request
         self._node = node
         self._runner = runner

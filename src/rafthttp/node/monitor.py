@@ -30,7 +30,7 @@ from rafthttp.raft.supervisor import Supervisor
 from rafthttp.raft.types import Leader, ServerAddress
 
 REPORT: Final = "report"
-"""The operation that requests a member's `_Answer`."""
+"""The operation that requests a member's `_ReportAnswer`."""
 
 # All who ask within this time get the same overview.
 _SHARED_SECONDS: Final = 0.5
@@ -44,7 +44,7 @@ _CURRENT_SECONDS: Final = 2.5
 _ASKS: Final = "asks a member for its report"
 
 
-class _Answer(msgspec.Struct):
+class _ReportAnswer(msgspec.Struct):
     """A member's answer, in JSON. `terms` has times of the clock that showed `clock`."""
 
     report: Report
@@ -103,7 +103,7 @@ class Monitor:
     def answer(self) -> ForwardResponse:
         """Answer a member that requests a report."""
         now, reporter = time.monotonic(), self.reporter
-        answer = _Answer(reporter.report(), reporter.health(), now, self._history.terms(now))
+        answer = _ReportAnswer(reporter.report(), reporter.health(), now, self._history.terms(now))
         # msgspec's own encoders refuse the surrogates that the id of a member in Go may have.
         return ForwardResponse(200, json.dumps(msgspec.to_builtins(answer)).encode())
 
@@ -175,7 +175,7 @@ class Monitor:
             text = response.body[:200].decode("utf-8", "replace").strip()
             return f"answers {self._raft.id} with status {response.status}: {text}"
         try:
-            answer = msgspec.convert(json.loads(response.body), _Answer)
+            answer = msgspec.convert(json.loads(response.body), _ReportAnswer)
         except (ValueError, msgspec.MsgspecError):
             self._heard[member.id] = Heard(time=now)
             return None

@@ -32,7 +32,7 @@ from rafthttp.node.overview import Overview
 from rafthttp.node.readiness import answer_probe
 from rafthttp.node.runner import ID_ALONE, Arguments, Runner
 from rafthttp.node.running import HAND_OVER_SECONDS, RunningNode
-from rafthttp.node.settings import Settings
+from rafthttp.node.settings import NodeSettings
 from rafthttp.node.start_up import StartUp
 from rafthttp.node.stores import own_stores
 from rafthttp.public_names import accepts_first_release
@@ -165,7 +165,7 @@ class Node(Generic[M]):
         self.config = Config() if config is None else config
         given.check_fits(self.config.entry_size_bytes_max)
         id = id or self.config.local_id  # noqa: A001 - as above
-        settings = Settings.parse(id, address, members, data_dir, secret_file, tls, trust)
+        settings = NodeSettings.parse(id, address, members, data_dir, secret_file, tls, trust)
         self.path = parse_path(path)
         if self.config.local_id not in ("", id):
             raise ConfigError(f"config.local_id is {self.config.local_id!r}, not {id!r}")

@@ -32,7 +32,7 @@ from rafthttp.node.forwarder import BATCH_SIZE_BYTES_MAX
 from rafthttp.node.given_state import GivenState, TypedState
 from rafthttp.node.health import ClusterHealth
 from rafthttp.node.identity import open_identity
-from rafthttp.node.initial_state import InitialState
+from rafthttp.node.initial_state import SavedInitialState
 from rafthttp.node.leader_client import LeaderClient
 from rafthttp.node.lifetime import Lifetime
 from rafthttp.node.membership import Membership
@@ -41,7 +41,7 @@ from rafthttp.node.one_process import as_only_process
 from rafthttp.node.report import Reporter
 from rafthttp.node.requests import Requests
 from rafthttp.node.running import RunningNode
-from rafthttp.node.settings import NO_ADDRESS, Settings
+from rafthttp.node.settings import NO_ADDRESS, NodeSettings
 from rafthttp.node.stores import SNAPSHOTS, Stores, open_stores
 from rafthttp.node.web_server_stop import settle_and_hand_over
 from rafthttp.raft.config import Config
@@ -53,7 +53,7 @@ from rafthttp.raft.types import ServerAddress, ServerID, State
 from rafthttp.state.jobs import Jobs
 from rafthttp.state.sessions.first_log import convert_first_log
 from rafthttp.state.sessions.fsm import SessionFSM
-from rafthttp.state.stored_log import Mark, check_marks, find_marks, refuse_format_0
+from rafthttp.state.stored_log import LogLandmark, check_marks, find_marks, refuse_format_0
 
 _FORWARD_EXTRA_BYTES: Final = 2 * BATCH_SIZE_BYTES_MAX
 """A forwarded request may have envelopes and many small commands beside its largest command."""
@@ -62,7 +62,7 @@ ID_ALONE: Final = ServerID("n1")
 """Id of a node that runs alone and has neither an id nor an address."""
 
 
-class _Node(AdministeredNode, CalledNode, Protocol):
+class _NodeOfParts(AdministeredNode, CalledNode, Protocol):
     """What the parts need of a `Node`."""
 
     config: Config
@@ -73,20 +73,20 @@ class _Node(AdministeredNode, CalledNode, Protocol):
 class Arguments:
     """The checked arguments of `Node`, from which every start begins."""
 
-    settings: Settings
+    settings: NodeSettings
     stores: Stores | None
     connections: Connections
     autopilot: AutopilotConfig
     call_timeout: float
 
 
-class Admission:
+class MemberSetup:
     """How a node finds its members, and how they recognise each other: by a list and a secret."""
 
     is_first_release = False
 
-    def complete(self, settings: Settings, *, keeps_data: bool, is_typed: bool) -> Settings:
-        """Add the environment to the arguments, and check them as `Settings.check_complete`."""
+    def complete(self, settings: NodeSettings, *, keeps_data: bool, is_typed: bool) -> NodeSettings:
+        """Add the environment to the arguments, and check them as `NodeSettings.check_complete`."""
         settings = settings.with_environment()
         settings.check_complete(keeps_data=keeps_data, is_typed=is_typed)
         return settings
@@ -96,13 +96,13 @@ class Admission:
         return given
 
     async def membership(
-        self, config: Config, address: ServerAddress, settings: Settings, stores: Stores
+        self, config: Config, address: ServerAddress, settings: NodeSettings, stores: Stores
     ) -> Membership:
         """Return what makes the node a member."""
         return await Membership.open(config, address, settings.members or (), stores)
 
     async def identity(
-        self, server_id: ServerID, settings: Settings, tasks: Supervisor
+        self, server_id: ServerID, settings: NodeSettings, tasks: Supervisor
     ) -> Identity | None:
         """Return what signs the node's requests. Without it, `authorize` is the only gate."""
         return await open_identity(server_id, settings, tasks)
@@ -123,7 +123,7 @@ class Runner:
 
     def __init__(
         self,
-        node: _Node,
+        node: _NodeOfParts,
         arguments: Arguments,
         state: GivenState,
         typed: TypedState | None,
@@ -134,13 +134,13 @@ class Runner:
         self._state = state
         self._typed = typed
         self._jobs = jobs
-        self._initial_state = InitialState(state.fsm)
+        self._initial_state = SavedInitialState(state.fsm)
         self._was_started = False
         self.settings = arguments.settings
         self.running: RunningNode | None = None
         self.is_mounted = False
         self.start_error: str | None = None
-        self.admission = Admission()
+        self.admission = MemberSetup()
         self.hands_over = True
         """See `RunningNode`. It is false for `rafthttp serve --hand-over 0`."""
         self.lifetime = Lifetime(self._name, self._start, self._hand_over)
@@ -282,7 +282,7 @@ class Runner:
         raft = None if self.running is None else self.running.raft
         return raft is not None and (raft.state is State.SHUTDOWN or raft.failure is not None)
 
-    async def _open_stores(self, settings: Settings) -> tuple[Stores, ServerID]:
+    async def _open_stores(self, settings: NodeSettings) -> tuple[Stores, ServerID]:
         if self.arguments.stores is not None:
             return self.arguments.stores, settings.id or ServerID(settings.address or NO_ADDRESS)
         return await open_stores(
@@ -401,7 +401,7 @@ class Runner:
             await settle_and_hand_over(running.raft, running.handler.call_streams, seconds)
 
 
-def _find_marks(stores: Stores) -> list[Mark]:
+def _find_marks(stores: Stores) -> list[LogLandmark]:
     """Read the log behind the newest snapshot."""
     try:
         snapshots = () if stores.snapshots is None else stores.snapshots.list()

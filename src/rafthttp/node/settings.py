@@ -32,7 +32,7 @@ NO_ADDRESS: Final = ServerAddress("localhost:1")
 
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class NodeSettings:
     """The settings of one member, as far as they are known. None was not given.
 
     Attributes:
@@ -65,7 +65,7 @@ class Settings:
         secret_file: str | Path | None = None,
         tls: TLSFiles | None = None,
         trust: Sequence[str] | None = None,
-    ) -> Settings:
+    ) -> NodeSettings:
         """Check the settings that are given.
 
         Raises:
@@ -91,7 +91,7 @@ class Settings:
             names_tls(address or "", "address") or names_tls(listed, "members"),
         )
 
-    def with_environment(self, environment: Mapping[str, str] = os.environ) -> Settings:
+    def with_environment(self, environment: Mapping[str, str] = os.environ) -> NodeSettings:
         """Return these settings, and those of the environment for what was not given.
 
         Raises:
@@ -101,7 +101,7 @@ class Settings:
         def variable(name: str, given: object) -> str | None:
             return (environment.get(f"RAFTHTTP_{name}") or None) if given is None else None
 
-        others = Settings.parse(
+        others = NodeSettings.parse(
             variable("ID", self.id),
             variable("ADDRESS", self.address),
             variable("MEMBERS", self.members),
@@ -111,7 +111,7 @@ class Settings:
             variable("TRUST", self.trust),
         )
         is_https = self.is_https or others.is_https
-        merged = Settings(
+        merged = NodeSettings(
             self.id or others.id,
             self.address or others.address,
             others.members if self.members is None else self.members,

@@ -24,7 +24,7 @@ from rafthttp.raft.types import (
 _T = TypeVar("_T")
 
 
-class Calls:
+class CallChecks:
     """The checks and timeouts that all calls of one server share.
 
     Attributes:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import BinaryIO
 
-from rafthttp.raft.calls import Calls
+from rafthttp.raft.calls import CallChecks
 from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import (
     Outcome,
@@ -19,7 +19,7 @@ from rafthttp.raft.storage.protocols import SnapshotMeta
 
 async def restore_live(
     driver: Driver,
-    calls: Calls,
+    calls: CallChecks,
     members: Members,
     meta: SnapshotMeta,
     source: BinaryIO,

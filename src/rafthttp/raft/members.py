@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from rafthttp.raft.calls import Calls
+from rafthttp.raft.calls import CallChecks
 from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import (
     ConfigurationChangeError,
@@ -38,7 +38,9 @@ _OLD_ADDRESS_SECONDS: Final = 1.0
 class Members:
     """Changes the members through one server. `Raft` describes the arguments and the errors."""
 
-    def __init__(self, driver: Driver, calls: Calls, reads: Reads, transport: Transport) -> None:
+    def __init__(
+        self, driver: Driver, calls: CallChecks, reads: Reads, transport: Transport
+    ) -> None:
         self._driver = driver
         self._calls = calls
         self._reads = reads

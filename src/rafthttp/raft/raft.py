@@ -16,7 +16,7 @@ from typing import Any, BinaryIO, TypeVar
 
 from rafthttp.public_names import accepts_first_release
 from rafthttp.raft import status
-from rafthttp.raft.calls import Calls
+from rafthttp.raft.calls import CallChecks
 from rafthttp.raft.config import Config, ReloadableConfig, check_advertised
 from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import (
@@ -91,7 +91,7 @@ class Raft:
         self._driver = driver
         self._log_store = log_store
         self._transport = transport
-        self._calls = Calls(driver)
+        self._calls = CallChecks(driver)
         self._reads = Reads(driver, self._calls, forward_read)
         self._members = Members(driver, self._calls, self._reads, transport)
         self._stop: asyncio.Task[None] | None = None

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from functools import partial
 
-from rafthttp.raft.calls import Calls
+from rafthttp.raft.calls import CallChecks
 from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.errors import (
     ShutdownError,
@@ -26,7 +26,7 @@ ForwardRead = Callable[[Leader, float], Awaitable[Index]]
 class Reads:
     """Confirms the reads of one server. `Raft` describes the arguments and the errors."""
 
-    def __init__(self, driver: Driver, calls: Calls, forward_read: ForwardRead | None) -> None:
+    def __init__(self, driver: Driver, calls: CallChecks, forward_read: ForwardRead | None) -> None:
         self._driver = driver
         self._calls = calls
         self._id = driver.config.local_id

@@ -18,7 +18,7 @@ from rafthttp.raft.errors import CantRecoverError, ConfigError
 from rafthttp.raft.fsm import FSM, check_fsm
 from rafthttp.raft.runtime import snapshot_bytes, stored_state
 from rafthttp.raft.runtime.fsm_calls import apply_entries, configuration_store
-from rafthttp.raft.runtime.snapshot_bytes import Progress, Target
+from rafthttp.raft.runtime.snapshot_bytes import Target, TransferProgress
 from rafthttp.raft.status import LatestConfiguration
 from rafthttp.raft.storage.protocols import LogStore, SnapshotMeta, SnapshotStore
 from rafthttp.raft.tasks import start_task
@@ -149,7 +149,7 @@ def _recover(
     # The configuration gets the index of the snapshot, where hashicorp/raft uses 1. If the next
     # write is lost, an older configuration that is still stored then has a lower index.
     target = Target(snapshot_store, index, term, configuration, index)
-    meta = snapshot_bytes.persist(target, fsm.snapshot(), Progress(index))
+    meta = snapshot_bytes.persist(target, fsm.snapshot(), TransferProgress(index))
     stored_state.reset_log(log_store, meta)
     # This log now defines what is committed, so the server may vote. After a crash before this
     # line, a readmitted server that had not caught up must be recovered again to vote.

@@ -27,7 +27,7 @@ _FINAL: Final = (OverloadedError, ShutdownError, VersionError)
 
 
 @dataclass(eq=False, slots=True)
-class _Change:
+class _PendingClaim:
     """A request or a release, until it is answered or given up."""
 
     hold: Hold
@@ -49,8 +49,8 @@ class ClaimSender:
         self.is_silent = False
         """Whether nothing of the last batch succeeded."""
         self._claims = claims
-        self._queue: deque[_Change] = deque()
-        self._batch: list[_Change] = []
+        self._queue: deque[_PendingClaim] = deque()
+        self._batch: list[_PendingClaim] = []
         self._has_work = asyncio.Event()
         self._answered_at = 0.0
         self._closed_with: RaftError | None = None
@@ -84,7 +84,9 @@ class ClaimSender:
         self._give_up([*self._batch, *self._queue], error, is_final=True)
 
     def _add(self, hold: Hold, *, is_release: bool) -> asyncio.Future[Any]:
-        change = _Change(hold, is_release, read_clock(), asyncio.get_running_loop().create_future())
+        change = _PendingClaim(
+            hold, is_release, read_clock(), asyncio.get_running_loop().create_future()
+        )
         if self._closed_with is None:
             self._queue.append(change)
             self._has_work.set()
@@ -119,7 +121,7 @@ class ClaimSender:
             answers = await self._claims.change(changes, min(seconds, self.timeout))
         except RaftError as error:
             answers = [error] * len(batch)
-        failed: list[tuple[_Change, RaftError]] = []
+        failed: list[tuple[_PendingClaim, RaftError]] = []
         for change, answer in zip(batch, answers, strict=True):
             if isinstance(answer, RaftError):
                 failed.append((change, answer))
@@ -139,12 +141,14 @@ class ClaimSender:
             self._give_up(self._queue, failed[0][1], is_final=False)
         return has_progress or all(change.answer.done() for change in batch)
 
-    def _deadline(self, change: _Change) -> float:
+    def _deadline(self, change: _PendingClaim) -> float:
         if change.is_release:
             return change.since + change.hold.ttl
         return max(change.since, self._answered_at) + self.timeout
 
-    def _give_up(self, changes: Sequence[_Change], error: RaftError, *, is_final: bool) -> None:
+    def _give_up(
+        self, changes: Sequence[_PendingClaim], error: RaftError, *, is_final: bool
+    ) -> None:
         """End the changes whose time is over; after a final error, also the other requests."""
         now = read_clock()
         for change in changes:
@@ -163,7 +167,7 @@ def _fail(answer: asyncio.Future[Any], error: RaftError) -> None:
     answer.exception()  # its task may be cancelled in this event-loop iteration
 
 
-def _is_wanted(change: _Change) -> bool:
+def _is_wanted(change: _PendingClaim) -> bool:
     """Return whether to send a change. One that has nothing to do is ended."""
     hold, answer = change.hold, change.answer
     if not answer.done():

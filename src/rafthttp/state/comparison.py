@@ -10,7 +10,7 @@ the path leads to. Each number is a position; the first of a path is that of a f
 
 A copy reads each item as a tree, up to a fixed number of values. An object that does not fit is
 cut off: it counts only by its label and length. So the checksum and the work depend on the values
-alone, and never on which objects are shared. Only the leader's `Sweep` uses the ids of objects: it
+alone, and never on which objects are shared. Only the leader's `StateDivider` uses the ids of objects: it
 names a further part for each object that was cut off and was not read elsewhere.
 """
 
@@ -52,7 +52,7 @@ _PATH_MAX: Final = 4 * DEPTH_MAX
 
 def checksum_of(rules: ActiveRules, parts: Sequence[Part]) -> bytes:
     """Return the checksum of parts of this copy of the state. They need not exist."""
-    reader = _Reader(rules)
+    reader = _PartReader(rules)
     for number, start, stop, *path in parts:
         container = reader.follow(number, path, stop)
         for position in reversed(range(start, min(stop, container.size))):
@@ -111,7 +111,7 @@ class _Container:
         self.window: tuple[int, list[Any], list[Any]] = (0, [], [])
 
 
-class _Reader:
+class _PartReader:
     """Reads the parts of one entry. Equal copies get the same `found`, `work` and `work_max`.
 
     Args:
@@ -255,7 +255,7 @@ class _Objects:
         return id(value) in self._tables[id(value) >> 18]
 
 
-class Sweep:
+class StateDivider:
     """Divides the state into parts, on the leader. Commands go on between two calls.
 
     It goes through a container from the last item to the first, so that no deletion moves an item
@@ -275,7 +275,7 @@ class Sweep:
     def next_parts(self, rules: ActiveRules) -> list[Part]:
         """Return the parts for the next entry, or none at the end."""
         parts: list[Part] = []
-        reader, waiting, skipped = _Reader(rules, self._covered), self._waiting, 0
+        reader, waiting, skipped = _PartReader(rules, self._covered), self._waiting, 0
         while waiting and reader.work < reader.work_max:
             value, (number, *path), stop = waiting[0]
             if value in self._covered:

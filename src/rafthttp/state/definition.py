@@ -12,7 +12,7 @@ from types import GenericAlias, NoneType
 from typing import Any, ClassVar, Final, get_args, get_origin, get_type_hints
 
 from rafthttp.state.format1.fields import OldFields
-from rafthttp.state.methods import Method, Signature, copier
+from rafthttp.state.methods import Method, MethodSignature, copier
 from rafthttp.state.schema import Description, Schema
 from rafthttp.state.values import library
 from rafthttp.state.values.descriptions import Typed, describe_classes, describe_fields
@@ -111,7 +111,7 @@ class Definition:
 
     def _add_methods(self, prefix: str, kind: str, defaults: list[Any]) -> Table:
         signatures = [
-            Signature(self.name, function, self.types)
+            MethodSignature(self.name, function, self.types)
             for _, function in inspect.getmembers(self.machine, inspect.isfunction)
             if vars(function).get(KIND) == kind
         ]

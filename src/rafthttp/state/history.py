@@ -27,7 +27,7 @@ _SAMPLE_BYTES: Final = 64 << 10
 """A sample that is larger makes the pause before the next one longer, in proportion."""
 
 
-class Applied(NamedTuple):
+class AppliedCommand(NamedTuple):
     """A command that was applied.
 
     Attributes:
@@ -57,7 +57,7 @@ class History:
         self.next_sample_ns = next_sample_ns
         self.time_ns = 0
         self._size_bytes = 0
-        # The fields of `Applied`, without an object for each command.
+        # The fields of `AppliedCommand`, without an object for each command.
         self._indexes: list[int] = []
         self._checksums: list[int] = []
         self._datas: list[bytes] = []
@@ -86,7 +86,7 @@ class History:
 
         Args:
             index: Of its log entry.
-            data: As for `Applied`.
+            data: As for `AppliedCommand`.
             answer: What is the same on every member if the states are.
         """
         self.index = index
@@ -129,11 +129,11 @@ class History:
         """
         return index == self.floor or self.checksum_at(index) is not None
 
-    def after(self, index: int) -> list[Applied]:
+    def after(self, index: int) -> list[AppliedCommand]:
         """Return all commands behind an index, which must not be lower than `floor`."""
         first = bisect_left(self._indexes, index + 1)
         return list(
-            map(Applied, self._indexes[first:], self._checksums[first:], self._datas[first:])
+            map(AppliedCommand, self._indexes[first:], self._checksums[first:], self._datas[first:])
         )
 
     def checksum_at(self, index: int) -> int | None:

@@ -1,4 +1,4 @@
-"""`Call`: one call of a job's function, from its start until its code and its threads have ended.
+"""`JobCall`: one call of a job's function, from its start until its code and its threads have ended.
 
 The function has a task of its own. So whatever it raises, and whatever it does to its task, is its
 own result, and is never mistaken for a stop, a timeout or a lost lock. Knows nothing of the log.
@@ -71,7 +71,7 @@ class _CallLock(Lock):
         return await super().to_thread(function, *args, **kwargs)
 
 
-class Call:
+class JobCall:
     """One call of a job's function.
 
     Args:

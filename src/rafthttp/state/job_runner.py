@@ -23,7 +23,7 @@ from rafthttp.raft.supervisor import Supervisor
 from rafthttp.state.cluster import ClusterState
 from rafthttp.state.cluster_client import ClusterClient
 from rafthttp.state.job import Job
-from rafthttp.state.job_call import SLEEP_SECONDS_MAX, Call
+from rafthttp.state.job_call import SLEEP_SECONDS_MAX, JobCall
 from rafthttp.state.lock import Lock
 from rafthttp.state.runs import CLOCK_SECONDS_MAX, STEADY_SECONDS, Permit
 from rafthttp.state.schedules import zone_of
@@ -200,7 +200,7 @@ class JobRunner:
         """
         job, self._failures = self.job, permit.failures
         while True:
-            call, began = Call(job, lock, self._time_of(due, permit.zone)), time.monotonic()
+            call, began = JobCall(job, lock, self._time_of(due, permit.zone)), time.monotonic()
             try:
                 await call.run(self._shared.tasks)
             except asyncio.CancelledError:  # the function may have ended just before
@@ -230,7 +230,7 @@ class JobRunner:
         except ConfigError:  # the run began on a machine that knows more zones
             return datetime.fromtimestamp(due / 1000, self.job.zone)
 
-    def _count(self, call: Call, lock: Lock) -> float:
+    def _count(self, call: JobCall, lock: Lock) -> float:
         """Log an attempt that is not done. Return the pause before the next one."""
         job, error = self.job, call.error
         if call.ending == "done":
@@ -275,7 +275,7 @@ class JobRunner:
         return pause
 
     async def _record(
-        self, call: Call, lock: Lock, due: int | None, pause: float, is_recorded: bool
+        self, call: JobCall, lock: Lock, due: int | None, pause: float, is_recorded: bool
     ) -> None:
         """Record how an attempt has ended, even if the member stops: it must not run again."""
         is_last = due is not None and (call.ending == "done" or not self.job.retry)
@@ -294,7 +294,7 @@ class JobRunner:
             raise
 
     async def _send_end(
-        self, call: Call, lock: Lock, due: int | None, pause: float, is_recorded: bool
+        self, call: JobCall, lock: Lock, due: int | None, pause: float, is_recorded: bool
     ) -> None:
         job, cluster = self.job, self._cluster
         assert call.ending is not None
@@ -332,7 +332,7 @@ def _pause_after(failures: int) -> float:
     return min(PAUSE_SECONDS * 2.0 ** min(failures - 1, 32), _PAUSE_SECONDS_MAX)
 
 
-def _short_error(job: Job, call: Call) -> str | None:
+def _short_error(job: Job, call: JobCall) -> str | None:
     if call.ending == "timed out":
         return f"it took longer than {job.timeout:g} s"
     error = call.error

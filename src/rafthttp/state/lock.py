@@ -89,7 +89,7 @@ class Lock:
         """
         if inspect.iscoroutinefunction(function):
             raise TypeError("to_thread takes a plain def. Await an async def in the block itself")
-        call = _Call(partial(function, *args, **kwargs), one_line(self.name), self._hold)
+        call = _ThreadCall(partial(function, *args, **kwargs), one_line(self.name), self._hold)
         result: _R = await call.run()
         return result
 
@@ -119,7 +119,7 @@ class Lock:
         return asyncio.run_coroutine_threadsafe(run(), caller[1]).result()
 
 
-class _Call:
+class _ThreadCall:
     """One function on its thread.
 
     It does not use the event loop's executor: jobs that run for ever would take all its threads.

@@ -72,7 +72,7 @@ def head_of(name: str) -> bytes:
     return MAGIC + _ARRAY_OF_TWO + pack(name)
 
 
-class Signature:
+class MethodSignature:
     """The annotations of a command or a query.
 
     Args:
@@ -144,7 +144,9 @@ class Method:
         with_old_values: the same without the application's decorators, as format 1 runs it.
     """
 
-    def __init__(self, signature: Signature, prefix: str, table: Table, *, is_query: bool) -> None:
+    def __init__(
+        self, signature: MethodSignature, prefix: str, table: Table, *, is_query: bool
+    ) -> None:
         self.function = signature.function
         self.prefix = prefix
         self.name = prefix + self.function.__name__

@@ -141,14 +141,14 @@ def _capture_old(number: int, rules: Rules) -> _Captured:
     return _Captured(number, list(fields.capture(values)), lambda: encode)
 
 
-class Restored(NamedTuple):
+class SnapshotContents(NamedTuple):
     """What a snapshot has: the history, and the fields of each state machine."""
 
     history: History
     values: list[dict[str, Any]]
 
 
-def read_snapshot(source: BinaryIO, machines: Sequence[StateMachine]) -> Restored:
+def read_snapshot(source: BinaryIO, machines: Sequence[StateMachine]) -> SnapshotContents:
     """Read a snapshot. The state machines, of which the library's is the last, stay as they are.
 
     Raises:
@@ -180,7 +180,7 @@ def read_snapshot(source: BinaryIO, machines: Sequence[StateMachine]) -> Restore
             tables = [one.table for one in rules.of.values()]
     if source.read(1):
         raise ValueError("the snapshot has data behind its end")
-    return Restored(history, values)
+    return SnapshotContents(history, values)
 
 
 def _read_fields(

@@ -27,7 +27,7 @@ from rafthttp.state.typed_fsm import TypedFSM
 _READ_BYTES: Final = 4 << 20
 
 
-class Mark(NamedTuple):
+class LogLandmark(NamedTuple):
     """An activation with its schemas; or the last call of a command before the next activation."""
 
     log_index: Index
@@ -68,15 +68,15 @@ def first_command(store: LogStore) -> bytes:
     return b""
 
 
-def find_marks(store: LogStore, after: Index) -> list[Mark]:
+def find_marks(store: LogStore, after: Index) -> list[LogLandmark]:
     """Read the log behind an index. Call it on a thread, before the server uses the store."""
-    marks: list[Mark] = []
+    marks: list[LogLandmark] = []
     index, last = max(store.first_index(), after + 1), store.last_index()
     calls: dict[bytes, Index] = {}
     while index <= last:
         for record in store.get_records(index, last, _READ_BYTES):
             if ACTIVATION_HEAD in record and (schemas := _schemas(record)) is not None:
-                marks += [*_calls(calls), Mark(index, schemas)]
+                marks += [*_calls(calls), LogLandmark(index, schemas)]
                 calls = {}
             elif (at := record.find(MAGIC) + NAME_AT) >= NAME_AT:
                 calls[record[at : at + _name_size(record[at : at + 2])]] = index
@@ -89,9 +89,9 @@ def _name_size(head: bytes) -> int:
     return 2 + head[-1] if head.startswith(b"\xd9") else 1 + (sum(head[:1]) & 0x1F)
 
 
-def _calls(calls: Mapping[bytes, Index]) -> list[Mark]:
+def _calls(calls: Mapping[bytes, Index]) -> list[LogLandmark]:
     return [
-        Mark(index, None, name[1 + name.startswith(b"\xd9") :].decode(errors="replace"))
+        LogLandmark(index, None, name[1 + name.startswith(b"\xd9") :].decode(errors="replace"))
         for name, index in calls.items()
     ]
 
@@ -106,7 +106,7 @@ def _schemas(record: bytes) -> Schemas | None:
         return None
 
 
-def check_marks(fsm: TypedFSM[Any], marks: Sequence[Mark], commit_index: Index) -> None:
+def check_marks(fsm: TypedFSM[Any], marks: Sequence[LogLandmark], commit_index: Index) -> None:
     """Raise `ReplicaFailedError` if the state machine would stop in the log.
 
     Args:

@@ -19,13 +19,13 @@ from typing import NamedTuple, cast
 from rafthttp.raft.fsm import FSM
 from rafthttp.raft.types import Log, LogType
 from rafthttp.state.machine import StateMachine
-from rafthttp.testing.replicas import Agreement, StateMachineError, results_of
+from rafthttp.testing.replicas import FirstResults, StateMachineError, results_of
 from rafthttp.testing.typed_replicas import Copy
 
 _SECONDS_MAX = 60
 
 
-class _Outcome(NamedTuple):
+class _ComparedResult(NamedTuple):
     """The result of a command, what of it must be equal, and the checksums of fields after it."""
 
     text: str
@@ -33,7 +33,7 @@ class _Outcome(NamedTuple):
     fields: dict[str, int]
 
 
-def check_other_hash_seed(seen: Agreement) -> None:
+def check_other_hash_seed(seen: FirstResults) -> None:
     """Raise `StateMachineError` if a command has another result in another process.
 
     Does nothing if the state machine is not made at the top level of a module, because another
@@ -82,7 +82,7 @@ def check_other_hash_seed(seen: Agreement) -> None:
 
 def apply_all(
     make: object, commands: Sequence[tuple[int, str, int | None]], *, with_fields: bool
-) -> list[_Outcome]:
+) -> list[_ComparedResult]:
     """Apply commands to a new state machine. Each has its index, its data and its time."""
     assert callable(make)
     logs = [
@@ -91,10 +91,10 @@ def apply_all(
     ]
     if not (isinstance(make, type) and issubclass(make, StateMachine)):
         texts = map(_text, results_of(cast("FSM", make()), logs))
-        return [_Outcome(text, text, {}) for text in texts]
+        return [_ComparedResult(text, text, {}) for text in texts]
     copy = Copy(make)
     return [
-        _Outcome(_text(answer), answer.checksum, copy.checksums() if with_fields else {})
+        _ComparedResult(_text(answer), answer.checksum, copy.checksums() if with_fields else {})
         for answer in map(copy.apply, logs)
     ]
 

@@ -34,7 +34,7 @@ def results_of(fsm: FSM, logs: Sequence[Log]) -> list[Any]:
     return [result.error if isinstance(result, Raised) else result for result in results]
 
 
-class Agreement:
+class FirstResults:
     """Remembers the results and states of the first replica, and compares the others with them.
 
     Args:
@@ -168,7 +168,7 @@ class Replica:
         saved_at: The index that the newest written snapshot stands for; 0 without one.
     """
 
-    def __init__(self, agreement: Agreement) -> None:
+    def __init__(self, agreement: FirstResults) -> None:
         self._agreement = agreement
         self._fsm = agreement.make()
         self._begun: tuple[Index, FSMSnapshot] | None = None

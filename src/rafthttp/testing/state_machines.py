@@ -22,7 +22,7 @@ from rafthttp.raft.types import (
 from rafthttp.raft.wire.configuration import encode_configuration
 from rafthttp.state.machine import StateMachine
 from rafthttp.testing.hash_seed import check_other_hash_seed
-from rafthttp.testing.replicas import Agreement, Replica
+from rafthttp.testing.replicas import FirstResults, Replica
 from rafthttp.testing.typed_replicas import Call, TypedAgreement
 
 SEEDS: Final = 30
@@ -77,14 +77,14 @@ def simulate(
         ConfigError: `fsm` does not make an `FSM`.
         TypeError: `fsm` is a `StateMachine` that no node could run.
     """
-    new_agreement: Callable[[], Agreement]
+    new_agreement: Callable[[], FirstResults]
     if isinstance(fsm, type) and issubclass(fsm, StateMachine):
         new_agreement = partial(TypedAgreement, fsm, state)
     else:
         make = cast("Callable[[], FSM]", fsm)
         check_fsm(make())
-        new_agreement = partial(Agreement, make, state)
-    agreement: Agreement | None = None
+        new_agreement = partial(FirstResults, make, state)
+    agreement: FirstResults | None = None
     for seed in range(seeds) if isinstance(seeds, int) else seeds:
         agreement = new_agreement()
         try:
@@ -100,7 +100,7 @@ def simulate(
 
 def _run(
     rng: random.Random,
-    agreement: Agreement,
+    agreement: FirstResults,
     workload: Callable[[random.Random], object],
     commands: int,
 ) -> None:
@@ -135,7 +135,7 @@ def _apply_some(rng: random.Random, replica: Replica, log: Sequence[Log]) -> Non
 def _entry(
     rng: random.Random,
     index: Index,
-    agreement: Agreement,
+    agreement: FirstResults,
     workload: Callable[[random.Random], object],
 ) -> Log:
     if rng.random() >= _CONFIGURATION_CHANCE:

@@ -21,7 +21,7 @@ from rafthttp.state.machine import StateMachine
 from rafthttp.state.methods import MAGIC, decode_call
 from rafthttp.state.typed_fsm import TypedFSM
 from rafthttp.state.values.checksums import Checksums
-from rafthttp.testing.replicas import Agreement, StateMachineError, short
+from rafthttp.testing.replicas import FirstResults, StateMachineError, short
 
 Call: TypeAlias = Callable[..., Any] | tuple[Any, ...]
 """A method of a `StateMachine`: alone, in a `functools.partial`, or in a tuple with arguments."""
@@ -33,7 +33,7 @@ _STEP_DIGITS: Final = (6, 13)
 
 
 @dataclass(frozen=True, slots=True, repr=False)
-class Answer:
+class CallResult:
     """What a call returned or raised. `value` is a copy, which only messages use."""
 
     checksum: int
@@ -42,7 +42,7 @@ class Answer:
     def __repr__(self) -> str:
         return repr(self.value)
 
-    def __deepcopy__(self, memo: object) -> Answer:
+    def __deepcopy__(self, memo: object) -> CallResult:
         return self
 
 
@@ -55,7 +55,7 @@ class Copy(FSM):
         self._time_ns = 0
         fsm.application._last_command = lambda: (fsm.history.index, self._time_ns)
 
-    def apply(self, log: Log) -> Answer:
+    def apply(self, log: Log) -> CallResult:
         """Run a command or a query (`FSM.apply`)."""
         fsm, self._time_ns = self.fsm, log.appended_at_ns or 0
         name, _ = decode_call(log.data[len(MAGIC) :])
@@ -64,12 +64,12 @@ class Copy(FSM):
         table = fsm.table_of(method)
         if results.is_error(answer):
             error = results.decode_error(table, answer)
-            return Answer(Checksums(table).of([type(error).__name__, error.args]), error)
+            return CallResult(Checksums(table).of([type(error).__name__, error.args]), error)
         try:
             result = fsm.result(method, answer)
         except ResultUnavailableError as unavailable:
-            return Answer(0, unavailable)
-        return Answer(Checksums(table).of(result), result)
+            return CallResult(0, unavailable)
+        return CallResult(Checksums(table).of(result), result)
 
     def checksums(self) -> dict[str, int]:
         """Return the checksum of each field."""
@@ -86,7 +86,7 @@ class Copy(FSM):
         self.fsm.restore(source)
 
 
-class TypedAgreement(Agreement):
+class TypedAgreement(FirstResults):
     """Turns calls into entries, and compares the replicas that apply them.
 
     A further copy applies each entry at once, and has an `Inspector`.
@@ -108,7 +108,7 @@ class TypedAgreement(Agreement):
         self._first.fsm.inspect(self._findings.append, is_paced=False)
 
     def state_of(self, fsm: Any) -> object:
-        """Return what must be equal (`Agreement.state_of`)."""
+        """Return what must be equal (`FirstResults.state_of`)."""
         if self._part is None:
             return fsm.checksums()
         return copy.deepcopy(self._part(fsm.fsm.application))

@@ -66,7 +66,7 @@ async def test_a_burst_of_connections_is_accepted_in_few_event_loop_iterations()
     listening.setblocking(False)
     for _ in range(60):
         socket.create_connection(listening.getsockname()).close()
-    acceptor = accepting.Acceptor(listening, Refuses, lambda: None)
+    acceptor = accepting.SocketAcceptor(listening, Refuses, lambda: None)
     iterations = 0
     while len(accepted) < 60:
         await asyncio.sleep(0)

@@ -18,7 +18,7 @@ from harness.servers.table import SERVERS
 from harness.waiting import until
 from rafthttp.http.call_frames import CONFIRMATION, NAME_SIZE_BYTES, PING, QUERY, frame
 from rafthttp.http.handshake import switching_protocols
-from rafthttp.http.signatures import Key, sign_response
+from rafthttp.http.signatures import SigningKey, sign_response
 from rafthttp.http.websocket import switching_to_websocket
 
 pytestmark = pytest.mark.slow
@@ -36,7 +36,9 @@ ROWS = [
 USE_WEBSOCKET = b"HTTP/1.1 426 x\r\nUpgrade: websocket\r\nContent-Length: 0\r\n\r\n"
 FORGED = (
     CONFIRMATION,
-    *sign_response(Key("another secret"), "n2", "0123456789abcdef", 101, "", (CONFIRMATION,)),
+    *sign_response(
+        SigningKey("another secret"), "n2", "0123456789abcdef", 101, "", (CONFIRMATION,)
+    ),
 )
 LIE = b"the stranger's text"
 

@@ -17,7 +17,7 @@ from harness.memory_cluster import MemoryCluster
 from harness.waiting import until
 from rafthttp.raft.errors import TransportError
 from rafthttp.raft.runtime import send_snapshot, worker
-from rafthttp.raft.runtime.snapshot_bytes import Progress
+from rafthttp.raft.runtime.snapshot_bytes import TransferProgress
 from rafthttp.raft.storage.protocols import SnapshotMeta
 from rafthttp.raft.types import Server
 from rafthttp.raft.wire.records import (
@@ -35,7 +35,7 @@ async def test_a_transfer_to_a_server_that_accepts_no_bytes_is_given_up(
     monkeypatch.setattr(send_snapshot, "_STALLED_S", 0.02)
     response = InstallSnapshotResponse(RPCHeader(), 1, success=True)
     loop = asyncio.get_running_loop()
-    progress = Progress(7, 10)
+    progress = TransferProgress(7, 10)
     answer: asyncio.Future[InstallSnapshotResponse] = loop.create_future()
 
     async def sending() -> InstallSnapshotResponse:
@@ -54,7 +54,7 @@ async def test_a_transfer_to_a_server_that_accepts_no_bytes_is_given_up(
 
     answer = loop.create_future()
     never = loop.create_task(sending())
-    stalled = Progress(7, 10)
+    stalled = TransferProgress(7, 10)
     stalled.passed(9)
     with pytest.raises(TransportError, match="accepted no bytes"):
         await send_snapshot._while_moving(never, stalled)
@@ -173,7 +173,7 @@ async def test_one_chunk_is_read_ahead_and_never_beyond_the_end() -> None:
 
     async def run(file: BinaryIO) -> None:
         thread = worker.Worker("test")
-        progress = Progress(7, len(state))
+        progress = TransferProgress(7, len(state))
         source = send_snapshot._Source(file, thread, progress, len(state))
         got = b""
         for size in itertools.cycle((300, 7, 90, 1)):
@@ -203,7 +203,7 @@ async def test_a_failed_read_ahead_that_was_not_needed_is_not_logged(
             return super().read(size)
 
     thread = worker.Worker("test")
-    source = send_snapshot._Source(Failing(bytes(100)), thread, Progress(7, 100), 100)
+    source = send_snapshot._Source(Failing(bytes(100)), thread, TransferProgress(7, 100), 100)
     assert await source.read(50) == bytes(50)
     await thread.call(lambda: None)
     await asyncio.sleep(0)

@@ -10,21 +10,21 @@ from rafthttp.node.retries import Retries
 from rafthttp.raft import ForwardError
 from rafthttp.raft.errors import UnknownLeaderError
 from rafthttp.state.sessions.client import ClientSession, OnceClient
-from rafthttp.state.sessions.envelope import HEAD, Kind
+from rafthttp.state.sessions.envelope import HEAD, EnvelopeKind
 
 
 class Replicas:
     """Answers the requests with one result after the other, and records them."""
 
     def __init__(self, *results: object) -> None:
-        self.kinds: list[Kind] = []
+        self.kinds: list[EnvelopeKind] = []
         self.sequences: list[int] = []
         self._results = list(results)
 
     async def attempt(self, envelope: bytes, timeout: float) -> Any:
         _, _, kind, _, sequence, _ = HEAD.unpack_from(envelope)
-        self.kinds.append(Kind(kind))
-        if kind == Kind.OPEN:
+        self.kinds.append(EnvelopeKind(kind))
+        if kind == EnvelopeKind.OPEN:
             return None
         self.sequences.append(sequence)
         result = self._results.pop(0)
@@ -55,7 +55,12 @@ async def test_a_repeated_request_keeps_its_number() -> None:
 async def test_an_expired_session_is_replaced_if_nothing_can_have_been_applied() -> None:
     replicas = Replicas(SessionExpiredError("gone"), "done")
     assert await applied(replicas) == "done"
-    assert replicas.kinds == [Kind.OPEN, Kind.REQUEST, Kind.OPEN, Kind.REQUEST]
+    assert replicas.kinds == [
+        EnvelopeKind.OPEN,
+        EnvelopeKind.REQUEST,
+        EnvelopeKind.OPEN,
+        EnvelopeKind.REQUEST,
+    ]
 
 
 async def test_an_expired_session_is_an_error_after_an_unknown_outcome() -> None:
@@ -64,7 +69,7 @@ async def test_an_expired_session_is_an_error_after_an_unknown_outcome() -> None
     with pytest.raises(SessionExpiredError) as caught:
         await applied(replicas)
     assert caught.value.outcome is Outcome.UNKNOWN
-    assert replicas.kinds == [Kind.OPEN, Kind.REQUEST, Kind.REQUEST]
+    assert replicas.kinds == [EnvelopeKind.OPEN, EnvelopeKind.REQUEST, EnvelopeKind.REQUEST]
 
 
 async def test_a_timeout_before_the_command_is_sent_is_definite() -> None:

@@ -199,7 +199,7 @@ async def _serve_node(
         backlog=_BACKLOG,
         timeout_graceful_shutdown=_GRACE_SECONDS,
     )
-    server = _Server(config, options.tls)
+    server = _StoppableServer(config, options.tls)
     _stop_on_signals(server)
     if options.stop_with_stdin:
         _stop_with_stdin(server)
@@ -232,7 +232,7 @@ async def _serve_node(
     )
 
 
-class _Server(UvicornServer):
+class _StoppableServer(UvicornServer):
     """A server that `stop` ends, in place of uvicorn's own signal handlers."""
 
     def __init__(self, config: uvicorn.Config, tls: TLSFiles | None) -> None:
@@ -254,7 +254,7 @@ class _Server(UvicornServer):
         yield
 
 
-async def _stop_in_order(node: Node, server: _Server, hand_over: float) -> None:
+async def _stop_in_order(node: Node, server: _StoppableServer, hand_over: float) -> None:
     """Stop in the order described at `_NODE_GRACE_SECONDS`."""
     await server.stopping.wait()
     try:
@@ -266,13 +266,13 @@ async def _stop_in_order(node: Node, server: _Server, hand_over: float) -> None:
     await node.raft.shutdown()
 
 
-def _stop_on_signals(server: _Server) -> None:
+def _stop_on_signals(server: _StoppableServer) -> None:
     loop = asyncio.get_running_loop()
     for number in (signal.SIGINT, signal.SIGTERM):
         loop.add_signal_handler(number, server.stop)
 
 
-def _stop_with_stdin(server: _Server) -> None:
+def _stop_with_stdin(server: _StoppableServer) -> None:
     """Stop when stdin closes, so that no node outlives the `rafthttp cluster` that started it."""
     loop = asyncio.get_running_loop()
 
@@ -284,7 +284,7 @@ def _stop_with_stdin(server: _Server) -> None:
     loop.add_reader(0, readable)
 
 
-async def _stop_with_node(node: Node, server: _Server) -> None:
+async def _stop_with_node(node: Node, server: _StoppableServer) -> None:
     """End the process when the node has left its cluster, or its disk has failed."""
     outside = node.has_left  # it stays out, and serves what it has
     # No event reports a failure if there was no leader before.

@@ -36,14 +36,14 @@ milliseconds, and with one connection in each, the last of 256 clients would wai
 _PAUSE_SECONDS: Final = 0.05
 """After an error of `accept`, such as too many open files."""
 
-_clients: set[Client] = set()
+_clients: set[AcceptedConnection] = set()
 """The connections of clients to this process. Streams of members are not among them."""
 
-_waiting: dict[Client, None] = {}
+_waiting: dict[AcceptedConnection, None] = {}
 """Those that wait for their client, the one that has waited longest first."""
 
 
-class Client:
+class AcceptedConnection:
     """The connection of a client, from when it is accepted until `end`.
 
     It waits for its client, unless a request is being answered: for a TLS handshake, a request
@@ -108,7 +108,7 @@ def clients_max() -> int:
     return min(descriptors - descriptors // NODE_SHARE, CLIENTS_MAX)
 
 
-class Acceptor:
+class SocketAcceptor:
     """Accepts connections on a socket until it is closed.
 
     asyncio's own server cannot close connections that are in their TLS handshake.
@@ -178,7 +178,7 @@ class Acceptor:
     async def _open(self, connection: socket.socket) -> None:
         context = self._context()
         # The protocol counts the connection as soon as it has it: with TLS, after the handshake.
-        client = None if context is None else Client(lambda: _shut_down(connection))
+        client = None if context is None else AcceptedConnection(lambda: _shut_down(connection))
         try:
             await asyncio.get_running_loop().connect_accepted_socket(
                 self._make_protocol, connection, ssl=context

@@ -26,7 +26,7 @@ from rafthttp.http.handler import Handler
 from rafthttp.http.handshake import RAFT_PROTOCOL
 from rafthttp.http.messages import NOTHING_DONE, Headers, Request, Response, text_response
 from rafthttp.http.probes import probe_paths
-from rafthttp.http.servers.answering import STOP_SECONDS, Answer
+from rafthttp.http.servers.answering import STOP_SECONDS, PendingResponse
 from rafthttp.http.websocket import WEBSOCKET
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.transport.socket_stream import (
@@ -42,7 +42,7 @@ HELD_SIZE_BYTES_MAX: Final = 64 << 10
 _UPGRADES: Final = (RAFT_PROTOCOL, WEBSOCKET)
 
 
-class _Node(Protocol):
+class _AiohttpNode(Protocol):
     """The part of `Node` that `setup` uses."""
 
     path: str
@@ -59,7 +59,7 @@ class _Node(Protocol):
     def _begin_start_up(self, is_over: Callable[[], bool]) -> None: ...
 
 
-def setup(app: web.Application, node: _Node, path: str | None = None) -> None:
+def setup(app: web.Application, node: _AiohttpNode, path: str | None = None) -> None:
     """Add a node's endpoint to an application, and start and stop the node with it.
 
     Args:
@@ -84,7 +84,7 @@ def setup(app: web.Application, node: _Node, path: str | None = None) -> None:
             await node.stop()
 
     async def answer_probe(request: web.Request) -> web.Response:
-        return _web_response(await node.probe(_Connection(request, set()).request()))
+        return _web_response(await node.probe(_AiohttpConnection(request, set()).request()))
 
     app.cleanup_ctx.append(run_node)
     for probe in probe_paths(path):
@@ -102,7 +102,7 @@ class AiohttpEndpoint:
     def __init__(self, handler: Handler | Callable[[], Handler | None]) -> None:
         self._handler = (lambda: handler) if isinstance(handler, Handler) else handler
         self._streams: set[TransportStream] = set()
-        self._answers: set[Answer] = set()
+        self._answers: set[PendingResponse] = set()
         self._stopping = False
 
     def mount(self, app: web.Application, path: str) -> None:
@@ -115,10 +115,10 @@ class AiohttpEndpoint:
         handler = self._handler()
         if handler is None or self._stopping:
             return _web_response(text_response(503, "the server is not running", NOTHING_DONE))
-        connection = _Connection(request, self._streams)
+        connection = _AiohttpConnection(request, self._streams)
         connection.hold()
         received = connection.request()
-        answer = Answer(received)
+        answer = PendingResponse(received)
         self._answers.add(answer)
         try:
             response = await answer.wait(handler.handle(received))
@@ -150,7 +150,7 @@ class AiohttpEndpoint:
             stream.abort()
 
 
-class _Connection(asyncio.Protocol):
+class _AiohttpConnection(asyncio.Protocol):
     """The connection of one request. It is the transport's protocol while an upgrade waits."""
 
     def __init__(self, request: web.Request, streams: set[TransportStream]) -> None:

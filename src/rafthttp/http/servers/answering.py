@@ -18,7 +18,7 @@ STOP_SECONDS: Final = 1.0
 """How long a stop waits for forwarded calls: the outcome of a cancelled call is unknown."""
 
 
-class Answer:
+class PendingResponse:
     """The response to one request, while `handle` works on it. Needs a running event loop."""
 
     def __init__(self, request: Request) -> None:

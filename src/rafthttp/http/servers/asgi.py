@@ -21,7 +21,7 @@ from rafthttp.http.messages import (
     SocketAddress,
     encoded_headers,
 )
-from rafthttp.http.servers.answering import Answer, Handle
+from rafthttp.http.servers.answering import Handle, PendingResponse
 from rafthttp.http.servers.asgi_websocket import AsgiStream
 from rafthttp.raft.tasks import start_task
 from rafthttp.raft.transport.protocols import Stream
@@ -76,7 +76,7 @@ async def serve(handle: Handle, scope: Scope, receive: Receive, send: Send) -> N
     if connection is None:
         response = await handle(request)
     else:
-        answer = Answer(request)
+        answer = PendingResponse(request)
         connection.on_stop(answer.stop)
         response = await answer.wait(handle(request))
     if response is None:

@@ -21,7 +21,7 @@ from rafthttp.http.handler import Handler
 from rafthttp.http.handshake import printable
 from rafthttp.http.heads import HEAD_SIZE_BYTES_MAX, RequestHead, usual_upgrade
 from rafthttp.http.messages import Headers, Request, Response, text_response
-from rafthttp.http.servers.accepting import Acceptor, Client
+from rafthttp.http.servers.accepting import AcceptedConnection, SocketAcceptor
 from rafthttp.http.validation import parse_path
 from rafthttp.raft.errors import RequestRefusedError
 from rafthttp.raft.tasks import start_task
@@ -68,7 +68,7 @@ class Listener:
         self._port = port
         self._path = parse_path(path)
         self._ssl = ssl
-        self._acceptors: list[Acceptor] = []
+        self._acceptors: list[SocketAcceptor] = []
         self._streams: set[TransportStream] = set()
         self._tasks: set[asyncio.Task[None]] = set()
         self._all_lost: asyncio.Future[None] | None = None
@@ -100,7 +100,7 @@ class Listener:
         self._closing = False
         self._acceptors = await self._listen()
 
-    async def _listen(self) -> list[Acceptor]:
+    async def _listen(self) -> list[SocketAcceptor]:
         addresses = await asyncio.get_running_loop().getaddrinfo(
             self._host, self._port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
         )
@@ -112,7 +112,7 @@ class Listener:
                 bound.setblocking(False)
             on_failure.pop_all()
         return [
-            Acceptor(bound, lambda: TransportStream(self._connected), lambda: self._ssl)
+            SocketAcceptor(bound, lambda: TransportStream(self._connected), lambda: self._ssl)
             for bound in listening
         ]
 
@@ -139,7 +139,7 @@ class Listener:
             return
         self._streams.add(stream)
         stream.add_lost_callback(lambda: self._lost(stream))
-        connection = _Connection(stream, self._handler, self._path)
+        connection = _ListenerConnection(stream, self._handler, self._path)
         task = start_task(connection.run())
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -215,7 +215,7 @@ class ServerConnection:
         return False
 
 
-class _Connection:
+class _ListenerConnection:
     """Serves one connection until it is closed or has become a stream."""
 
     def __init__(self, stream: TransportStream, handler: Handler, path: str) -> None:
@@ -228,7 +228,7 @@ class _Connection:
         self._chunks: list[bytes] = []
         self._ended = False
         self._wakeup: asyncio.Future[None] | None = None
-        self._client = Client(stream.abort)
+        self._client = AcceptedConnection(stream.abort)
         stream.add_lost_callback(self._client.end)
         self._taken = False
         self._body_chunks = 0

@@ -16,7 +16,7 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from rafthttp.http.handshake import RAFT_PROTOCOL
 from rafthttp.http.messages import PeerCertificate, SocketAddress
-from rafthttp.http.servers.accepting import Client
+from rafthttp.http.servers.accepting import AcceptedConnection
 from rafthttp.http.servers.asgi import EXTENSION
 from rafthttp.http.servers.joined_writes import JoinedWrites
 from rafthttp.http.servers.uvicorn_pacing import PARSE_SECONDS, PacedFlow, slice_size
@@ -70,13 +70,13 @@ class HandOver(_Base):
         self.app = self._run_application
         self._held: bytearray | None = None
         self._tail = b""
-        self._client: Client | None = None
+        self._client: AcceptedConnection | None = None
         self._is_parsing = False
         self._shutting_down = False
         self._on_stop: Callable[[], object] | None = None
 
     def _run_application(self, scope: Any, receive: Any, send: Any) -> Any:
-        scope.setdefault("extensions", {})[EXTENSION] = _Connection(self)
+        scope.setdefault("extensions", {})[EXTENSION] = _UvicornConnection(self)
         cycle: Any = self.cycle
         cycle.transport = self._writes
         if self._is_parsing:
@@ -96,7 +96,7 @@ class HandOver(_Base):
         send_at_once(transport)
         self.flow = self._paced = PacedFlow(transport)
         self._writes = JoinedWrites(transport, self.loop)
-        self._client = Client(transport.abort)
+        self._client = AcceptedConnection(transport.abort)
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Count the connection no longer."""
@@ -226,7 +226,7 @@ class HandOver(_Base):
 
     # -- handing over the connection
 
-    def take(self, connection: _Connection, head: bytes) -> TransportStream:
+    def take(self, connection: _UvicornConnection, head: bytes) -> TransportStream:
         """Hand over the connection of the upgrade request with this extension.
 
         Raises:
@@ -384,7 +384,7 @@ class RaftH11Protocol(HandOver, H11Protocol):
         return len(kept) > PIPELINED_SIZE_BYTES_MAX or kept.count(b"\r\n") > _PIPELINED_LINES_MAX
 
 
-class _Connection:
+class _UvicornConnection:
     """The object in `scope["extensions"]`; implements `asgi.Connection`.
 
     It has no reference to the scope that contains it. Otherwise each request would leave a

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import uvicorn
 
-from rafthttp.http.servers.accepting import Acceptor
+from rafthttp.http.servers.accepting import SocketAcceptor
 from rafthttp.raft.errors import describe_error
 
 if TYPE_CHECKING:
@@ -130,7 +130,7 @@ class UvicornServer(uvicorn.Server):
         for listening in [config.bind_socket()] if sockets is None else sockets:
             listening.setblocking(False)
             listening.listen(config.backlog)
-            self.servers.append(Acceptor(listening, self._make_protocol, self.tls_context))
+            self.servers.append(SocketAcceptor(listening, self._make_protocol, self.tls_context))
 
     def _make_protocol(self) -> asyncio.Protocol:
         make: Any = self.config.http_protocol_class

@@ -16,7 +16,7 @@ from rafthttp.http.servers.uvicorn import HEAD_SIZE_BYTES_MAX, PIPELINED_MAX, Ha
 from rafthttp.http.websocket import WEBSOCKET
 
 
-class _Parser:
+class _ResumingParser:
     """A parser that goes on after an upgrade that does not happen, as RFC 9110 §7.8 allows.
 
     httptools ends a request with `Upgrade` at its head, and uvicorn drops the rest of that read.
@@ -85,7 +85,7 @@ else:
 
         def __init__(self, *args: Any, **kwargs: Any) -> None:
             super().__init__(*args, **kwargs)
-            self.parser = _Parser(self)
+            self.parser = _ResumingParser(self)
 
         def connection_lost(self, exc: Exception | None) -> None:
             """Report this to all requests. uvicorn reports it to the last one only."""

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from rafthttp.raft.core.membership import check_change
 from rafthttp.raft.core.messages import ReadId
-from rafthttp.raft.core.role import Role
+from rafthttp.raft.core.role import RoleChanges
 from rafthttp.raft.errors import (
     CantBootstrapError,
     ConfigurationChangeError,
@@ -21,7 +21,7 @@ class Clients:
 
     __slots__ = ("_role", "_server")
 
-    def __init__(self, role: Role) -> None:
+    def __init__(self, role: RoleChanges) -> None:
         self._role = role
         self._server = role.server
 

@@ -42,11 +42,11 @@ from rafthttp.raft.core.clients import Clients
 from rafthttp.raft.core.messages import Seq
 from rafthttp.raft.core.ready import CoreConfig, InitialState, ProgressState, Ready, SoftState
 from rafthttp.raft.core.reasons import RoleCause
-from rafthttp.raft.core.requests import Requests
+from rafthttp.raft.core.requests import RequestHandlers
 from rafthttp.raft.core.responses import Responses
-from rafthttp.raft.core.role import Role
-from rafthttp.raft.core.server import Server
-from rafthttp.raft.core.snapshots import Snapshots
+from rafthttp.raft.core.role import RoleChanges
+from rafthttp.raft.core.server import ServerState
+from rafthttp.raft.core.snapshots import SnapshotEvents
 from rafthttp.raft.types import Configuration, Index, LogPosition, ServerID, State, Term
 
 
@@ -75,13 +75,13 @@ class Consensus:
     def __init__(
         self, config: CoreConfig, state: InitialState, rng: random.Random, now_ns: int
     ) -> None:
-        self._server = Server(config, state, rng, now_ns)
-        self._role = Role(self._server)
+        self._server = ServerState(config, state, rng, now_ns)
+        self._role = RoleChanges(self._server)
         self._soft_state = SoftState(State.FOLLOWER, self._server.term, None)
-        self.requests = Requests(self._role)
+        self.requests = RequestHandlers(self._role)
         self.responses = Responses(self._role)
         self.clients = Clients(self._role)
-        self.snapshots = Snapshots(self._role)
+        self.snapshots = SnapshotEvents(self._role)
         self.deadline_ns = self._role.deadline_ns()
 
     def ready(self) -> Ready | None:

@@ -9,7 +9,7 @@ from enum import Enum
 from typing import Final
 
 from rafthttp.raft.core.messages import Seq, VoteRequest
-from rafthttp.raft.core.server import Server
+from rafthttp.raft.core.server import ServerState
 from rafthttp.raft.types import Index, ServerID, Term
 
 # Decision 7: long enough for a proxy to reload and reopen the stream, short enough to save time.
@@ -59,17 +59,17 @@ class Campaign:
         elif peer not in self.granted:
             self._refused.add(peer)
 
-    def is_won(self, server: Server) -> bool:
+    def is_won(self, server: ServerState) -> bool:
         """Return whether a quorum of the voters of the latest configuration granted (S24, S25)."""
         members = server.members
         return sum(v in self.granted for v in members.voters) >= members.quorum
 
-    def is_lost(self, server: Server) -> bool:
+    def is_lost(self, server: ServerState) -> bool:
         """Return whether so many voters refused that no quorum can be reached."""
         members = server.members
         return sum(v not in self._refused for v in members.voters) < members.quorum
 
-    def ask(self, server: Server) -> None:
+    def ask(self, server: ServerState) -> None:
         """Put a request for every other voter into the `Ready`."""
         self.after = None
         log = server.log
@@ -103,7 +103,7 @@ class FastFailover:
         """How many more times a refused campaign is repeated soon; 0 once a leader was heard."""
         self._probed: ServerID | None = None
 
-    def begin(self, server: Server) -> None:
+    def begin(self, server: ServerState) -> None:
         """Start the grace period, because the leader's last stream closed."""
         if self.probe_ns is None and self._probed is None:
             self.probe_ns = server.now_ns + server.random_timeout_ns(GRACE_NS)
@@ -113,7 +113,7 @@ class FastFailover:
         self.probe_ns = None
         self._probed = None
 
-    def tick(self, server: Server) -> None:
+    def tick(self, server: ServerState) -> None:
         """After the grace period, ask the caller to try a connection to the leader."""
         if self.probe_ns is not None and server.now_ns >= self.probe_ns:
             self.probe_ns = None
@@ -141,7 +141,7 @@ class FastFailover:
         return True
 
 
-def may_campaign(server: Server) -> bool:
+def may_campaign(server: ServerState) -> bool:
     """Return whether this server may ask for votes.
 
     It must be a voter whose disk works. It does not campaign:
@@ -160,7 +160,9 @@ def may_campaign(server: Server) -> bool:
     )
 
 
-def is_outsider(server: Server, candidate: ServerID, last_index: Index, last_term: Term) -> bool:
+def is_outsider(
+    server: ServerState, candidate: ServerID, last_index: Index, last_term: Term
+) -> bool:
     """Return whether a candidate cannot be elected by right (S53, S54).
 
     According to the configurations known here it may not lead, and its log is not ahead of this
@@ -174,7 +176,7 @@ def is_outsider(server: Server, candidate: ServerID, last_index: Index, last_ter
     return bool(server.members.latest.servers) and not server.members.may_lead(candidate)
 
 
-def sticks_to_leader(server: Server, candidate: ServerID) -> bool:
+def sticks_to_leader(server: ServerState, candidate: ServerID) -> bool:
     """Return whether a live leader other than the candidate is known (Raft thesis §4.2.3; S20).
 
     If leases depend on this server's promise, a leader also counts as live when this server no
@@ -185,7 +187,7 @@ def sticks_to_leader(server: Server, candidate: ServerID) -> bool:
 
 
 def grants_pre_vote(
-    server: Server, candidate: ServerID, term: Term, last_index: Index, last_term: Term
+    server: ServerState, candidate: ServerID, term: Term, last_index: Index, last_term: Term
 ) -> bool:
     """Return whether this server would grant a vote in `term`.
 

@@ -9,14 +9,14 @@ from collections.abc import Sequence
 
 from rafthttp.raft.core.commitment import follower_commit
 from rafthttp.raft.core.messages import RpcId
-from rafthttp.raft.core.server import Server
+from rafthttp.raft.core.server import ServerState
 from rafthttp.raft.core.termruns import TermRuns
 from rafthttp.raft.errors import ProtocolError
 from rafthttp.raft.types import Configuration, Index, Term
 
 
 def check_frame(
-    server: Server, term: Term, prev_index: Index, prev_term: Term, terms: Sequence[Term]
+    server: ServerState, term: Term, prev_index: Index, prev_term: Term, terms: Sequence[Term]
 ) -> None:
     """Refuse a request that no correct leader of this cluster sends; nothing changes.
 
@@ -47,7 +47,9 @@ def check_frame(
             raise ProtocolError(f"the leader contradicts committed entry {index}")
 
 
-def lies_below(server: Server, prev_index: Index, prev_term: Term, terms: Sequence[Term]) -> bool:
+def lies_below(
+    server: ServerState, prev_index: Index, prev_term: Term, terms: Sequence[Term]
+) -> bool:
     """Return whether this server's log begins after the place that a request is about.
 
     This is asked of an unconfirmed log, which begins with a snapshot that may never have been
@@ -61,7 +63,7 @@ def lies_below(server: Server, prev_index: Index, prev_term: Term, terms: Sequen
     return prev_index < first or (prev_index == first and prev_term != server.received_term)
 
 
-def refuse_below(server: Server, rpc: RpcId, prev_index: Index) -> None:
+def refuse_below(server: ServerState, rpc: RpcId, prev_index: Index) -> None:
     """Refuse a request for which `lies_below` is true, so that the leader finds where to continue.
 
     A leader that has the same snapshot finds its end in the next probe. Any other leader has to
@@ -87,7 +89,7 @@ def conflict_hint(log: TermRuns, prev_index: Index, prev_term: Term, commit_inde
     return max(hint, commit_index)
 
 
-def matches(server: Server, prev_index: Index, prev_term: Term) -> bool:
+def matches(server: ServerState, prev_index: Index, prev_term: Term) -> bool:
     """Return whether this log holds the leader's entry at `prev` (Raft §5.3).
 
     Committed entries match without a look: `check_frame` compared them, and they may be compacted.
@@ -95,7 +97,7 @@ def matches(server: Server, prev_index: Index, prev_term: Term) -> bool:
     return prev_index <= server.commit_index or server.log.term_at(prev_index) == prev_term
 
 
-def first_new_index(server: Server, prev_index: Index, terms: Sequence[Term]) -> Index | None:
+def first_new_index(server: ServerState, prev_index: Index, terms: Sequence[Term]) -> Index | None:
     """Return the first entry of the request that this log lacks, or None (S29, S37)."""
     log = server.log
     last = prev_index + len(terms)
@@ -107,7 +109,7 @@ def first_new_index(server: Server, prev_index: Index, terms: Sequence[Term]) ->
 
 
 def append(
-    server: Server,
+    server: ServerState,
     prev_index: Index,
     terms: Sequence[Term],
     sizes: Sequence[int],

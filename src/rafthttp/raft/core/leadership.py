@@ -17,7 +17,7 @@ from rafthttp.raft.core.lease import (
 from rafthttp.raft.core.messages import Heartbeat, Send, SendSnapshot
 from rafthttp.raft.core.ready import ProgressState, Ready
 from rafthttp.raft.core.replication import Progress
-from rafthttp.raft.core.server import Server
+from rafthttp.raft.core.server import ServerState
 from rafthttp.raft.types import Index, ServerID
 
 _REPLICATE: Final = ProgressState.REPLICATE
@@ -55,7 +55,7 @@ class Leadership:
         "transfer_target",
     )
 
-    def __init__(self, server: Server, epoch: int) -> None:
+    def __init__(self, server: ServerState, epoch: int) -> None:
         self._server = server
         self._epoch = epoch
         self.first_index: Index | None = None

@@ -12,7 +12,7 @@ from rafthttp.raft.errors import ConfigurationChangeError
 from rafthttp.raft.types import Configuration, Index, ServerID
 
 
-class Membership:
+class ConfigurationHistory:
     """The configurations that may still count, ascending by index.
 
     Invariants: `_entries[0]` is the newest configuration that is known to be committed; before

@@ -16,16 +16,16 @@ from rafthttp.raft.core.election import (
 )
 from rafthttp.raft.core.messages import RpcId, TimeoutNowReply
 from rafthttp.raft.core.reasons import RoleCause
-from rafthttp.raft.core.role import Role
+from rafthttp.raft.core.role import RoleChanges
 from rafthttp.raft.types import Configuration, Index, ServerID, State, Term
 
 
-class Requests:
+class RequestHandlers:
     """Handles RPC requests from other servers."""
 
     __slots__ = ("_role", "_server")
 
-    def __init__(self, role: Role) -> None:
+    def __init__(self, role: RoleChanges) -> None:
         self._role = role
         self._server = role.server
 

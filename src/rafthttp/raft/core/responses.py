@@ -9,7 +9,7 @@ from rafthttp.raft.core.election import Phase
 from rafthttp.raft.core.messages import Heartbeat, Send, VoteRequest
 from rafthttp.raft.core.ready import ProgressState
 from rafthttp.raft.core.reasons import RoleCause
-from rafthttp.raft.core.role import Role
+from rafthttp.raft.core.role import RoleChanges
 from rafthttp.raft.types import Index, ServerID, Term
 
 
@@ -18,7 +18,7 @@ class Responses:
 
     __slots__ = ("_role", "_server")
 
-    def __init__(self, role: Role) -> None:
+    def __init__(self, role: RoleChanges) -> None:
         self._role = role
         self._server = role.server
 

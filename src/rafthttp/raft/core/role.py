@@ -1,6 +1,6 @@
 """The role of one server: follower, candidate or leader, and every change between them.
 
-`Role` owns the election timer and what belongs to one role only: the campaign of a candidate and
+`RoleChanges` owns the election timer and what belongs to one role only: the campaign of a candidate and
 the `Leadership` of a leader. It knows when a role changes (Raft Figure 4), not which message or
 timer caused it.
 """
@@ -12,14 +12,14 @@ from rafthttp.raft.core.leadership import Leadership
 from rafthttp.raft.core.pauses import Pauses
 from rafthttp.raft.core.ready import Ready
 from rafthttp.raft.core.reasons import Reason, RoleCause
-from rafthttp.raft.core.server import Server
+from rafthttp.raft.core.server import ServerState
 from rafthttp.raft.types import ServerID, State, Term
 
 # Counted for the no-op entry when the size of a frame is limited; its record is about this long.
 _NOOP_BYTES = 80
 
 
-class Role:
+class RoleChanges:
     """The role of one server.
 
     Invariants: `leadership` is set exactly while the state is LEADER; `campaign` is set only while
@@ -45,7 +45,7 @@ class Role:
         "waiting_since_ns",
     )
 
-    def __init__(self, server: Server) -> None:
+    def __init__(self, server: ServerState) -> None:
         self.server = server
         self.leadership: Leadership | None = None
         self.campaign: Campaign | None = None

@@ -8,14 +8,14 @@ from __future__ import annotations
 import random
 
 from rafthttp.raft.core.durability import Durability
-from rafthttp.raft.core.membership import Membership
+from rafthttp.raft.core.membership import ConfigurationHistory
 from rafthttp.raft.core.messages import AppendEntriesReply, InstallSnapshotReply, RpcId, VoteReply
 from rafthttp.raft.core.ready import CoreConfig, InitialState, Ready
 from rafthttp.raft.core.termruns import SizeWindow, TermRuns
 from rafthttp.raft.types import Configuration, Index, LogPosition, ServerID, State, Term
 
 
-class Server:
+class ServerState:
     """State of one server.
 
     Invariants: `commit_index <= log.last_index`. `term` never decreases. Nor does `commit_index`,
@@ -79,7 +79,9 @@ class Server:
         """The InstallSnapshot request whose snapshot is being made durable now."""
         self.commit_index = max(initial.snapshot_index, initial.commit_index)
         assert self.commit_index <= initial.last_index, "only entries are committed"
-        self.members = Membership(self.local_id, initial.configurations, self.commit_index)
+        self.members = ConfigurationHistory(
+            self.local_id, initial.configurations, self.commit_index
+        )
         self.members.commit(self.commit_index)
         self.state = State.FOLLOWER
         self.leader: ServerID | None = None

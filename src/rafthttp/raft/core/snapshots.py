@@ -37,7 +37,7 @@ from typing import Final
 from rafthttp.raft.core.messages import RpcId
 from rafthttp.raft.core.ready import ProgressState
 from rafthttp.raft.core.reasons import RoleCause
-from rafthttp.raft.core.role import Role
+from rafthttp.raft.core.role import RoleChanges
 from rafthttp.raft.errors import ConfigurationChangeError
 from rafthttp.raft.types import Configuration, Index, ServerID, State, Term
 
@@ -45,12 +45,12 @@ from rafthttp.raft.types import Configuration, Index, ServerID, State, Term
 _RESTORE: Final = 0
 
 
-class Snapshots:
+class SnapshotEvents:
     """Handles the events of snapshots."""
 
     __slots__ = ("_role", "_server")
 
-    def __init__(self, role: Role) -> None:
+    def __init__(self, role: RoleChanges) -> None:
         self._role = role
         self._server = role.server
 

@@ -30,14 +30,14 @@ _BYTES_A_FLUSH_MAX: Final = 8 << 20
 _CLOSE_TIMEOUT_S: Final = 5.0
 
 
-class _Write:
+class _QueuedWrite:
     def __init__(self, seq: int, write: LogWrite) -> None:
         self.seq = seq
         self.write = write
 
 
 # A write, a call of a store's method, or None to end the thread.
-_Item: TypeAlias = _Write | Callable[[], None] | None
+_Item: TypeAlias = _QueuedWrite | Callable[[], None] | None
 
 
 class DiskQueue(Protocol):
@@ -121,7 +121,7 @@ class ThreadDiskQueue:
         self.flush_time = Histogram()
         self._starvation_guard = StarvationGuard()
         # Bounded by the limits for pending commands and for unanswered AppendEntries.
-        self._jobs: threads.Jobs[_Item] = threads.Jobs(
+        self._jobs: threads.JobThread[_Item] = threads.JobThread(
             "rafthttp-disk", self._do, _ITEMS_AT_ONCE_MAX
         )
 
@@ -130,7 +130,7 @@ class ThreadDiskQueue:
 
         `on_durable(seq)` or `on_failed(seq, error)` follows on the event loop.
         """
-        self._jobs.put(_Write(seq, write))
+        self._jobs.put(_QueuedWrite(seq, write))
         self._starvation_guard.given(seq)
         return False
 
@@ -161,10 +161,10 @@ class ThreadDiskQueue:
 
     def _do(self, items: list[_Item]) -> bool:
         """Process some queued items on the thread. Return False after the last one."""
-        writes: list[_Write] = []
+        writes: list[_QueuedWrite] = []
         size = 0
         for item in items:
-            if isinstance(item, _Write):
+            if isinstance(item, _QueuedWrite):
                 writes.append(item)
                 for batch in item.write.batches:
                     size += size_of(batch.records)
@@ -175,14 +175,14 @@ class ThreadDiskQueue:
             if item is None:
                 self._end()
                 return False
-            if not isinstance(item, _Write):
+            if not isinstance(item, _QueuedWrite):
                 item()
         self._flush(writes)
         if self._jobs.is_empty():
             self._maintain()
         return True
 
-    def _flush(self, writes: list[_Write]) -> None:
+    def _flush(self, writes: list[_QueuedWrite]) -> None:
         if not writes:
             return
         began = time.monotonic()

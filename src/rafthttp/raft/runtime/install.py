@@ -15,7 +15,7 @@ from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.core.messages import RpcId
 from rafthttp.raft.errors import ProtocolError, TransportError
 from rafthttp.raft.runtime.log_events import event
-from rafthttp.raft.runtime.snapshot_bytes import Progress, Target, write_chunks
+from rafthttp.raft.runtime.snapshot_bytes import Target, TransferProgress, write_chunks
 from rafthttp.raft.runtime.snapshots import Snapshots
 from rafthttp.raft.runtime.state_restorer import StateRestorer
 from rafthttp.raft.runtime.worker import Worker
@@ -54,7 +54,7 @@ class InstallOwner(Protocol):
         ...
 
 
-class _Job:
+class _Installation:
     """One snapshot that is being installed."""
 
     def __init__(
@@ -70,7 +70,7 @@ class _Job:
         self.configuration = configuration
         self.body = body
         self.target = target
-        self.progress = Progress(request.last_log_index, request.size)
+        self.progress = TransferProgress(request.last_log_index, request.size)
         self.streaming = True
         """Whether nothing has changed yet, so that another snapshot may replace this one."""
         self.refused = False
@@ -108,7 +108,7 @@ class Installer:
         self._owner = owner
         self.received = 0
         """How many snapshots have begun to arrive."""
-        self._job: _Job | None = None
+        self._job: _Installation | None = None
 
     @property
     def works(self) -> bool:
@@ -116,7 +116,7 @@ class Installer:
         return self._store is not None
 
     @property
-    def progress(self) -> Progress | None:
+    def progress(self) -> TransferProgress | None:
         """The snapshot that is being received or read by the state machine, or None."""
         return None if self._job is None else self._job.progress
 
@@ -145,7 +145,7 @@ class Installer:
         if before is not None and not before.streaming:
             self._owner.core.snapshots.on_install_failed(number, self._owner.now_ns())
             return
-        job = self._job = _Job(number, request, configuration, body, target)
+        job = self._job = _Installation(number, request, configuration, body, target)
         previous = None
         if before is not None:
             assert before.task is not None
@@ -168,7 +168,7 @@ class Installer:
         if not task.cancelled() and isinstance(error := task.exception(), Exception):
             self._owner.fail(error)
 
-    async def _run(self, job: _Job, previous: asyncio.Task[None] | None) -> None:
+    async def _run(self, job: _Installation, previous: asyncio.Task[None] | None) -> None:
         if previous is not None:
             await asyncio.wait({previous})
         worker = self._workers.start("rafthttp-install")
@@ -180,7 +180,7 @@ class Installer:
             if self._job is job:
                 self._job = None
 
-    async def _receive(self, job: _Job, worker: Worker) -> bool:
+    async def _receive(self, job: _Installation, worker: Worker) -> bool:
         """Write the snapshot to the store.
 
         Return False if that failed and the leader got its reply.
@@ -217,7 +217,7 @@ class Installer:
         job.streaming = False
         return True
 
-    def _give_up(self, job: _Job, worker: Worker, error: BaseException) -> None:
+    def _give_up(self, job: _Installation, worker: Worker, error: BaseException) -> None:
         """Delete the snapshot and refuse it. Nothing else has changed."""
         worker.post(job.target.cancel)
         self._refuse(job)
@@ -232,7 +232,7 @@ class Installer:
             error,
         )
 
-    def _refuse(self, job: _Job) -> None:
+    def _refuse(self, job: _Installation) -> None:
         """Tell the leader that the snapshot was not received completely. Idempotent."""
         owner = self._owner
         if not job.refused and not owner.closed:
@@ -240,13 +240,13 @@ class Installer:
             owner.core.snapshots.on_install_failed(job.number, owner.now_ns())
             owner.wake()
 
-    async def _install(self, job: _Job, worker: Worker) -> None:
+    async def _install(self, job: _Installation, worker: Worker) -> None:
         """Let the state machine read the snapshot, make it visible, and reply to the leader."""
         request, owner = job.request, self._owner
         index, term = request.last_log_index, request.last_log_term
         try:
             await self._restores.restore_state_machine(
-                worker, job.target, Progress(index, request.size)
+                worker, job.target, TransferProgress(index, request.size)
             )
         except (Exception, asyncio.CancelledError) as error:
             self._give_up(job, worker, error)

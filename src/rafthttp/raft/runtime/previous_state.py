@@ -19,7 +19,7 @@ from rafthttp.raft.errors import SnapshotError
 from rafthttp.raft.fsm import FSM
 from rafthttp.raft.runtime import snapshot_bytes, stored_state
 from rafthttp.raft.runtime.applier import Applier
-from rafthttp.raft.runtime.snapshot_bytes import Progress, Target
+from rafthttp.raft.runtime.snapshot_bytes import Target, TransferProgress
 from rafthttp.raft.runtime.snapshots import Snapshots
 from rafthttp.raft.runtime.worker import Worker
 from rafthttp.raft.storage.protocols import SnapshotMeta, SnapshotStore
@@ -61,7 +61,7 @@ class PreviousState:
         fsm: FSM,
         owner: StateOwner,
         worker: Worker,
-        on_progress: Callable[[Progress], None],
+        on_progress: Callable[[TransferProgress], None],
     ) -> None:
         self._fsm = fsm
         self._owner = owner
@@ -80,7 +80,7 @@ class PreviousState:
         if self._owner.snapshots.last_index:
             return
         copy = self._copy = incoming.another()
-        progress = Progress(self._owner.applier.applied)
+        progress = TransferProgress(self._owner.applier.applied)
         self._on_progress(progress)
         try:
             await self._worker.call(snapshot_bytes.write_copy, self._fsm.snapshot, copy, progress)
@@ -101,7 +101,7 @@ class PreviousState:
         applier = self._owner.applier
         try:
             if self._copy is not None:
-                progress = Progress(applier.applied)
+                progress = TransferProgress(applier.applied)
                 self._on_progress(progress)
                 await self._worker.call(
                     snapshot_bytes.restore_unpublished, self._fsm.restore, self._copy, progress

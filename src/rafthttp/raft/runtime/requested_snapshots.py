@@ -17,7 +17,7 @@ import logging
 import math
 from typing import TYPE_CHECKING, Final
 
-from rafthttp.raft.runtime.snapshot_bytes import Progress, Target, write_chunks
+from rafthttp.raft.runtime.snapshot_bytes import Target, TransferProgress, write_chunks
 from rafthttp.raft.tasks import start_task
 from rafthttp.raft.transport.protocols import InboundRpc, SnapshotReader
 from rafthttp.raft.types import Configuration, Index, State
@@ -129,7 +129,7 @@ class RequestedSnapshots:
 
         async def run() -> None:
             try:
-                await self._store(target, Progress(target.index, request.size), body)
+                await self._store(target, TransferProgress(target.index, request.size), body)
             except (Exception, asyncio.CancelledError) as error:
                 rpc.fail(f"the snapshot was not stored: {error}")
                 if isinstance(error, asyncio.CancelledError):
@@ -162,7 +162,9 @@ class RequestedSnapshots:
         if not task.cancelled() and isinstance(error := task.exception(), Exception):
             self._owner.fail(error)
 
-    async def _store(self, target: Target, progress: Progress, body: SnapshotReader) -> None:
+    async def _store(
+        self, target: Target, progress: TransferProgress, body: SnapshotReader
+    ) -> None:
         """Write the snapshot, and make it visible once its last entry is applied.
 
         A start that finds it restores the state machine from it.

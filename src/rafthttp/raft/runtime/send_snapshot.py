@@ -14,7 +14,7 @@ from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.core.messages import SendSnapshot
 from rafthttp.raft.errors import RaftHttpError, StorageError, TransportError
 from rafthttp.raft.runtime.number_limits import is_plausible_term
-from rafthttp.raft.runtime.snapshot_bytes import Progress
+from rafthttp.raft.runtime.snapshot_bytes import TransferProgress
 from rafthttp.raft.runtime.snapshots import Snapshots
 from rafthttp.raft.runtime.worker import Worker, forget
 from rafthttp.raft.storage.protocols import SnapshotMeta
@@ -54,7 +54,9 @@ class SendOwner(Protocol):
 class _Source:
     """Implements `SnapshotSource` for a file. The next chunk is read while one is being sent."""
 
-    def __init__(self, file: BinaryIO, worker: Worker, progress: Progress, size: int) -> None:
+    def __init__(
+        self, file: BinaryIO, worker: Worker, progress: TransferProgress, size: int
+    ) -> None:
         self._file = file
         self._worker = worker
         self._progress = progress
@@ -108,7 +110,7 @@ class SnapshotSender:
         snapshots: Snapshots,
         owner: SendOwner,
     ) -> None:
-        self.progress: dict[ServerID, Progress] = {}
+        self.progress: dict[ServerID, TransferProgress] = {}
         """The progress of the running transfers."""
         self._core = core
         self._transport = transport
@@ -201,7 +203,7 @@ class SnapshotSender:
         self, server: Server, ask: SendSnapshot, worker: Worker
     ) -> tuple[SnapshotMeta, InstallSnapshotResponse]:
         meta, file = await self._open_newest(worker)
-        progress = Progress(meta.index, meta.size)
+        progress = TransferProgress(meta.index, meta.size)
         source = _Source(file, worker, progress, meta.size)
         self.progress[server.id] = progress
         _log.info(
@@ -275,7 +277,7 @@ class SnapshotSender:
 
 
 async def _while_moving(
-    sending: asyncio.Task[InstallSnapshotResponse], progress: Progress
+    sending: asyncio.Task[InstallSnapshotResponse], progress: TransferProgress
 ) -> InstallSnapshotResponse:
     seen = -1
     while True:

@@ -29,7 +29,7 @@ _BUFFER_BYTES: Final = 256 << 10
 _UNWRITTEN_MAX: Final = 8
 
 
-class Progress:
+class TransferProgress:
     """How far a transfer is. `give_up` ends it at its next read or write."""
 
     def __init__(self, index: Index, size: int | None = None) -> None:
@@ -59,13 +59,13 @@ class Progress:
             raise SnapshotError("the snapshot was given up: the server is shutting down")
 
 
-class _Writer(io.RawIOBase):
+class _TargetWriter(io.RawIOBase):
     """Passes what the application writes to a `Target`.
 
     Closing it does not complete the snapshot.
     """
 
-    def __init__(self, target: Target, progress: Progress) -> None:
+    def __init__(self, target: Target, progress: TransferProgress) -> None:
         self._target = target
         self._progress = progress
         self.discards = False
@@ -82,10 +82,10 @@ class _Writer(io.RawIOBase):
         return len(piece)
 
 
-class _Reader(io.RawIOBase):
+class _CountingReader(io.RawIOBase):
     """A file that counts the bytes read. Closing it closes the file."""
 
-    def __init__(self, source: BinaryIO, progress: Progress) -> None:
+    def __init__(self, source: BinaryIO, progress: TransferProgress) -> None:
         self._source = source
         self._progress = progress
 
@@ -105,9 +105,9 @@ class _Reader(io.RawIOBase):
             self._source.close()
 
 
-def _counted(source: BinaryIO, progress: Progress) -> BinaryIO:
+def _counted(source: BinaryIO, progress: TransferProgress) -> BinaryIO:
     """Return a file with the same content that counts the bytes read."""
-    return cast("BinaryIO", io.BufferedReader(_Reader(source, progress), _BUFFER_BYTES))
+    return cast("BinaryIO", io.BufferedReader(_CountingReader(source, progress), _BUFFER_BYTES))
 
 
 class Target:
@@ -162,7 +162,7 @@ class Target:
             sink.cancel()
 
 
-def persist(target: Target, snapshot: FSMSnapshot, progress: Progress) -> SnapshotMeta:
+def persist(target: Target, snapshot: FSMSnapshot, progress: TransferProgress) -> SnapshotMeta:
     """Write the application's snapshot, and release it in any case.
 
     Raises:
@@ -183,7 +183,7 @@ def persist(target: Target, snapshot: FSMSnapshot, progress: Progress) -> Snapsh
 
 
 def write_copy(
-    take_snapshot: Callable[[], FSMSnapshot], target: Target, progress: Progress
+    take_snapshot: Callable[[], FSMSnapshot], target: Target, progress: TransferProgress
 ) -> None:
     """Write the present state of the application, for `restore_unpublished`.
 
@@ -193,11 +193,11 @@ def write_copy(
     _write(target, take_snapshot(), progress)
 
 
-def _write(target: Target, snapshot: FSMSnapshot, progress: Progress) -> None:
+def _write(target: Target, snapshot: FSMSnapshot, progress: TransferProgress) -> None:
     """Write the application's snapshot without making it visible, and release it in any case."""
     try:
         target.open()
-        writer = _Writer(target, progress)
+        writer = _TargetWriter(target, progress)
         # Not a `with` statement: after a failure the rest of the buffer must not be written.
         buffered = io.BufferedWriter(writer, _BUFFER_BYTES)
         try:
@@ -223,7 +223,7 @@ def _write(target: Target, snapshot: FSMSnapshot, progress: Progress) -> None:
 
 
 async def write_chunks(
-    chunks: AsyncIterable[bytes], target: Target, progress: Progress, worker: Worker
+    chunks: AsyncIterable[bytes], target: Target, progress: TransferProgress, worker: Worker
 ) -> None:
     """Write all chunks on the worker's thread. The next ones arrive while one is being written.
 
@@ -244,7 +244,7 @@ async def write_chunks(
             forget(write)
 
 
-def copy(source: BinaryIO, target: Target, progress: Progress) -> None:
+def copy(source: BinaryIO, target: Target, progress: TransferProgress) -> None:
     """Write all bytes of `source`, which must have the size that `progress` says.
 
     Raises:
@@ -264,7 +264,7 @@ def restore(
     restore_fsm: Callable[[BinaryIO], None],
     store: SnapshotStore,
     snapshot_id: str,
-    on_open: Callable[[Progress], None],
+    on_open: Callable[[TransferProgress], None],
 ) -> None:
     """Let the application read a snapshot from the store. `on_open` gets the progress.
 
@@ -272,13 +272,13 @@ def restore(
         Exception: of the application, the store or the disk.
     """
     meta, source = store.open(snapshot_id)
-    progress = Progress(meta.index, meta.size)
+    progress = TransferProgress(meta.index, meta.size)
     on_open(progress)
     _read(restore_fsm, source, progress)
 
 
 def restore_unpublished(
-    restore_fsm: Callable[[BinaryIO], None], target: Target, progress: Progress
+    restore_fsm: Callable[[BinaryIO], None], target: Target, progress: TransferProgress
 ) -> None:
     """Let the application read a snapshot that is written and not visible yet.
 
@@ -288,6 +288,8 @@ def restore_unpublished(
     _read(restore_fsm, target.read_back(), progress)
 
 
-def _read(restore_fsm: Callable[[BinaryIO], None], source: BinaryIO, progress: Progress) -> None:
+def _read(
+    restore_fsm: Callable[[BinaryIO], None], source: BinaryIO, progress: TransferProgress
+) -> None:
     with closing(_counted(source, progress)) as file:
         restore_fsm(file)

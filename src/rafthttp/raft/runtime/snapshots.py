@@ -29,7 +29,7 @@ from rafthttp.raft.runtime.applier import Applier
 from rafthttp.raft.runtime.log_events import event
 from rafthttp.raft.runtime.log_size import LogSize
 from rafthttp.raft.runtime.requested_snapshots import RequestedSnapshots
-from rafthttp.raft.runtime.snapshot_bytes import Progress, Target
+from rafthttp.raft.runtime.snapshot_bytes import Target, TransferProgress
 from rafthttp.raft.runtime.worker import Worker, Workers, forget
 from rafthttp.raft.storage.protocols import LogStore, SnapshotMeta, SnapshotStore
 from rafthttp.raft.tasks import start_task
@@ -89,7 +89,7 @@ class _Taking:
 
     def __init__(self) -> None:
         self.task: asyncio.Task[SnapshotMeta]
-        self.progress: Progress | None = None
+        self.progress: TransferProgress | None = None
         self.hangs = asyncio.get_running_loop().create_future()
         """Done once the snapshot hangs, so that nothing continues to wait for it."""
 
@@ -130,7 +130,7 @@ class Snapshots:
         self.last_index, self.last_term = last_index, last_term
         self.error: str | None = None
         self.failures = 0
-        self.persisting: Progress | None = None
+        self.persisting: TransferProgress | None = None
         self.store = store
         self.workers = Workers()
         self.requested = RequestedSnapshots(self, owner)
@@ -326,7 +326,7 @@ class Snapshots:
         worker = self.workers.start("rafthttp-persist")
         try:
             target, snapshot = await self._capture(worker, self.store)
-            progress = taking.progress = self.persisting = Progress(target.index)
+            progress = taking.progress = self.persisting = TransferProgress(target.index)
             writing = worker.begin(snapshot_bytes.persist, target, snapshot, progress)
             try:
                 meta = await self._written(writing, taking, progress)
@@ -351,7 +351,7 @@ class Snapshots:
         return meta
 
     async def _written(
-        self, writing: asyncio.Future[SnapshotMeta], taking: _Taking, progress: Progress
+        self, writing: asyncio.Future[SnapshotMeta], taking: _Taking, progress: TransferProgress
     ) -> SnapshotMeta:
         """Wait until the snapshot is written.
 

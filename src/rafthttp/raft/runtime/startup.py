@@ -11,7 +11,7 @@ from rafthttp.raft.config import Config
 from rafthttp.raft.core.ready import InitialState
 from rafthttp.raft.fsm import FSM, OwnState
 from rafthttp.raft.runtime import snapshot_bytes, stored_state
-from rafthttp.raft.runtime.snapshot_bytes import Progress
+from rafthttp.raft.runtime.snapshot_bytes import TransferProgress
 from rafthttp.raft.runtime.worker import Workers
 from rafthttp.raft.storage.protocols import LogStore, SnapshotMeta, SnapshotStore
 
@@ -32,7 +32,7 @@ async def restore_and_load(
     Raises:
         StorageError: as `stored_state.load`.
     """
-    progress: list[Progress] = []
+    progress: list[TransferProgress] = []
 
     restore_fsm: Callable[[BinaryIO], None] | None = fsm.restore
 

@@ -42,7 +42,7 @@ from rafthttp.raft.runtime.notifier import Notifier
 from rafthttp.raft.runtime.number_limits import RESTORED_INDEX_MAX
 from rafthttp.raft.runtime.previous_state import PreviousState
 from rafthttp.raft.runtime.proposals import Pending
-from rafthttp.raft.runtime.snapshot_bytes import Progress, Target
+from rafthttp.raft.runtime.snapshot_bytes import Target, TransferProgress
 from rafthttp.raft.runtime.snapshots import DiskCalls, Snapshots
 from rafthttp.raft.runtime.stored_state import REPLACING
 from rafthttp.raft.runtime.worker import Worker
@@ -133,16 +133,16 @@ class StateRestorer:
     """
 
     def __init__(self, fsm: FSM, owner: RestoreOwner, log_store: LogStore | None) -> None:
-        self.progress: Progress | None = None
+        self.progress: TransferProgress | None = None
         """What the state machine has read of the snapshot it is restored from."""
         self._fsm = fsm
         self._owner = owner
         self._log_store = log_store
-        self._copying: Progress | None = None
+        self._copying: TransferProgress | None = None
         self._task: asyncio.Task[None] | None = None
 
     async def restore_state_machine(
-        self, worker: Worker, target: Target, progress: Progress
+        self, worker: Worker, target: Target, progress: TransferProgress
     ) -> None:
         """Let the state machine read a snapshot that is not visible yet.
 
@@ -191,7 +191,7 @@ class StateRestorer:
             return False
         return True
 
-    def _set_progress(self, progress: Progress) -> None:
+    def _set_progress(self, progress: TransferProgress) -> None:
         self.progress = progress
 
     async def publish(self, worker: Worker, target: Target) -> bool:
@@ -273,7 +273,7 @@ class StateRestorer:
                 "a leadership transfer is running; try again on the new leader"
             )
         index = owner.core.snapshots.begin_restore(meta.index, owner.now_ns())
-        self._copying = Progress(index, meta.size)
+        self._copying = TransferProgress(index, meta.size)
         self._task = start_task(self._run(index, owner.core.term, source, self._copying))
         self._task.add_done_callback(self._ended)
         return self._task
@@ -302,7 +302,9 @@ class StateRestorer:
         if not task.cancelled():
             task.exception()  # retrieved, because the caller may have been cancelled
 
-    async def _run(self, index: Index, term: Term, source: BinaryIO, progress: Progress) -> None:
+    async def _run(
+        self, index: Index, term: Term, source: BinaryIO, progress: TransferProgress
+    ) -> None:
         owner = self._owner
         core, store = owner.core, owner.snapshots.store
         assert store is not None, "`begin` checked it"
@@ -320,7 +322,9 @@ class StateRestorer:
                         outcome=Outcome.DEFINITE,
                         leader=owner.leader,
                     )
-                await self.restore_state_machine(worker, target, Progress(index, progress.size))
+                await self.restore_state_machine(
+                    worker, target, TransferProgress(index, progress.size)
+                )
             except (Exception, asyncio.CancelledError) as error:
                 worker.post(target.cancel)
                 if not owner.closed:

@@ -20,7 +20,7 @@ _log = logging.getLogger("rafthttp.raft")
 _T = TypeVar("_T")
 
 
-class Jobs(Generic[_T]):
+class JobThread(Generic[_T]):
     """A daemon thread that runs jobs until one of them ends it.
 
     The queue has no limit of its own; the callers limit what they put into it. `do` must not raise:

@@ -35,7 +35,7 @@ class Worker:
         self.ended: asyncio.Future[None] = self._loop.create_future()
         """Done once the thread has ended."""
         self._finished = False
-        self._jobs: threads.Jobs[Callable[[], None] | None] = threads.Jobs(name, self._do)
+        self._jobs: threads.JobThread[Callable[[], None] | None] = threads.JobThread(name, self._do)
 
     async def call(self, function: Callable[..., _T], *args: Any) -> _T:
         """Run a function on the thread.

@@ -23,11 +23,11 @@ from rafthttp.raft.storage.system import after_fork
 from rafthttp.raft.storage.wal import WAL_KEPT_BYTES
 
 
-class _Connection(sqlite3.Connection):
+class _SqliteConnection(sqlite3.Connection):
     """A connection that `_open` can refer to weakly."""
 
 
-_open: Final[weakref.WeakSet[_Connection]] = weakref.WeakSet()
+_open: Final[weakref.WeakSet[_SqliteConnection]] = weakref.WeakSet()
 
 
 def _never_close_in_child() -> None:
@@ -59,7 +59,7 @@ def connect(path: Path) -> sqlite3.Connection:
     # The store begins and ends transactions itself (isolation_level=None). No other process may use
     # the database, so waiting for its lock would be useless (timeout=0).
     connection = sqlite3.connect(
-        path, timeout=0, isolation_level=None, check_same_thread=False, factory=_Connection
+        path, timeout=0, isolation_level=None, check_same_thread=False, factory=_SqliteConnection
     )
     _open.add(connection)
     try:

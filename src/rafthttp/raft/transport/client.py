@@ -160,7 +160,7 @@ class ClientStream:
             self._drained.set_result(None)
 
 
-class CallStream:
+class RPCStream:
     """Sends one RPC at a time on a stream, and waits for its answer.
 
     Args:
@@ -175,7 +175,7 @@ class CallStream:
         stream: Stream,
         address: ServerAddress,
         limits: WireLimits,
-        on_closed: Callable[[CallStream], None],
+        on_closed: Callable[[RPCStream], None],
     ) -> None:
         self.address = address
         self.idle_since = 0.0

@@ -23,7 +23,7 @@ from rafthttp.raft.errors import (
 from rafthttp.raft.tasks import start_task
 from rafthttp.raft.transport.acceptor import Acceptor
 from rafthttp.raft.transport.bounded_log import BoundedLog
-from rafthttp.raft.transport.client import CallStream, check_sender
+from rafthttp.raft.transport.client import RPCStream, check_sender
 from rafthttp.raft.transport.pipeline import Pipeline
 from rafthttp.raft.transport.protocols import (
     AppendPipeline,
@@ -103,10 +103,10 @@ class NetworkTransport:
         self._header = RPCHeader()
         self._encoder = AppendEncoder(self._header)
         self._is_started = False
-        self._pool: dict[ServerAddress, list[CallStream]] = {}
+        self._pool: dict[ServerAddress, list[RPCStream]] = {}
         self._heartbeats: dict[ServerAddress, _HeartbeatStream] = {}
         # Dictionaries, not sets, so that streams are closed in the order in which they were opened.
-        self._calls: dict[CallStream, None] = {}
+        self._calls: dict[RPCStream, None] = {}
         self._pipelines: dict[Pipeline, None] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._bounded_log = BoundedLog(_log)
@@ -359,18 +359,18 @@ class NetworkTransport:
             raise PeerUnreachableError(f"{address} leads to {stream.peer_id}, not to {expected}")
         return stream
 
-    async def _dial_call(self, address: ServerAddress, timeout: float) -> CallStream:
+    async def _dial_call(self, address: ServerAddress, timeout: float) -> RPCStream:
         try:
             stream = await self._dial(address, timeout)
         except PeerUnreachableError as error:
             error.never_sent = True
             raise
-        call = CallStream(stream, address, self._limits, self._call_closed)
+        call = RPCStream(stream, address, self._limits, self._call_closed)
         self._calls[call] = None
         call.start()
         return call
 
-    def _call_closed(self, call: CallStream) -> None:
+    def _call_closed(self, call: RPCStream) -> None:
         self._calls.pop(call, None)
         idle = self._pool.get(call.address)
         if idle is not None and call in idle:
@@ -395,7 +395,7 @@ class NetworkTransport:
         self._release(stream)
         return answer
 
-    def _release(self, stream: CallStream) -> None:
+    def _release(self, stream: RPCStream) -> None:
         idle = self._pool.setdefault(stream.address, [])
         if stream.is_closed or len(idle) >= self._max_pool or stream not in self._calls:
             stream.abort()
@@ -405,12 +405,12 @@ class NetworkTransport:
 
     async def _exchange(
         self,
-        used: CallStream | None,
+        used: RPCStream | None,
         address: ServerAddress,
         rpc: int,
         frame: bytes,
         timeout: float,
-    ) -> tuple[Answer, CallStream]:
+    ) -> tuple[Answer, RPCStream]:
         """Send an idempotent RPC on the stream `used`. If that is dead, send it on a new one.
 
         A stream may be dead although the peer is well: a proxy closes idle streams, and the peer
@@ -427,7 +427,7 @@ class NetworkTransport:
         stream = await self._dial_call(address, timeout)
         return await self._call_on(stream, rpc, frame), stream
 
-    async def _call_on(self, stream: CallStream, rpc: int, frame: bytes) -> Answer:
+    async def _call_on(self, stream: RPCStream, rpc: int, frame: bytes) -> Answer:
         try:
             return await stream.call(rpc, frame)
         except BaseException:
@@ -438,7 +438,7 @@ class NetworkTransport:
     async def _fresh_call(
         self, address: ServerAddress, rpc: int, frame: bytes, timeout: float
     ) -> Answer:
-        stream: CallStream | None = None
+        stream: RPCStream | None = None
         try:
             async with asyncio.timeout(timeout):
                 stream = await self._dial_call(address, timeout)
@@ -459,7 +459,7 @@ class _HeartbeatStream:
 
     def __init__(self) -> None:
         self.lock = asyncio.Lock()
-        self.stream: CallStream | None = None
+        self.stream: RPCStream | None = None
 
 
 def _no_answer(address: ServerAddress, timeout: float) -> PeerUnreachableError:

@@ -11,7 +11,7 @@ from typing import Final
 from rafthttp.raft.errors import ProtocolError
 from rafthttp.raft.types import Configuration, Server, ServerAddress, ServerID, Suffrage
 from rafthttp.raft.wire.dialect import array_head, map_head, pack_int, pack_name
-from rafthttp.raft.wire.reader import NAME, SIGNED, Reader, Steps, run
+from rafthttp.raft.wire.reader import NAME, SIGNED, Steps, WireReader, run
 
 _SERVER: Final = {b"Address": NAME, b"ID": NAME, b"Suffrage": SIGNED}
 # Far above any real cluster; limits what a faulty peer can make this server build.
@@ -39,10 +39,10 @@ def decode_configuration(data: bytes) -> Configuration:
     Raises:
         ProtocolError: the bytes are invalid, or no cluster can have this configuration.
     """
-    return run(_decode(Reader(data=data)))
+    return run(_decode(WireReader(data=data)))
 
 
-def _decode(reader: Reader) -> Steps[Configuration]:
+def _decode(reader: WireReader) -> Steps[Configuration]:
     servers: list[Server] = []
     for _ in range((yield from reader.struct_head(1))):
         if (yield from reader.key()) != b"Servers":

@@ -20,7 +20,7 @@ from rafthttp.raft.types import Configuration, Index, Log, LogType, Term
 from rafthttp.raft.wire.appended_at import ZERO_TIME, decode_time, encode_time, is_time
 from rafthttp.raft.wire.configuration import decode_configuration
 from rafthttp.raft.wire.dialect import NIL, pack_raw, pack_uint, raw_head
-from rafthttp.raft.wire.reader import BYTES, TIME, UINT, Reader, Steps
+from rafthttp.raft.wire.reader import BYTES, TIME, UINT, Steps, WireReader
 from rafthttp.raft.wire.records import Entries
 
 _FIELDS: Final = {
@@ -228,7 +228,7 @@ class EntriesDecoder:
         self._records: list[bytes] = []
         self._configurations: list[tuple[Index, Configuration]] = []
 
-    def decode(self, reader: Reader, count: int) -> Steps[None]:
+    def decode(self, reader: WireReader, count: int) -> Steps[None]:
         """Decode `count` entries; `finish` returns them.
 
         Raises:
@@ -243,7 +243,7 @@ class EntriesDecoder:
             yield from self._entry(reader)
             count -= 1
 
-    def decode_predicted(self, reader: Reader, count: int) -> bool:
+    def decode_predicted(self, reader: WireReader, count: int) -> bool:
         """Decode `count` entries if all have arrived and are as predicted, else read nothing."""
         if len(reader.buf) - reader.pos < count * self._size_bytes:
             return False  # only part of a large frame has arrived
@@ -263,7 +263,7 @@ class EntriesDecoder:
         self.clear()
         return entries
 
-    def _entry(self, reader: Reader) -> Steps[None]:
+    def _entry(self, reader: WireReader) -> Steps[None]:
         """Decode one entry field by field, and predict the next one from it."""
         values = yield from reader.struct(_FIELDS)
         if len(values) < len(_FIELDS):
@@ -310,7 +310,7 @@ class EntriesDecoder:
         self._middle = _EXTENSIONS + pack_raw(extensions) + _INDEX
         self._tail = _TERM + pack_uint(term) + _TYPE + pack_uint(kind)
 
-    def _decode_predicted(self, reader: Reader, count_max: int) -> int:
+    def _decode_predicted(self, reader: WireReader, count_max: int) -> int:
         """Decode the next entries while they are complete and as predicted; return how many."""
         prefix = self._prefix
         if not prefix or not count_max:

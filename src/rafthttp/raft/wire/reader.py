@@ -74,7 +74,7 @@ for _power in range(5):
 _CONTAINERS: Final = (ARRAY, MAP)
 _STRINGS: Final = (RAW, BIN)
 
-# Types of fields, for `Reader.value`. An id or address is decoded as str, and nil as "".
+# Types of fields, for `WireReader.value`. An id or address is decoded as str, and nil as "".
 UINT: Final = 1
 SIGNED: Final = 2
 FLAG: Final = 3
@@ -83,7 +83,7 @@ NAME: Final = 5
 TIME: Final = 6
 
 
-class Reader:
+class WireReader:
     """A buffer with a position, and the generators that decode from there.
 
     Invariant: the bytes before `pos` are never read again.

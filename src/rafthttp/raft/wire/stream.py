@@ -19,7 +19,7 @@ from rafthttp.raft.wire.configuration import decode_configuration
 from rafthttp.raft.wire.dialect import pack_int, pack_name, pack_uint
 from rafthttp.raft.wire.entries import EntriesDecoder
 from rafthttp.raft.wire.limits import DEFAULT_LIMITS, WireLimits
-from rafthttp.raft.wire.reader import BIN, INT, NIL, RAW, Reader, Steps
+from rafthttp.raft.wire.reader import BIN, INT, NIL, RAW, Steps, WireReader
 from rafthttp.raft.wire.records import (
     APPEND_ENTRIES,
     Answer,
@@ -49,7 +49,7 @@ class _Decoder:
 
     def __init__(self, limits: WireLimits) -> None:
         self._limits = limits
-        self._reader = Reader(limits)
+        self._reader = WireReader(limits)
         self._fresh: list[bytes] = []
         self._fresh_size = 0
         # How many pieces, and bytes in them, are left alone until all pieces are joined.

@@ -80,7 +80,7 @@ def _extension(code: int, data: bytes) -> Any:
     return int.from_bytes(data, signed=True) if code == _INTEGER else decode_plain(data)
 
 
-class _Key(dict[Any, Any]):
+class _KeyFields(dict[Any, Any]):
     """The fields of an object that is the key of a dictionary."""
 
     __hash__: ClassVar[Any] = object.__hash__
@@ -89,7 +89,7 @@ class _Key(dict[Any, Any]):
 def _hashable(key: object) -> object:
     if is_list(key):
         return tuple(map(_hashable, key))
-    return _Key(key) if is_dict(key) else key
+    return _KeyFields(key) if is_dict(key) else key
 
 
 def _typed(value: Any, kind: Any) -> Any:
@@ -117,7 +117,7 @@ def _typed_parts(value: Any, kind: Any) -> Any:
             with suppress(*UNFIT):
                 if part is not NoneType:
                     return _typed(value, part)
-    elif type(value) not in (dict, _Key, list, tuple):
+    elif type(value) not in (dict, _KeyFields, list, tuple):
         if getattr(kind, "__module__", "").startswith("pydantic"):  # a URL, or a secret
             return sys.modules["pydantic"].TypeAdapter(kind).validate_python(value)
         # Text may stand for a date, an enum or bytes, so it is kept only where it fits.

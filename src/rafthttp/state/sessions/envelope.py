@@ -22,7 +22,7 @@ _NUMBER_END: Final = 1 << 64
 _SPAN_END: Final = 1 << 32
 
 
-class Kind(IntEnum):
+class EnvelopeKind(IntEnum):
     """The purpose of an envelope. The numbers are in logs, and must not change."""
 
     PLAIN = 0
@@ -31,7 +31,7 @@ class Kind(IntEnum):
     ONCE = 3
 
 
-REQUEST: Final = Kind.REQUEST.value  # Python 3.11 is slow to look up the member of an enum
+REQUEST: Final = EnvelopeKind.REQUEST.value  # Python 3.11 is slow to look up the member of an enum
 
 
 class SessionRequest(NamedTuple):
@@ -63,13 +63,13 @@ def plain(command: bytes) -> bytes:
     It only gets an envelope if it would otherwise be taken for one.
     """
     if command.startswith(MAGIC):
-        return HEAD.pack(MAGIC, VERSION, Kind.PLAIN, _NO_ID, 0, 0) + command
+        return HEAD.pack(MAGIC, VERSION, EnvelopeKind.PLAIN, _NO_ID, 0, 0) + command
     return command
 
 
 def opening(session: bytes) -> bytes:
     """Encode the opening of a session under a key of 16 random bytes."""
-    return HEAD.pack(MAGIC, VERSION, Kind.OPEN, session, 0, 0)
+    return HEAD.pack(MAGIC, VERSION, EnvelopeKind.OPEN, session, 0, 0)
 
 
 def numbered(request: SessionRequest, payload: Payload, command: bytes) -> bytes:
@@ -102,7 +102,9 @@ def once(key: str | bytes, payload: Payload, command: bytes) -> bytes:
     if not raw:
         raise ConfigError("request_id is empty")
     digest = hashlib.sha256(raw).digest()[:ID_SIZE_BYTES]
-    return HEAD.pack(MAGIC, VERSION, Kind.ONCE, digest, 0, _fingerprint(payload, 8)) + command
+    return (
+        HEAD.pack(MAGIC, VERSION, EnvelopeKind.ONCE, digest, 0, _fingerprint(payload, 8)) + command
+    )
 
 
 def _fingerprint(payload: Payload, size_bytes: int) -> int:

@@ -16,7 +16,7 @@ from rafthttp.raft.types import Configuration, Index, Log
 from rafthttp.state.sessions import answers
 from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES, MAGIC
 from rafthttp.state.sessions.snapshot import TableSnapshot, split
-from rafthttp.state.sessions.table import NOWHERE, Place, SessionTable
+from rafthttp.state.sessions.table import NOWHERE, AnswerSlot, SessionTable
 
 
 @runtime_checkable
@@ -72,7 +72,7 @@ class SessionFSM(FSM):
         if not data.startswith(MAGIC):
             return self._inner.apply(log)
         decided = self._table.decide(data, log.appended_at_ns)
-        if isinstance(decided, Place):
+        if isinstance(decided, AnswerSlot):
             return self._apply_new(replace(log, data=data[ENVELOPE_SIZE_BYTES:]), decided)
         if decided is None:
             return None
@@ -119,7 +119,7 @@ class SessionFSM(FSM):
             self._inner.restore_own(rest)
         self._table = table
 
-    def _apply_new(self, log: Log, place: Place) -> Any:
+    def _apply_new(self, log: Log, place: AnswerSlot) -> Any:
         """Apply a command, and remember its answer before a later command can change the object."""
         try:
             answer = self._inner.apply(log)

@@ -17,7 +17,7 @@ from rafthttp.raft.errors import SessionFormatError
 from rafthttp.raft.fsm import FSMSnapshot
 from rafthttp.state.sessions.answers import ANSWER_SIZE_BYTES_MAX, REFUSAL, SUCCESS
 from rafthttp.state.sessions.envelope import MAGIC, VERSION
-from rafthttp.state.sessions.table import Key, Session, SessionTable
+from rafthttp.state.sessions.table import KeyedRequest, SessionTable, StoredSession
 
 _WITH_OUTCOMES: Final = 2
 """The version of a table that has answers of the kinds `REFUSAL` or `SUCCESS`."""
@@ -64,7 +64,7 @@ class TableSnapshot:
     def persist(self, sink: BinaryIO) -> None:
         """Write the table, then the inner snapshot (`FSMSnapshot`)."""
         if not self._is_pristine:
-            out = _Writer(sink)
+            out = _TableWriter(sink)
             counts = (len(self._sessions), len(self._keys))
             out.write(_HEAD.pack(MAGIC, self._version(), _MARK, *self._times, *counts))
             for key, used_ns, lowest, answers, fingerprints in self._sessions:
@@ -103,23 +103,23 @@ def split(source: BinaryIO) -> tuple[SessionTable, BinaryIO]:
             f"the table of sessions has version {begin[-2]}; this release only reads 1 and 2"
         )
     buffered = _rejoined(begin, source)
-    reader = _Reader(buffered)
+    reader = _TableReader(buffered)
     try:
         return _read_table(reader, _REQUEST), buffered
     except SessionFormatError:
         # The first release wrote version 1 without fingerprints. The checksum tells them apart.
         again = _rejoined(reader.taken, buffered)
         with suppress(SessionFormatError):
-            return _read_table(_Reader(again), _FIRST_REQUEST), again
+            return _read_table(_TableReader(again), _FIRST_REQUEST), again
         raise
 
 
-def _read_table(source: _Reader, request: struct.Struct) -> SessionTable:
+def _read_table(source: _TableReader, request: struct.Struct) -> SessionTable:
     table = SessionTable()
     _, _, _, table.clock_ns, table.last_ns, sessions, keys = source.unpack(_HEAD)
     for _ in range(sessions):
         key, used_ns, lowest, count = source.unpack(_SESSION)
-        session = Session(used_ns)
+        session = StoredSession(used_ns)
         session.lowest = lowest
         for _ in range(count):
             sequence, fingerprint = source.unpack(request)
@@ -129,12 +129,12 @@ def _read_table(source: _Reader, request: struct.Struct) -> SessionTable:
         table.add_session(key, session)
     for _ in range(keys):
         key, fingerprint, at_ns = source.unpack(_KEY)
-        table.add_key(key, Key(at_ns, fingerprint, source.answer()))
+        table.add_key(key, KeyedRequest(at_ns, fingerprint, source.answer()))
     source.check()
     return table
 
 
-class _Writer:
+class _TableWriter:
     """Writes larger pieces than it gets, and calculates the checksum."""
 
     def __init__(self, sink: BinaryIO) -> None:
@@ -157,7 +157,7 @@ class _Writer:
         self._buffer.clear()
 
 
-class _Reader:
+class _TableReader:
     """Reads fields, and checks the checksum at the end."""
 
     def __init__(self, source: BinaryIO) -> None:

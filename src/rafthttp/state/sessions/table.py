@@ -19,7 +19,13 @@ from rafthttp.raft.errors import (
     SessionFormatError,
 )
 from rafthttp.state.sessions.answers import REFUSAL, SUCCESS, without_content
-from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES, HEAD, REQUEST, VERSION, Kind
+from rafthttp.state.sessions.envelope import (
+    ENVELOPE_SIZE_BYTES,
+    HEAD,
+    REQUEST,
+    VERSION,
+    EnvelopeKind,
+)
 
 _SECOND: Final = 1_000_000_000
 
@@ -52,7 +58,7 @@ KEYS_SIZE_BYTES_MAX = 64 << 20
 
 _NEVER: Final = 1 << 80
 # Python 3.11 is slow to look up the member of an enum.
-_ONCE: Final = Kind.ONCE.value
+_ONCE: Final = EnvelopeKind.ONCE.value
 
 
 def _counted(answer: bytes) -> int:
@@ -65,7 +71,7 @@ def _uncounted(answer: bytes) -> int:
     return len(answer) if answer[0] >= REFUSAL and len(answer) > 1 + SMALL_SIZE_BYTES_MAX else 0
 
 
-class Place:
+class AnswerSlot:
     """Where to keep the answer of a new command, which the caller now applies.
 
     That is in `session` under `sequence`, or under `key`, or nowhere if both are None.
@@ -74,7 +80,7 @@ class Place:
     __slots__ = ("fingerprint", "key", "sequence", "session")
 
     def __init__(
-        self, session: Session | None, sequence: int, key: bytes | None, fingerprint: int
+        self, session: StoredSession | None, sequence: int, key: bytes | None, fingerprint: int
     ) -> None:
         self.session = session
         self.sequence = sequence
@@ -82,10 +88,10 @@ class Place:
         self.fingerprint = fingerprint
 
 
-NOWHERE: Final = Place(None, 0, None, 0)
+NOWHERE: Final = AnswerSlot(None, 0, None, 0)
 
 
-class Session:
+class StoredSession:
     """A client's session: the answers that it may still ask for, by the number of the request."""
 
     __slots__ = ("answers", "fingerprints", "lowest", "size", "uncounted", "used_ns")
@@ -100,7 +106,7 @@ class Session:
         self.uncounted = 0
 
 
-class Key:
+class KeyedRequest:
     """A request under a key, and its answer. Immutable, as snapshots are written on a thread."""
 
     __slots__ = ("answer", "at_ns", "fingerprint", "size")
@@ -115,7 +121,7 @@ class Key:
 class SessionTable:
     """Recognises repeated commands.
 
-    Call `decide` for each envelope in the order of the log. If it returns a `Place`, apply the
+    Call `decide` for each envelope in the order of the log. If it returns a `AnswerSlot`, apply the
     command and call `remember` before the next `decide`. Then the effect of an entry depends only
     on the entries before it, and not on how a replica groups them.
 
@@ -129,8 +135,8 @@ class SessionTable:
     def __init__(self) -> None:
         self.clock_ns = 0
         self.last_ns = 0
-        self.sessions: OrderedDict[bytes, Session] = OrderedDict()
-        self.keys: OrderedDict[bytes, Key] = OrderedDict()
+        self.sessions: OrderedDict[bytes, StoredSession] = OrderedDict()
+        self.keys: OrderedDict[bytes, KeyedRequest] = OrderedDict()
         self._large: OrderedDict[bytes, None] = OrderedDict()
         """Keys whose answer may be dropped, the oldest first."""
         self._outcomes: dict[int, OrderedDict[bytes, None]] = {
@@ -141,7 +147,7 @@ class SessionTable:
         self._sessions_size = self._sessions_uncounted = 0
         self._keys_uncounted = 0
         self._keys_size = 0
-        self._newest: Session | None = None
+        self._newest: StoredSession | None = None
         self._due_ns = _NEVER
         """Nothing expires until the clock has passed this time."""
 
@@ -150,7 +156,9 @@ class SessionTable:
         """Whether the table was never used, so that a snapshot needs none."""
         return not (self.last_ns or self.sessions or self.keys)
 
-    def decide(self, data: bytes, appended_at_ns: int | None) -> Place | bytes | Exception | None:
+    def decide(
+        self, data: bytes, appended_at_ns: int | None
+    ) -> AnswerSlot | bytes | Exception | None:
         """Decide what to do with the command in an envelope.
 
         Args:
@@ -158,7 +166,7 @@ class SessionTable:
             appended_at_ns: time of the entry, if it has one.
 
         Returns:
-            A `Place` if the command is new and must be applied; the remembered answer, as bytes, if
+            A `AnswerSlot` if the command is new and must be applied; the remembered answer, as bytes, if
             it is a repetition; an exception if it is refused; None if it opened a session.
         """
         if len(data) < ENVELOPE_SIZE_BYTES:
@@ -175,12 +183,12 @@ class SessionTable:
             return self._request(key, a, a - (b >> 32), b & 0xFFFFFFFF)
         if kind == _ONCE:
             return self._once(key, b)
-        if kind == Kind.OPEN:
+        if kind == EnvelopeKind.OPEN:
             self._open(key)
             return None
         return NOWHERE
 
-    def remember(self, place: Place, answer: bytes) -> None:
+    def remember(self, place: AnswerSlot, answer: bytes) -> None:
         """Keep the answer of the command that was decided last and then applied."""
         session = place.session
         if session is not None:
@@ -193,9 +201,9 @@ class SessionTable:
             session.size += size
             self._sessions_size += size
         elif place.key is not None:
-            self.add_key(place.key, Key(self.clock_ns, place.fingerprint, answer))
+            self.add_key(place.key, KeyedRequest(self.clock_ns, place.fingerprint, answer))
 
-    def _keep_in(self, session: Session, answer: bytes) -> bytes:
+    def _keep_in(self, session: StoredSession, answer: bytes) -> bytes:
         """Return what a session keeps of an answer that is not small."""
         size = _uncounted(answer)
         if not size:
@@ -212,13 +220,13 @@ class SessionTable:
         self._add_uncounted(session, size)
         return answer
 
-    def _add_uncounted(self, session: Session, size: int) -> None:
+    def _add_uncounted(self, session: StoredSession, size: int) -> None:
         session.uncounted += size
         self._sessions_uncounted += size
 
     # -- for reading a snapshot
 
-    def add_session(self, key: bytes, session: Session) -> None:
+    def add_session(self, key: bytes, session: StoredSession) -> None:
         """Add the next session of a snapshot."""
         session.size = SESSION_COST_BYTES
         for answer in session.answers.values():
@@ -228,7 +236,7 @@ class SessionTable:
         self._sessions_size += session.size
         self._due_ns = min(self._due_ns, session.used_ns + SESSION_TTL_NS)
 
-    def add_key(self, key: bytes, entry: Key) -> None:
+    def add_key(self, key: bytes, entry: KeyedRequest) -> None:
         """Add a key, which is newer than all others."""
         self.keys[key] = entry
         if _counted(entry.answer) > SMALL_SIZE_BYTES_MAX:
@@ -286,13 +294,13 @@ class SessionTable:
         """Drop the oldest answer that is not small. Its key stays, and marks it as applied."""
         key, _ = keys.popitem(last=False)
         known = self.keys[key]
-        self.keys[key] = forgotten = Key(
+        self.keys[key] = forgotten = KeyedRequest(
             known.at_ns, known.fingerprint, without_content(known.answer)
         )
         self._keys_size += forgotten.size - known.size
         self._keys_uncounted -= _uncounted(known.answer)
 
-    def _use(self, key: bytes, session: Session) -> None:
+    def _use(self, key: bytes, session: StoredSession) -> None:
         session.used_ns = self.clock_ns
         if self._newest is not session:
             self.sessions.move_to_end(key)
@@ -305,14 +313,14 @@ class SessionTable:
                 self._sessions_size + SESSION_COST_BYTES > SESSIONS_SIZE_BYTES_MAX
             ):
                 self._drop_session()
-            session = self.sessions[key] = Session(self.clock_ns)
+            session = self.sessions[key] = StoredSession(self.clock_ns)
             self._sessions_size += SESSION_COST_BYTES
             self._due_ns = min(self._due_ns, self.clock_ns + SESSION_TTL_NS)
         self._use(key, session)
 
     def _request(
         self, key: bytes, sequence: int, lowest: int, fingerprint: int
-    ) -> Place | bytes | Exception:
+    ) -> AnswerSlot | bytes | Exception:
         session = self.sessions.get(key)
         if session is None:
             return SessionExpiredError(
@@ -339,9 +347,9 @@ class SessionTable:
             )
         while self._sessions_size >= SESSIONS_SIZE_BYTES_MAX and len(self.sessions) > 1:
             self._drop_session()
-        return Place(session, sequence, None, fingerprint)
+        return AnswerSlot(session, sequence, None, fingerprint)
 
-    def _forget_below(self, session: Session, lowest: int) -> None:
+    def _forget_below(self, session: StoredSession, lowest: int) -> None:
         if lowest - session.lowest > len(session.answers):
             for number in [number for number in session.answers if number < lowest]:
                 self._forget(session, number)
@@ -350,7 +358,7 @@ class SessionTable:
                 self._forget(session, number)
         session.lowest = lowest
 
-    def _forget(self, session: Session, number: int) -> None:
+    def _forget(self, session: StoredSession, number: int) -> None:
         answer = session.answers.pop(number, None)
         if answer is not None:
             if len(answer) > 1 + SMALL_SIZE_BYTES_MAX:
@@ -361,7 +369,7 @@ class SessionTable:
             if session.fingerprints:
                 session.fingerprints.pop(number, None)
 
-    def _once(self, key: bytes, fingerprint: int) -> Place | bytes | Exception:
+    def _once(self, key: bytes, fingerprint: int) -> AnswerSlot | bytes | Exception:
         known = self.keys.get(key)
         if known is not None:
             if fingerprint and known.fingerprint and fingerprint != known.fingerprint:
@@ -378,4 +386,4 @@ class SessionTable:
                 return OverloadedError(
                     "there were too many requests with a request_id in the last ten minutes"
                 )
-        return Place(None, 0, key, fingerprint)
+        return AnswerSlot(None, 0, key, fingerprint)

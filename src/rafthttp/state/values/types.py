@@ -59,7 +59,7 @@ class Class:
 
 
 @dataclass(frozen=True, slots=True)
-class _Place:
+class _AnnotationPlace:
     """Where an annotation stands.
 
     Attributes:
@@ -98,7 +98,7 @@ class Types:
             TypeError: values of this type cannot be kept. `where` begins the text.
         """
         try:
-            return self._kind(annotation, _Place())
+            return self._kind(annotation, _AnnotationPlace())
         except RefusedError as error:
             raise TypeError(f"{where}{error}") from None
         except RecursionError:
@@ -131,12 +131,12 @@ class Types:
         except UnnamedClassError as error:
             if form_of(error.kind) is not None:
                 with suppress(RefusedError, NameError):
-                    self._kind(error.kind, _Place())
+                    self._kind(error.kind, _AnnotationPlace())
         except RefusedError:
             pass
         return None
 
-    def _kind(self, annotation: Any, place: _Place) -> Kind:
+    def _kind(self, annotation: Any, place: _AnnotationPlace) -> Kind:
         origin, args = get_origin(annotation) or annotation, get_args(annotation)
         if origin is Annotated:
             self._is_custom = self._is_custom or limits.has_serializer(args[1:])
@@ -158,21 +158,23 @@ class Types:
         if hasattr(origin, "__value__") and origin not in place.inside:
             return self._aliased(origin, args, place)
         if isinstance(origin, TypeVar) and origin not in place.inside:
-            inner = _Place(place.in_model, {}, (*place.inside, origin))
+            inner = _AnnotationPlace(place.in_model, {}, (*place.inside, origin))
             for bound in (origin.__bound__, *origin.__constraints__):
                 with suppress(RefusedError):
                     self._kind(bound, inner)
             return place.variables.get(origin, self.anything)
         return self.anything
 
-    def _limited(self, annotation: Any, inner: Any, marks: list[Any], place: _Place) -> Kind:
+    def _limited(
+        self, annotation: Any, inner: Any, marks: list[Any], place: _AnnotationPlace
+    ) -> Kind:
         plain = limits.type_of_rule(inner)
         if plain is not None:
             return LimitedKind(annotation, self._kind(plain, place), marks, inner)
         kind = self._kind(inner, place)
         return LimitedKind(annotation, kind, marks) if marks else kind
 
-    def _aliased(self, alias: Any, args: tuple[Any, ...], place: _Place) -> Kind:
+    def _aliased(self, alias: Any, args: tuple[Any, ...], place: _AnnotationPlace) -> Kind:
         """Return the kind of the statement `type`. Where it names itself, anything is accepted."""
         value = alias.__value__
         with suppress(NameError, KeyError):  # it may name other types in quotes
@@ -181,9 +183,11 @@ class Types:
             value = typing.get_type_hints(holder, names, include_extras=True)["it"]
         parts = [self._kind(one, place) for one in args]
         variables = dict(zip(alias.__type_params__, parts, strict=False))
-        return self._kind(value, _Place(place.in_model, variables, (*place.inside, alias)))
+        return self._kind(
+            value, _AnnotationPlace(place.in_model, variables, (*place.inside, alias))
+        )
 
-    def _class_kind(self, annotation: Any, origin: Any, args: Any, place: _Place) -> Kind:
+    def _class_kind(self, annotation: Any, origin: Any, args: Any, place: _AnnotationPlace) -> Kind:
         if origin is Any or origin is object:
             return self.anything
         if issubclass(origin, abc.Set):
@@ -210,7 +214,7 @@ class Types:
         return self.anything if place.in_model else self._kinds.get(origin, self.anything)
 
     def _container_kind(
-        self, annotation: Any, origin: Any, args: Any, place: _Place
+        self, annotation: Any, origin: Any, args: Any, place: _AnnotationPlace
     ) -> Kind | None:
         def parts(count: int, given: Any = args) -> list[Kind]:
             return [self._kind(one, place) for one in (*given, Any, Any)[:count]]
@@ -226,7 +230,9 @@ class Types:
             return MapKind(annotation, origin, library.name_of(origin) or ".dict", parts(2))
         return None
 
-    def _application_kind(self, annotation: Any, origin: Any, args: Any, place: _Place) -> Kind:
+    def _application_kind(
+        self, annotation: Any, origin: Any, args: Any, place: _AnnotationPlace
+    ) -> Kind:
         if origin not in self.classes:
             self._learn(origin, place.in_model)
         if not args or len(place.inside) > _GENERIC_DEPTH_MAX:
@@ -236,7 +242,7 @@ class Types:
         kind.is_validated = is_validated(origin)
         if origin not in place.inside:
             variables = dict(zip(getattr(origin, "__parameters__", ()), parts, strict=False))
-            inner = _Place(place.in_model, variables, (*place.inside, origin))
+            inner = _AnnotationPlace(place.in_model, variables, (*place.inside, origin))
             for name, one in fields_of(origin).items():
                 kind.fields[name] = self._kind(one.annotation, inner)
         return kind
@@ -252,7 +258,7 @@ class Types:
             layout = None if make is None else make(origin)
         known = self._register(origin, form, layout)
         known.kind.is_validated = is_validated(origin)
-        place = _Place(in_model or known.kind.is_validated)
+        place = _AnnotationPlace(in_model or known.kind.is_validated)
         was_custom, infos = self._is_custom, origin.model_fields if is_model(origin) else {}
         for name, one in fields.items():
             self._is_custom = name in infos and limits.has_serializer(infos[name].metadata)

@@ -18,7 +18,7 @@ from pathlib import Path
 from harness.servers.processes import ServeCluster, ServeProcess, serve_cluster
 from rafthttp import MembershipError
 from rafthttp.http import Administrator, dial_tcp, read_secrets
-from rafthttp.raft.runtime.leader_history import TERMS_MAX
+from rafthttp.raft.runtime.reporting.leader_history import TERMS_MAX
 
 SECONDS = 20
 PATHS = ("/servers", "/metrics")

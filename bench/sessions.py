@@ -13,7 +13,7 @@ from typing import Any, BinaryIO
 
 from rafthttp import FSM, BytesSnapshot, ClientSession, Log, SessionFSM
 from rafthttp.raft import LogType
-from rafthttp.raft.runtime.fsm_calls import apply_entries
+from rafthttp.raft.runtime.commands.fsm_calls import apply_entries
 from rafthttp.state.sessions import envelope
 
 COMMANDS = 200_000

@@ -23,7 +23,7 @@ from bench.peers.ours_node import served
 from rafthttp import FSM, Config, Log, Node, ServerAddress, ServerID
 from rafthttp.raft import FileSnapshotStore, SqliteStore
 from rafthttp.raft.core.messages import HardState
-from rafthttp.raft.runtime.stored_state import HARD_STATE, encode_hard_state
+from rafthttp.raft.runtime.log.stored_state import HARD_STATE, encode_hard_state
 
 PIECE_BYTES: Final = 1 << 20
 READ_BYTES: Final = 256 << 10

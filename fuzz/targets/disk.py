@@ -15,8 +15,8 @@ from fuzz.targets.target import Target
 from harness.entries import entries_of
 from rafthttp.raft.core.messages import HardState
 from rafthttp.raft.errors import CorruptLogError, ProtocolError
-from rafthttp.raft.runtime import stored_state
-from rafthttp.raft.runtime.install import check_snapshot_request
+from rafthttp.raft.runtime.log import stored_state
+from rafthttp.raft.runtime.snapshots.install import check_snapshot_request
 from rafthttp.raft.storage import rows
 from rafthttp.raft.types import (
     Configuration,

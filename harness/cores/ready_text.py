@@ -24,7 +24,7 @@ from rafthttp.raft.core.messages import (
     VoteRequest,
 )
 from rafthttp.raft.core.ready import Ready
-from rafthttp.raft.runtime.role_messages import describe_role
+from rafthttp.raft.runtime.reporting.notifier import describe_role
 from rafthttp.raft.types import State
 
 

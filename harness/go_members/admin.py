@@ -32,7 +32,7 @@ from rafthttp.raft import (
     SqliteStore,
 )
 from rafthttp.raft.core.messages import HardState
-from rafthttp.raft.runtime.stored_state import HARD_STATE, encode_hard_state
+from rafthttp.raft.runtime.log.stored_state import HARD_STATE, encode_hard_state
 from rafthttp.raft.wire.entries import decode_log
 
 PAGE_MAX: Final = 10000

@@ -10,10 +10,10 @@ from harness.mutants.mutant import ExpectedFailure, Patch
 from harness.simulator.faults import Faults
 from rafthttp.raft.core.pauses import Pauses
 from rafthttp.raft.members import Members
-from rafthttp.raft.runtime.applier import Applier
-from rafthttp.raft.runtime.cache import LogCache
 from rafthttp.raft.runtime.changes import Change
-from rafthttp.raft.runtime.proposals import Pending
+from rafthttp.raft.runtime.commands.applier import Applier
+from rafthttp.raft.runtime.commands.proposals import Pending
+from rafthttp.raft.runtime.log.cache import LogCache
 from rafthttp.raft.types import Index, Log, State
 
 

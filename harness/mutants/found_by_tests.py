@@ -7,7 +7,8 @@ from typing import Final
 
 from harness.mutants.mutant import Patch
 from rafthttp.raft.errors import Outcome
-from rafthttp.raft.runtime import fsm_calls, transfer
+from rafthttp.raft.runtime import transfer
+from rafthttp.raft.runtime.commands import fsm_calls
 from rafthttp.raft.runtime.driver import Driver
 from rafthttp.raft.storage import connection
 from rafthttp.raft.types import State
@@ -49,7 +50,7 @@ def panics_stop_every_replica(patch: Patch) -> None:
     patch.set(fsm_calls, "answer_of", answer_of)
 
 
-_APPLIER: Final = "tests/raft/runtime/test_applier.py"
+_APPLIER: Final = "tests/raft/runtime/commands/test_applier.py"
 
 BUGS: Final = (
     (failed_transfers_are_definite, "tests/raft/runtime/test_transfer.py"),

@@ -16,8 +16,8 @@ from harness.cores.server import Entry
 from harness.server_simulator.jobs import VirtualJobs
 from harness.server_simulator.loop import VirtualLoop
 from rafthttp.raft.errors import CorruptLogError, CorruptSnapshotError, StorageError
-from rafthttp.raft.runtime.disk import _QueuedWrite
-from rafthttp.raft.runtime.stored_state import VOTES_FROM
+from rafthttp.raft.runtime.log.disk import _QueuedWrite
+from rafthttp.raft.runtime.log.stored_state import VOTES_FROM
 from rafthttp.raft.storage.memory import MemorySnapshotStore, MemoryStore, _MemorySink
 from rafthttp.raft.storage.protocols import SnapshotMeta
 from rafthttp.raft.types import Configuration, Index, LogWrite, Term

@@ -24,13 +24,13 @@ from rafthttp.http.servers.accepting import SocketAcceptor
 from rafthttp.http.servers.standalone import Listener
 from rafthttp.node.autopilot import AutopilotConfig
 from rafthttp.node.node import Node
-from rafthttp.raft.bootstrap import bootstrap_cluster, has_existing_state
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import (
     PeerUnreachableError,
     StorageError,
     TransportError,
 )
+from rafthttp.raft.offline.bootstrap import bootstrap_cluster, has_existing_state
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.transport.socket_stream import TransportStream

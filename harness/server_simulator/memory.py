@@ -13,9 +13,9 @@ from unittest import mock
 from harness.invariants import InvariantError
 from harness.server_simulator.network import VirtualNetwork
 from rafthttp.raft.runtime import driver as driver_module
-from rafthttp.raft.runtime import peer_sender
-from rafthttp.raft.runtime.cache import LogCache
 from rafthttp.raft.runtime.driver import Driver
+from rafthttp.raft.runtime.log.cache import LogCache
+from rafthttp.raft.runtime.peers import sender as peer_sender
 from rafthttp.raft.types import Index, ServerID
 
 _RETAINED_BYTES_MAX: Final = 4 << 10

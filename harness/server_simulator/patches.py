@@ -28,7 +28,8 @@ from rafthttp.http.secret_files import write_secret
 from rafthttp.http.servers import accepting
 from rafthttp.node import find_cluster, membership
 from rafthttp.raft.raft import Raft
-from rafthttp.raft.runtime import applier, threads
+from rafthttp.raft.runtime import threads
+from rafthttp.raft.runtime.commands import applier
 from rafthttp.raft.runtime.worker import Worker
 from rafthttp.raft.transport.socket_stream import TransportStream
 

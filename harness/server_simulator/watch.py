@@ -32,7 +32,7 @@ from harness.server_simulator.steady import Steady
 from rafthttp.http.handler import Handler
 from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.runtime.driver import Driver
-from rafthttp.raft.runtime.send_snapshot import SnapshotSender
+from rafthttp.raft.runtime.snapshots.send import SnapshotSender
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.types import Configuration, Index, Log, LogType, ServerID, State, Suffrage
 from rafthttp.raft.wire.configuration import decode_configuration

@@ -6,8 +6,8 @@ import uuid
 from collections.abc import Sequence
 from typing import Any
 
-from rafthttp.raft.cluster_id import CLUSTER_ID
-from rafthttp.raft.runtime import stored_state
+from rafthttp.raft.offline.cluster_id import CLUSTER_ID
+from rafthttp.raft.runtime.log import stored_state
 from rafthttp.raft.storage.memory import MemorySnapshotStore, MemoryStore
 from rafthttp.raft.types import Configuration, Server, ServerAddress, ServerID
 

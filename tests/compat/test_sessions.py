@@ -22,7 +22,7 @@ from rafthttp.compat.sessions import convert
 from rafthttp.node.notes import DIRECTORY_ID
 from rafthttp.raft import Raft
 from rafthttp.raft.errors import DataDirectoryError, StorageError
-from rafthttp.raft.runtime.fsm_calls import RefusedCommand
+from rafthttp.raft.runtime.commands.fsm_calls import RefusedCommand
 from rafthttp.raft.storage.memory import MemorySnapshotStore, MemoryStore
 from rafthttp.raft.storage.snapshot_files import FileSnapshotStore
 from rafthttp.raft.storage.sqlite import SqliteStore

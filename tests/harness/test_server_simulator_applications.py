@@ -5,7 +5,7 @@ import pytest
 from harness.invariants import InvariantError
 from harness.server_simulator.locks import simulate_locks
 from harness.server_simulator.upgrades import simulate_upgrade
-from rafthttp.raft.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.state import leases
 from rafthttp.state.lock_keeper import LockKeeper
 from rafthttp.state.rules import ExactRules

@@ -38,7 +38,7 @@ from rafthttp.raft.core.server import ServerState
 from rafthttp.raft.errors import Outcome, StorageError, TimedOutError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.reading import Reads
-from rafthttp.raft.runtime.disk import ThreadDiskQueue, _QueuedWrite
+from rafthttp.raft.runtime.log.disk import ThreadDiskQueue, _QueuedWrite
 from rafthttp.raft.transport.pipeline import Pipeline
 from rafthttp.raft.types import Configuration, LogWrite, ServerID, State
 from rafthttp.state.sessions.client import OnceClient

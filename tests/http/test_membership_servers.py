@@ -15,10 +15,10 @@ from rafthttp.http.handler import Handler
 from rafthttp.http.layer import Layer
 from rafthttp.http.membership import handle_change_requests
 from rafthttp.http.servers.standalone import Listener
-from rafthttp.raft.bootstrap import bootstrap_cluster
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import MembershipError, TimedOutError
 from rafthttp.raft.fsm import FSM, BytesSnapshot
+from rafthttp.raft.offline.bootstrap import bootstrap_cluster
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.storage.memory import MemoryStore
 from rafthttp.raft.transport.network import NetworkTransport

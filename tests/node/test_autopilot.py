@@ -32,7 +32,7 @@ from rafthttp import (
 from rafthttp.node.autopilot import Autopilot, Promote, Remove, decide
 from rafthttp.raft import LatestConfiguration, PeerProgress
 from rafthttp.raft.errors import PeerUnreachableError, RemoteError, UnknownLeaderError
-from rafthttp.raft.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import Supervisor
 
 # -- the decision
 

@@ -17,7 +17,7 @@ from harness.servers.in_process import address_of, loopback_listener, served
 from harness.waiting import until
 from rafthttp import Config, ConfigError, Node, form_cluster
 from rafthttp.node import membership
-from rafthttp.raft.runtime import stored_state
+from rafthttp.raft.runtime.log import stored_state
 
 QUICK = Config(heartbeat_timeout=0.3, election_timeout=0.3, leader_lease_timeout=0.2)
 

@@ -35,8 +35,8 @@ from rafthttp.node.formation import FirstConfiguration, FirstServer
 from rafthttp.node.membership import Membership
 from rafthttp.node.notes import FIRST_CONFIGURATION, LEFT, Notes
 from rafthttp.node.stores import Stores
-from rafthttp.raft.bootstrap import bootstrap_cluster
-from rafthttp.raft.cluster_id import CLUSTER_ID
+from rafthttp.raft.offline.bootstrap import bootstrap_cluster
+from rafthttp.raft.offline.cluster_id import CLUSTER_ID
 from rafthttp.raft.status import LatestConfiguration
 from rafthttp.raft.storage.memory import MemoryStore
 from rafthttp.raft.storage.sqlite import SqliteStore

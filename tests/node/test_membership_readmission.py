@@ -40,7 +40,7 @@ from rafthttp.node import membership
 from rafthttp.raft import FileSnapshotStore, LogPosition, Observer, Raft
 from rafthttp.raft.errors import CorruptLogError
 from rafthttp.raft.observer import RaftState
-from rafthttp.raft.runtime.stored_state import VOTES_FROM, decode_position
+from rafthttp.raft.runtime.log.stored_state import VOTES_FROM, decode_position
 from rafthttp.raft.storage.sqlite import DATABASE_FILE, SqliteStore
 
 

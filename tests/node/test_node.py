@@ -35,8 +35,8 @@ from rafthttp import (
 from rafthttp.http import ForwardRequest, ForwardResponse, bearer_token, token_headers
 from rafthttp.http.roles import Role
 from rafthttp.node.notes import PENDING_JOIN
-from rafthttp.raft.cluster_id import CLUSTER_ID
 from rafthttp.raft.errors import CorruptLogError, DataDirectoryError
+from rafthttp.raft.offline.cluster_id import CLUSTER_ID
 from rafthttp.raft.storage.snapshot_files import FileSnapshotStore
 from rafthttp.raft.storage.sqlite import SqliteStore
 from rafthttp.raft.types import Configuration, Server, ServerAddress

@@ -17,8 +17,8 @@ from rafthttp import (
 )
 from rafthttp.node.overview import Heard, Overview, make_overview
 from rafthttp.node.report import Report, Times, times
-from rafthttp.raft.runtime.leader_history import TERMS_MAX, LeaderHistory, LeaderTerm
-from rafthttp.raft.runtime.metrics import Histogram
+from rafthttp.raft.runtime.reporting.leader_history import TERMS_MAX, LeaderHistory, LeaderTerm
+from rafthttp.raft.runtime.reporting.metrics import Histogram
 
 C = ServerID("c")
 MEMBERS = Configuration(

@@ -11,11 +11,11 @@ from rafthttp.http.dial import dial_tcp
 from rafthttp.http.handler import Handler
 from rafthttp.http.layer import Layer
 from rafthttp.node.node import Node
-from rafthttp.raft.bootstrap import bootstrap_cluster
 from rafthttp.raft.config import check_advertised
 from rafthttp.raft.errors import ConfigError, ConfigurationChangeError
+from rafthttp.raft.offline.bootstrap import bootstrap_cluster
+from rafthttp.raft.offline.recover import recover_cluster
 from rafthttp.raft.raft import Raft
-from rafthttp.raft.recover import recover_cluster
 from rafthttp.raft.storage.memory import MemorySnapshotStore, MemoryStore
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.transport.tcp import TCPStreamLayer

@@ -23,7 +23,7 @@ from rafthttp.raft.errors import (
     TimedOutError,
 )
 from rafthttp.raft.raft import Raft
-from rafthttp.raft.runtime.reads import FollowerReads
+from rafthttp.raft.runtime.commands.reads import FollowerReads
 from rafthttp.raft.storage.protocols import SnapshotMeta
 from rafthttp.raft.types import Configuration, Index, Leader, ServerID, State
 from rafthttp.testing.cluster import fast_config

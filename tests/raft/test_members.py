@@ -31,7 +31,7 @@ from rafthttp.raft.observer import (
     ResumedHeartbeatObservation,
 )
 from rafthttp.raft.raft import Raft
-from rafthttp.raft.runtime import reachability
+from rafthttp.raft.runtime.peers import reachability
 from rafthttp.raft.transport.inmem import InmemTransport
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.types import Leader, Server, ServerAddress, ServerID, State, Suffrage

@@ -15,7 +15,6 @@ import pytest
 
 from harness.memory_cluster import MemoryCluster, Recorder
 from harness.waiting import until
-from rafthttp.raft.bootstrap import bootstrap_cluster, has_existing_state
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import (
     CantBootstrapError,
@@ -30,6 +29,7 @@ from rafthttp.raft.errors import (
     ShutdownError,
     TimedOutError,
 )
+from rafthttp.raft.offline.bootstrap import bootstrap_cluster, has_existing_state
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.storage.memory import MemoryStore
 from rafthttp.raft.transport.inmem import InmemTransport

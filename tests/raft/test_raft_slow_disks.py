@@ -22,7 +22,7 @@ from rafthttp.raft.errors import (
     StorageFailedError,
     TimedOutError,
 )
-from rafthttp.raft.runtime.notifier import Notifier
+from rafthttp.raft.runtime.reporting.notifier import Notifier
 from rafthttp.raft.storage.memory import MemoryStore
 from rafthttp.raft.storage.sqlite import SqliteStore
 from rafthttp.raft.types import (

@@ -10,7 +10,7 @@ import pytest
 
 from harness.server_simulator.runs import simulated
 from rafthttp import CommandError, LockLostError, Outcome, RaftError, TimedOutError
-from rafthttp.raft.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.state.claims import CHANGES_MAX, FENCES_MAX, Asking, Place, read_clock
 from rafthttp.state.hold import Hold
 from rafthttp.state.lock_block import LockBlock

@@ -13,7 +13,7 @@ from rafthttp import ClusterHealth, Node
 from rafthttp.admin.access import JSONLine
 from rafthttp.node.report import installed_version
 from rafthttp.raft import Raft
-from rafthttp.raft.runtime.log_events import event
+from rafthttp.raft.runtime.reporting.notifier import event
 
 _log = logging.getLogger("rafthttp.serve")
 

@@ -14,7 +14,13 @@ from rafthttp.cli.parser import Parser, Reader
 from rafthttp.http import TLSFiles, Tokens
 from rafthttp.http.address_lists import parse_urls
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.inputs import parse_choice, parse_duration, parse_file_path, parse_size, unquoted
+from rafthttp.raft.support.inputs import (
+    parse_choice,
+    parse_duration,
+    parse_file_path,
+    parse_size,
+    unquoted,
+)
 
 DEFAULT_URL: Final = "http://127.0.0.1:8101"
 

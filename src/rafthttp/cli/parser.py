@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple, NoReturn, TypeAlias
 
 from rafthttp.cli.output import CommandFailedError, ExitCode
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.inputs import unquoted
+from rafthttp.raft.support.inputs import unquoted
 
 Reader: TypeAlias = Callable[[str, str], Any]
 """Gets a text and the name of its flag or variable. Raises `ConfigError` for a wrong text."""

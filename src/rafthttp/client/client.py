@@ -21,8 +21,8 @@ from rafthttp.client.settings import ClientSettings
 from rafthttp.http.access import HeadersFactory
 from rafthttp.http.tls_files import TLSFiles
 from rafthttp.http.validation import parse_path
-from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import ConfigError, ShutdownError
+from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.state.hold import Hold, current_task
 from rafthttp.state.lock import Lock
 from rafthttp.state.lock_block import Canceller

@@ -37,7 +37,7 @@ from rafthttp.raft.errors import (
     TimedOutError,
     VersionError,
 )
-from rafthttp.raft.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import ServerAddress
 from rafthttp.state.sessions.client import ClientSession
 

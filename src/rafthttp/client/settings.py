@@ -13,7 +13,7 @@ from rafthttp.http.roles import Role, role_key
 from rafthttp.http.secret_files import shared_secret_file
 from rafthttp.http.tls_files import TLSFiles
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.inputs import parse_file_path
+from rafthttp.raft.support.inputs import parse_file_path
 from rafthttp.raft.types import ServerAddress
 
 

@@ -20,8 +20,8 @@ from rafthttp.node.membership import Membership
 from rafthttp.node.runner import MemberSetup
 from rafthttp.node.settings import NodeSettings
 from rafthttp.node.stores import Stores
-from rafthttp.raft.bootstrap import has_existing_state
-from rafthttp.raft.supervisor import Supervisor
+from rafthttp.raft.offline.bootstrap import has_existing_state
+from rafthttp.raft.support.supervisor import Supervisor
 
 _log = logging.getLogger("rafthttp.node")
 

@@ -21,8 +21,6 @@ from rafthttp.compat.migrate_format import OldState, decode_command, read_snapsh
 from rafthttp.disk_flush import flush
 from rafthttp.kv.state import KeyValues
 from rafthttp.node.stores import SNAPSHOTS
-from rafthttp.raft.backup_file import BackupInfo, BackupMembers, BackupServer, write_backup
-from rafthttp.raft.cluster_id import CLUSTER_ID
 from rafthttp.raft.errors import (
     CorruptLogError,
     CorruptSnapshotError,
@@ -32,8 +30,9 @@ from rafthttp.raft.errors import (
     SessionFormatError,
     StorageError,
 )
-from rafthttp.raft.inputs import parse_file_path
-from rafthttp.raft.runtime import stored_state
+from rafthttp.raft.offline.backup_file import BackupInfo, BackupMembers, BackupServer, write_backup
+from rafthttp.raft.offline.cluster_id import CLUSTER_ID
+from rafthttp.raft.runtime.log import stored_state
 from rafthttp.raft.storage.lock import LOCK_FILE
 from rafthttp.raft.storage.mark import MARK_FILE
 from rafthttp.raft.storage.private_files import open_file, sync_directory
@@ -41,6 +40,7 @@ from rafthttp.raft.storage.protocols import LogStore, SnapshotMeta, SnapshotStor
 from rafthttp.raft.storage.snapshot_files import FileSnapshotStore
 from rafthttp.raft.storage.sqlite import DATABASE_FILE, SqliteStore
 from rafthttp.raft.storage.system import lock_file
+from rafthttp.raft.support.inputs import parse_file_path
 from rafthttp.raft.types import Index, Log, LogType
 from rafthttp.raft.wire.entries import decode_log
 from rafthttp.state import results

@@ -10,7 +10,7 @@ from rafthttp import ServerID, State, http
 from rafthttp.compat.warn import deprecated
 from rafthttp.http.membership_client import Changed
 from rafthttp.node import autopilot
-from rafthttp.raft.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import Supervisor
 
 
 class Autopilot(autopilot.Autopilot):

@@ -12,7 +12,7 @@ from itertools import groupby
 from typing import Final
 
 from rafthttp.raft.errors import CorruptLogError, DataDirectoryError, ProtocolError
-from rafthttp.raft.runtime.stored_state import COMMITTED, encode_position
+from rafthttp.raft.runtime.log.stored_state import COMMITTED, encode_position
 from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
 from rafthttp.raft.types import Index, Log, LogBatch, LogPosition, LogType, LogWrite
 from rafthttp.raft.wire.entries import decode_records

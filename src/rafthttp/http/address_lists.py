@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 
 from rafthttp.http.validation import parse_address
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.inputs import unquoted
+from rafthttp.raft.support.inputs import unquoted
 from rafthttp.raft.types import ServerAddress
 
 MEMBERS_MAX: Final = 64

@@ -18,10 +18,10 @@ from rafthttp.http.identity import Identity
 from rafthttp.http.membership import ChangeKind
 from rafthttp.http.membership_client import request_change
 from rafthttp.http.validation import parse_address, parse_path
-from rafthttp.raft.backup_file import BackupInfo, write_backup
-from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import ForwardError, MembershipError, Outcome, PeerUnreachableError
-from rafthttp.raft.inputs import parse_choice
+from rafthttp.raft.offline.backup_file import BackupInfo, write_backup
+from rafthttp.raft.support.durations import Duration, seconds_of
+from rafthttp.raft.support.inputs import parse_choice
 from rafthttp.raft.types import ServerAddress
 
 PIECE_BYTES: Final = 1 << 20

@@ -27,7 +27,7 @@ from rafthttp.http.carriers import OwnStream
 from rafthttp.http.messages import NOTHING_DONE, ForwardResponse
 from rafthttp.http.servers.answering import STOP_SECONDS
 from rafthttp.raft.errors import RaftHttpError, RequestRefusedError
-from rafthttp.raft.tasks import start_task
+from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.types import ServerID
 

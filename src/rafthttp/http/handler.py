@@ -58,7 +58,6 @@ from rafthttp.http.roles import Role
 from rafthttp.http.servers import asgi
 from rafthttp.http.signatures import DIGEST_HEADER, Signature, digest
 from rafthttp.http.websocket import PING_SECONDS
-from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import (
     ConfigError,
     PeerUnreachableError,
@@ -66,6 +65,7 @@ from rafthttp.raft.errors import (
     RequestRefusedError,
     ShutdownError,
 )
+from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.types import ServerID
 

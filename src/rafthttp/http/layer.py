@@ -24,7 +24,6 @@ from rafthttp.http.messages import ForwardResponse
 from rafthttp.http.validation import parse_address, parse_operation, parse_path
 from rafthttp.http.websocket import PING_SECONDS, WEBSOCKET, WebSocketHandshake
 from rafthttp.http.websocket_stream import WebSocketStream
-from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import (
     ConfigError,
     ForwardError,
@@ -32,7 +31,8 @@ from rafthttp.raft.errors import (
     Outcome,
     PeerUnreachableError,
 )
-from rafthttp.raft.inputs import parse_choice
+from rafthttp.raft.support.durations import Duration, seconds_of
+from rafthttp.raft.support.inputs import parse_choice
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.types import ServerAddress, ServerID
 

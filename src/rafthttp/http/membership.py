@@ -16,7 +16,6 @@ from typing import Final, Protocol, TypeAlias
 from rafthttp.http.messages import Request
 from rafthttp.http.removal import check_quorum_without, check_state_lost
 from rafthttp.public_names import accepts_first_release
-from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import (
     ConfigError,
     ConfigurationChangeError,
@@ -30,7 +29,8 @@ from rafthttp.raft.errors import (
     TransportError,
     UnknownLeaderError,
 )
-from rafthttp.raft.tasks import start_task
+from rafthttp.raft.support.durations import Duration, seconds_of
+from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.types import (
     Configuration,
     Index,

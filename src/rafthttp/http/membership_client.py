@@ -33,8 +33,8 @@ from rafthttp.http.validation import (
     parse_path,
     parse_position,
 )
-from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import ConfigError, MembershipError, PeerUnreachableError
+from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.types import LogPosition, ServerAddress, ServerID
 
 REDIRECTS_MAX: Final = 5

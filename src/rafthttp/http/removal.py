@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Protocol
 
 from rafthttp.raft.errors import ConfigurationChangeError, RemoteError, TransportError
-from rafthttp.raft.tasks import start_task
+from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.protocols import NO_STATE
 from rafthttp.raft.types import Configuration, Server, ServerID
 

@@ -24,7 +24,7 @@ from typing import Final
 
 from rafthttp.disk_flush import flush
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.inputs import encoding_of, parse_file_path
+from rafthttp.raft.support.inputs import encoding_of, parse_file_path
 
 SIZE_BYTES_MAX: Final = 64 << 10
 """A file with hundreds of tokens is smaller; a wrong path may lead to anything."""

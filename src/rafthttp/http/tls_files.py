@@ -12,7 +12,7 @@ from typing import Final, Self
 
 from rafthttp.http import secret_files
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.inputs import encoding_of, parse_file_path, unquoted
+from rafthttp.raft.support.inputs import encoding_of, parse_file_path, unquoted
 
 _log: Final = logging.getLogger("rafthttp.http")
 

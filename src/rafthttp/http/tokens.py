@@ -11,7 +11,7 @@ from typing import Final, Self
 
 from rafthttp.http.secret_files import entry_error, follow, read_lines
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.inputs import parse_file_path
+from rafthttp.raft.support.inputs import parse_file_path
 
 _log: Final = logging.getLogger("rafthttp.http")
 

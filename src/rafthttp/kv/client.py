@@ -26,8 +26,8 @@ from rafthttp.kv.answers import IdRefusedError, ServiceError
 from rafthttp.kv.consistency import Consistency
 from rafthttp.kv.idempotency import HEADER, render
 from rafthttp.kv.model import Event, KeyInfo, check_key, etag
-from rafthttp.raft.durations import Duration, seconds_of
-from rafthttp.raft.inputs import parse_choice
+from rafthttp.raft.support.durations import Duration, seconds_of
+from rafthttp.raft.support.inputs import parse_choice
 
 __all__ = ["KVClient", "ServiceError", "etag"]
 

@@ -9,7 +9,7 @@ from urllib.parse import parse_qsl
 
 from rafthttp.kv.model import BadRequestError
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.inputs import parse_choice
+from rafthttp.raft.support.inputs import parse_choice
 
 if TYPE_CHECKING:  # the client imports this module, and must not load a server
     from rafthttp import Node

@@ -27,7 +27,7 @@ from rafthttp.http.layer import Layer
 from rafthttp.node.format_change import OUTDATED, UNCHECKED, UNFIT, FormatChange
 from rafthttp.raft.errors import EntryTooLargeError, ForwardError, RaftError
 from rafthttp.raft.raft import Raft
-from rafthttp.raft.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import Index, Leader, Server, ServerAddress, ServerID, State
 from rafthttp.state.cluster import ClusterState
 from rafthttp.state.comparison import StateDivider

@@ -19,7 +19,6 @@ from dataclasses import dataclass, fields
 from typing import Final, NamedTuple, Protocol, SupportsFloat, cast
 
 from rafthttp.node.health import ClusterHealth, HealthCounter, MemberContact, ServerHealth
-from rafthttp.raft.durations import Duration, Seconds, SecondsOrNone, convert_fields, seconds_of
 from rafthttp.raft.errors import (
     ConfigError,
     NotLeaderError,
@@ -31,7 +30,14 @@ from rafthttp.raft.errors import (
     UnknownLeaderError,
 )
 from rafthttp.raft.status import LatestConfiguration, PeerProgress
-from rafthttp.raft.supervisor import Supervisor
+from rafthttp.raft.support.durations import (
+    Duration,
+    Seconds,
+    SecondsOrNone,
+    convert_fields,
+    seconds_of,
+)
+from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import (
     Configuration,
     Index,

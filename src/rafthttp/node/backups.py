@@ -20,8 +20,8 @@ import msgspec
 from rafthttp.http.administrator import PIECE_BYTES
 from rafthttp.http.handler import ForwardRequest, ForwardResponse
 from rafthttp.node.administration import AdministeredNode
-from rafthttp.raft.backup_file import BackupInfo, BackupMembers, BackupServer
 from rafthttp.raft.errors import NothingNewToSnapshotError, RaftError, RaftHttpError, SnapshotError
+from rafthttp.raft.offline.backup_file import BackupInfo, BackupMembers, BackupServer
 from rafthttp.raft.storage.protocols import SnapshotMeta, SnapshotStore
 
 _log: Final = logging.getLogger("rafthttp.node")

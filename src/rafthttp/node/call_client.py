@@ -32,8 +32,8 @@ from rafthttp.http.layer import Layer
 from rafthttp.http.messages import NOTHING_DONE, ForwardResponse
 from rafthttp.node.forward_messages import APPLY
 from rafthttp.raft.errors import ForwardError, HandshakeError, Outcome, TransportError
-from rafthttp.raft.runtime.timeouts import Timeouts
-from rafthttp.raft.tasks import start_task
+from rafthttp.raft.support.tasks import start_task
+from rafthttp.raft.support.timeouts import Timeouts
 from rafthttp.raft.types import Leader
 
 FRESH_SECONDS: Final = 4.0

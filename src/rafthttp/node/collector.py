@@ -24,7 +24,7 @@ from rafthttp.node.running import RunningNode
 from rafthttp.node.summary import JobSummary, LockSummary, summarize
 from rafthttp.raft.core.reasons import RoleCause
 from rafthttp.raft.errors import Outcome, one_line
-from rafthttp.raft.runtime.metrics import BOUNDS, Histogram
+from rafthttp.raft.runtime.reporting.metrics import BOUNDS, Histogram
 from rafthttp.raft.types import State
 
 _BOUNDS: Final = (*map(str, BOUNDS), "+Inf")

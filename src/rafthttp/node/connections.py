@@ -13,7 +13,7 @@ from rafthttp.http.identity import Identity
 from rafthttp.http.layer import Layer
 from rafthttp.http.tls_files import TLSFiles
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.inputs import parse_choice
+from rafthttp.raft.support.inputs import parse_choice
 from rafthttp.raft.transport.protocols import ServerAddressProvider
 from rafthttp.raft.types import ServerAddress
 

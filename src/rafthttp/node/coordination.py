@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from rafthttp.raft.raft import Raft
-from rafthttp.raft.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import State
 from rafthttp.state.abandoned_claims import remove_abandoned_claims
 from rafthttp.state.cluster_client import ClusterClient

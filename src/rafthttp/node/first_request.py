@@ -19,7 +19,7 @@ from typing import Final
 from rafthttp.node.access_log import without_routine_requests
 from rafthttp.node.runner import Runner
 from rafthttp.raft.errors import RaftHttpError
-from rafthttp.raft.tasks import start_task
+from rafthttp.raft.support.tasks import start_task
 
 _log: Final = logging.getLogger("rafthttp.node")
 

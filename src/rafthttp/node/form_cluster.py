@@ -19,12 +19,12 @@ from rafthttp.http.secret_files import new_secret, write_secret
 from rafthttp.http.validation import parse_address
 from rafthttp.node.formation import FirstConfiguration, FirstServer
 from rafthttp.node.notes import DIRECTORY_ID, FIRST_CONFIGURATION
-from rafthttp.raft.cluster_id import CLUSTER_ID
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.inputs import parse_file_path
-from rafthttp.raft.runtime import stored_state
+from rafthttp.raft.offline.cluster_id import CLUSTER_ID
+from rafthttp.raft.runtime.log import stored_state
 from rafthttp.raft.storage.private_files import make_directory
 from rafthttp.raft.storage.sqlite import SqliteStore
+from rafthttp.raft.support.inputs import parse_file_path
 from rafthttp.raft.types import ServerID
 
 SECRET_FILE: Final = "secret"  # noqa: S105 - the name of the file

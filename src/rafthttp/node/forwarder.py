@@ -32,7 +32,7 @@ from rafthttp.raft.errors import (
     ShutdownError,
     TimedOutError,
 )
-from rafthttp.raft.runtime.timeouts import Timeouts
+from rafthttp.raft.support.timeouts import Timeouts
 from rafthttp.raft.types import Leader
 
 _log = logging.getLogger("rafthttp.node")

@@ -9,7 +9,7 @@ from rafthttp.http.identity import Identity
 from rafthttp.http.secret_files import follow, new_secret, read_lines, shared_secret_file
 from rafthttp.node.settings import NodeSettings
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import ServerID
 
 _log = logging.getLogger("rafthttp.node")

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 
 from rafthttp.raft.errors import ShutdownError
-from rafthttp.raft.tasks import start_task
+from rafthttp.raft.support.tasks import start_task
 
 _log = logging.getLogger("rafthttp.tasks")
 

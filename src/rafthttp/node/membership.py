@@ -23,13 +23,13 @@ from rafthttp.node.join_cluster import end_join, join
 from rafthttp.node.notes import Notes
 from rafthttp.node.only_voter import announce, wait_until_empty
 from rafthttp.node.stores import Stores
-from rafthttp.raft.bootstrap import bootstrap_cluster, has_existing_state
-from rafthttp.raft.cluster_id import CLUSTER_ID, RESTORE, RESTORE_BEGUN, finish_recovery
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ConfigurationChangeError, DataDirectoryError, MembershipError
+from rafthttp.raft.offline.bootstrap import bootstrap_cluster, has_existing_state
+from rafthttp.raft.offline.cluster_id import CLUSTER_ID, RESTORE, RESTORE_BEGUN, finish_recovery
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.status import LatestConfiguration
-from rafthttp.raft.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.transport.repeats import Repeats
 from rafthttp.raft.types import Configuration, LogPosition, Server, ServerAddress, State

@@ -24,9 +24,9 @@ from rafthttp.node.report import SAMPLE_SECONDS, Report, Reporter
 from rafthttp.node.summary import summarize
 from rafthttp.raft.errors import RaftHttpError, ShutdownError
 from rafthttp.raft.raft import Raft
-from rafthttp.raft.runtime.leader_history import LeaderTerm
-from rafthttp.raft.runtime.reachability import root_cause
-from rafthttp.raft.supervisor import Supervisor
+from rafthttp.raft.runtime.peers.reachability import root_cause
+from rafthttp.raft.runtime.reporting.leader_history import LeaderTerm
+from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import Leader, ServerAddress
 
 REPORT: Final = "report"

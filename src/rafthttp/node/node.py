@@ -37,12 +37,12 @@ from rafthttp.node.start_up import StartUp
 from rafthttp.node.stores import own_stores
 from rafthttp.public_names import accepts_first_release
 from rafthttp.raft.config import Config
-from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import ConfigError, RaftError, ShutdownError
 from rafthttp.raft.fsm import FSM
 from rafthttp.raft.raft import Raft
-from rafthttp.raft.refusals import refusable
 from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
+from rafthttp.raft.support.durations import Duration, seconds_of
+from rafthttp.raft.support.refusals import refusable
 from rafthttp.raft.transport.protocols import ServerAddressProvider
 from rafthttp.raft.types import Index, Leader, ServerAddress, ServerID
 from rafthttp.state.calls import Calls

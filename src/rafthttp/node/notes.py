@@ -14,8 +14,8 @@ from typing import Any, Final
 import msgpack
 
 from rafthttp.node.formation import FirstConfiguration
-from rafthttp.raft.cluster_id import CLUSTER_ID
 from rafthttp.raft.errors import ShutdownError, StorageError
+from rafthttp.raft.offline.cluster_id import CLUSTER_ID
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.status import LatestConfiguration
 from rafthttp.raft.storage.protocols import LogStore

@@ -16,7 +16,7 @@ from rafthttp.node.health import ClusterHealth, ServerHealth
 from rafthttp.node.report import Report
 from rafthttp.node.settings import NO_ADDRESS
 from rafthttp.node.summary import JobSummary, LockSummary
-from rafthttp.raft.runtime.leader_history import LeaderTerm
+from rafthttp.raft.runtime.reporting.leader_history import LeaderTerm
 from rafthttp.raft.types import Configuration, ServerID
 
 # As many entries as a healthy server may lack in its log by default (`max_trailing_logs`).

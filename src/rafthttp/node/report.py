@@ -15,7 +15,7 @@ from msgspec import Struct, convert
 from rafthttp.http.conflict import Conflict
 from rafthttp.node.health import ClusterHealth
 from rafthttp.raft.raft import Raft
-from rafthttp.raft.runtime.metrics import BOUNDS
+from rafthttp.raft.runtime.reporting.metrics import BOUNDS
 from rafthttp.raft.types import State
 
 SAMPLE_SECONDS: Final = 1.0

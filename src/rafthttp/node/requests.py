@@ -15,7 +15,7 @@ from rafthttp.node.leader_client import LeaderClient
 from rafthttp.node.retries import Retries
 from rafthttp.raft.errors import ConfigError, EntryTooLargeError, Outcome, RaftError
 from rafthttp.raft.raft import Raft
-from rafthttp.raft.runtime.proposals import check_command
+from rafthttp.raft.runtime.commands.proposals import check_command
 from rafthttp.raft.types import Index, State
 from rafthttp.state.sessions.client import ClientSession, OnceClient
 from rafthttp.state.sessions.envelope import Payload, SessionRequest, plain

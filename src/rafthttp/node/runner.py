@@ -47,7 +47,7 @@ from rafthttp.node.web_server_stop import settle_and_hand_over
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ReplicaFailedError, ShutdownError, StorageError
 from rafthttp.raft.raft import Raft
-from rafthttp.raft.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import ServerAddress, ServerID, State
 from rafthttp.state.jobs import Jobs

@@ -24,7 +24,7 @@ from rafthttp.node.requests import Requests
 from rafthttp.node.settings import NO_ADDRESS
 from rafthttp.node.web_server_stop import hand_over_when_web_server_stops
 from rafthttp.raft.raft import Raft
-from rafthttp.raft.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import Supervisor
 
 _log = logging.getLogger("rafthttp.node")
 

@@ -21,8 +21,8 @@ from rafthttp.http.address_lists import names_tls, parse_addresses, parse_member
 from rafthttp.http.tls_files import TLSFiles
 from rafthttp.http.validation import parse_id, split_address
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.inputs import parse_file_path, unquoted
 from rafthttp.raft.storage.system import IS_WINDOWS
+from rafthttp.raft.support.inputs import parse_file_path, unquoted
 from rafthttp.raft.types import ServerAddress, ServerID
 
 _log: Final = logging.getLogger("rafthttp.node")

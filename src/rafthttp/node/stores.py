@@ -17,7 +17,7 @@ from rafthttp.raft.storage.memory import MemorySnapshotStore, MemoryStore
 from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
 from rafthttp.raft.storage.snapshot_files import FileSnapshotStore
 from rafthttp.raft.storage.sqlite import SqliteStore
-from rafthttp.raft.tasks import start_task
+from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.types import ServerID
 
 SNAPSHOTS: Final = "snapshots"

@@ -7,7 +7,6 @@ import threading
 from collections.abc import Awaitable
 from typing import Any, TypeVar
 
-from rafthttp.raft.durations import seconds_of
 from rafthttp.raft.errors import (
     ConfigError,
     Outcome,
@@ -15,7 +14,8 @@ from rafthttp.raft.errors import (
     TimedOutError,
 )
 from rafthttp.raft.runtime.driver import Driver
-from rafthttp.raft.runtime.timeouts import Expire, Timeouts
+from rafthttp.raft.support.durations import seconds_of
+from rafthttp.raft.support.timeouts import Expire, Timeouts
 from rafthttp.raft.types import (
     Index,
     Leader,

@@ -10,8 +10,8 @@ from dataclasses import MISSING, dataclass, fields, replace
 from typing import Any, Final
 
 from rafthttp.public_names import accepts_first_release
-from rafthttp.raft.durations import Seconds, Size, convert_fields
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.support.durations import Seconds, Size, convert_fields
 from rafthttp.raft.types import ServerID
 
 # The lowest and highest value of each number. The lowest ones are those of hashicorp/raft's

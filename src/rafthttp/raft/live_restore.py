@@ -6,7 +6,6 @@ import asyncio
 from typing import BinaryIO
 
 from rafthttp.raft.calls import CallChecks
-from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import (
     Outcome,
     ShutdownError,
@@ -15,6 +14,7 @@ from rafthttp.raft.errors import (
 from rafthttp.raft.members import Members
 from rafthttp.raft.runtime.driver import Driver
 from rafthttp.raft.storage.protocols import SnapshotMeta
+from rafthttp.raft.support.durations import Duration, seconds_of
 
 
 async def restore_live(

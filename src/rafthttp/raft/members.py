@@ -12,7 +12,6 @@ from collections.abc import Callable
 from typing import Final
 
 from rafthttp.raft.calls import CallChecks
-from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import (
     ConfigurationChangeError,
     LeadershipTransferError,
@@ -21,6 +20,7 @@ from rafthttp.raft.errors import (
 from rafthttp.raft.reading import Reads
 from rafthttp.raft.runtime import changes
 from rafthttp.raft.runtime.driver import Driver
+from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.transport.protocols import Transport
 from rafthttp.raft.types import (
     Index,

@@ -18,7 +18,6 @@ from rafthttp.public_names import accepts_first_release
 from rafthttp.raft import status
 from rafthttp.raft.calls import CallChecks
 from rafthttp.raft.config import Config, ReloadableConfig, check_advertised
-from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import (
     RaftError,
 )
@@ -27,17 +26,17 @@ from rafthttp.raft.live_restore import restore_live
 from rafthttp.raft.members import Members
 from rafthttp.raft.observer import Observer
 from rafthttp.raft.reading import ForwardRead, Reads
-from rafthttp.raft.refusals import refusable
 from rafthttp.raft.runtime import changes, transfer
+from rafthttp.raft.runtime.commands.fsm_calls import COMMAND
+from rafthttp.raft.runtime.commands.proposals import check_command
 from rafthttp.raft.runtime.driver import Driver
-from rafthttp.raft.runtime.fsm_calls import COMMAND
-from rafthttp.raft.runtime.lifecycle import bootstrap_live, readmit, watch_removal
-from rafthttp.raft.runtime.metrics import Metrics
-from rafthttp.raft.runtime.proposals import check_command
-from rafthttp.raft.runtime.startup import restore_and_load
+from rafthttp.raft.runtime.lifecycle import bootstrap_live, readmit, restore_and_load, watch_removal
+from rafthttp.raft.runtime.reporting.metrics import Metrics
 from rafthttp.raft.status import LatestConfiguration, PeerProgress
 from rafthttp.raft.storage.protocols import LogStore, SnapshotMeta, SnapshotStore
-from rafthttp.raft.tasks import start_task
+from rafthttp.raft.support.durations import Duration, seconds_of
+from rafthttp.raft.support.refusals import refusable
+from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.protocols import Transport
 from rafthttp.raft.types import (
     Configuration,

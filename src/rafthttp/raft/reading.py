@@ -11,8 +11,8 @@ from rafthttp.raft.errors import (
     ShutdownError,
     UnknownLeaderError,
 )
+from rafthttp.raft.runtime.commands.reads import FollowerReads
 from rafthttp.raft.runtime.driver import Driver
-from rafthttp.raft.runtime.reads import FollowerReads
 from rafthttp.raft.types import (
     Index,
     Leader,

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from rafthttp.raft.runtime.driver import Driver
-from rafthttp.raft.runtime.metrics import Metrics
+from rafthttp.raft.runtime.reporting.metrics import Metrics
 from rafthttp.raft.types import (
     PROTOCOL_VERSION,
     Configuration,

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple, Protocol
 
-from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import ConfigError, OverloadedError, RaftError, one_line
 from rafthttp.raft.runtime.clock import boot_ns
+from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.state.leases import Lease
 
 TTL_SECONDS_MIN: Final = 0.5

@@ -15,8 +15,8 @@ from contextvars import ContextVar
 from types import FrameType
 from typing import Any, Final
 
-from rafthttp.raft.durations import Duration
 from rafthttp.raft.errors import LockLostError, one_line
+from rafthttp.raft.support.durations import Duration
 from rafthttp.state.claims import check_name, check_timeout, check_ttl, read_clock
 from rafthttp.state.leases import RELIED_ON, Lease
 

@@ -19,7 +19,7 @@ from datetime import datetime
 from typing import Final, ParamSpec, TypeVar
 
 from rafthttp.raft.errors import LockLostError, one_line
-from rafthttp.raft.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.state.job import Job
 from rafthttp.state.job_exits import exits_as_errors
 from rafthttp.state.lock import Lock

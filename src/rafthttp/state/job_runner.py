@@ -19,7 +19,7 @@ from datetime import datetime
 from typing import Final, Protocol
 
 from rafthttp.raft.errors import ConfigError, LockLostError, RaftError, describe_error, one_line
-from rafthttp.raft.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.state.cluster import ClusterState
 from rafthttp.state.cluster_client import ClusterClient
 from rafthttp.state.job import Job

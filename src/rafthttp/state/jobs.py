@@ -16,9 +16,9 @@ from functools import partial
 from typing import Any, Final, Self, TypeAlias, TypeVar, overload
 from zoneinfo import ZoneInfo
 
-from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import ConfigError, EntryTooLargeError, RaftError
-from rafthttp.raft.supervisor import Supervisor
+from rafthttp.raft.support.durations import Duration, seconds_of
+from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.state.claims import check_ttl, read_clock
 from rafthttp.state.cluster import ClusterState
 from rafthttp.state.cluster_client import ClusterClient

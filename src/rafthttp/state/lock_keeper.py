@@ -16,7 +16,7 @@ from functools import partial
 from typing import Final
 
 from rafthttp.raft.errors import Outcome, RaftError, ShutdownError, TimedOutError, one_line
-from rafthttp.raft.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.state import claims as limits
 from rafthttp.state.claim_sender import ClaimSender
 from rafthttp.state.claims import FENCES_MAX, Claims, read_clock

@@ -13,7 +13,7 @@ from msgspec.structs import astuple
 
 from rafthttp.raft.errors import ReplicaFailedError, VersionError, describe_error
 from rafthttp.raft.fsm import FSM, FSMSnapshot
-from rafthttp.raft.runtime.fsm_calls import answer_of
+from rafthttp.raft.runtime.commands.fsm_calls import answer_of
 from rafthttp.raft.types import Log, LogType
 from rafthttp.state import inspection, results
 from rafthttp.state.active_rules import ACTIVATE, ActiveRules

@@ -13,13 +13,13 @@ from functools import partial
 from typing import TYPE_CHECKING, Generic, Self, TypeVar
 
 from rafthttp.public_names import accepts_first_release, old_name
-from rafthttp.raft.bootstrap import bootstrap_cluster
 from rafthttp.raft.config import Config
-from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.fsm import FSM
+from rafthttp.raft.offline.bootstrap import bootstrap_cluster
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.storage.memory import MemorySnapshotStore, MemoryStore
 from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
+from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.transport.inmem import InmemTransport
 from rafthttp.raft.transport.memory import InmemNetwork
 from rafthttp.raft.types import Configuration, Server, ServerAddress, ServerID, State

@@ -12,7 +12,7 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from typing import Any, Final
 
-from rafthttp.raft.tasks import start_task
+from rafthttp.raft.support.tasks import start_task
 
 _HEAD_BYTES_MAX: Final = 1 << 16
 CHUNK_BYTES: Final = 1 << 18

@@ -32,9 +32,9 @@ from rafthttp.http.secret_files import read_lines, write_secret
 from rafthttp.http.validation import parse_address
 from rafthttp.node.agreement import STATE, WHOLE
 from rafthttp.node.form_cluster import form_cluster
-from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import RaftHttpError
-from rafthttp.raft.tasks import start_task
+from rafthttp.raft.support.durations import Duration, seconds_of
+from rafthttp.raft.support.tasks import start_task
 from rafthttp.state.whole_state import WholeState
 from rafthttp.testing.member_relay import MemberRelay
 

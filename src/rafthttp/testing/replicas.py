@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from rafthttp.raft.fsm import FSM, FSMSnapshot
-from rafthttp.raft.runtime.fsm_calls import Raised, apply_entries, configuration_store
+from rafthttp.raft.runtime.commands.fsm_calls import Raised, apply_entries, configuration_store
 from rafthttp.raft.types import Index, Log, LogType
 
 _NOTHING: Final = object()

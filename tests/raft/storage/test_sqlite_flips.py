@@ -21,7 +21,7 @@ import pytest
 
 from rafthttp.raft.core.messages import HardState
 from rafthttp.raft.errors import RaftHttpError
-from rafthttp.raft.runtime import stored_state
+from rafthttp.raft.runtime.log import stored_state
 from rafthttp.raft.storage.protocols import SnapshotMeta, SnapshotStore
 from rafthttp.raft.storage.reserve import RESERVE_FILE
 from rafthttp.raft.storage.snapshot_files import FileSnapshotStore

@@ -33,7 +33,7 @@ from rafthttp.cli.output import (
 from rafthttp.cli.parser import Parser
 from rafthttp.http import TLSFiles, Tokens
 from rafthttp.http.address_lists import split_list
-from rafthttp.raft.inputs import parse_choice
+from rafthttp.raft.support.inputs import parse_choice
 
 if TYPE_CHECKING:
     from rafthttp.admin.access import Network

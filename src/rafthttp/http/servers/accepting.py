@@ -14,7 +14,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from rafthttp.raft.tasks import start_task
+from rafthttp.raft.support.tasks import start_task
 
 if sys.platform != "win32":
     import resource

@@ -23,7 +23,7 @@ from rafthttp.http.messages import (
 )
 from rafthttp.http.servers.answering import Handle, PendingResponse
 from rafthttp.http.servers.asgi_websocket import AsgiStream
-from rafthttp.raft.tasks import start_task
+from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.transport.socket_stream import TransportStream
 

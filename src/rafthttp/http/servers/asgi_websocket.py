@@ -23,7 +23,7 @@ from rafthttp.http.websocket import (
     proof_message,
 )
 from rafthttp.raft.errors import PeerUnreachableError
-from rafthttp.raft.tasks import start_task
+from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.protocols import StreamReceiver
 from rafthttp.raft.transport.socket_stream import LINGER_SECONDS
 from rafthttp.raft.types import ServerID

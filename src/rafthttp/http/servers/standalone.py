@@ -24,7 +24,7 @@ from rafthttp.http.messages import Headers, Request, Response, text_response
 from rafthttp.http.servers.accepting import AcceptedConnection, SocketAcceptor
 from rafthttp.http.validation import parse_path
 from rafthttp.raft.errors import RequestRefusedError
-from rafthttp.raft.tasks import start_task
+from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.socket_stream import TransportStream
 
 log: Final = logging.getLogger("rafthttp.http")

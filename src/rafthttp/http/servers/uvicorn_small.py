@@ -13,7 +13,7 @@ from http import HTTPStatus
 from typing import Any, Final, TypeAlias
 
 from rafthttp.http.servers.uvicorn import HandOver
-from rafthttp.raft.tasks import start_task
+from rafthttp.raft.support.tasks import start_task
 
 Headers: TypeAlias = list[tuple[bytes, bytes]]
 Response: TypeAlias = tuple[int, Headers, bytes]

@@ -1,6 +1,6 @@
 """Why a server's role changed, as data.
 
-`rafthttp.raft.runtime.role_messages` turns it into text.
+`rafthttp.raft.runtime.reporting.notifier` turns it into text.
 """
 
 from __future__ import annotations

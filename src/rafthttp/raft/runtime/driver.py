@@ -32,22 +32,21 @@ from rafthttp.raft.errors import (
     UnknownLeaderError,
 )
 from rafthttp.raft.fsm import FSM
-from rafthttp.raft.runtime.applier import Applier
-from rafthttp.raft.runtime.cache import LogCache
 from rafthttp.raft.runtime.clock import Alarm, LeaseClock, LoopWatch
-from rafthttp.raft.runtime.disk import DiskQueue, InlineDiskQueue, ThreadDiskQueue
-from rafthttp.raft.runtime.inbound import Inbound
-from rafthttp.raft.runtime.install import Installer
-from rafthttp.raft.runtime.log_writes import LogWriteEncoder
-from rafthttp.raft.runtime.notifier import Notifier
-from rafthttp.raft.runtime.outbound import Outbound
-from rafthttp.raft.runtime.proposals import Pending, Proposal, not_leader_error
-from rafthttp.raft.runtime.reads import LeaderReads
-from rafthttp.raft.runtime.send_snapshot import SnapshotSender
-from rafthttp.raft.runtime.settings import core_config, watch_interval_ns
-from rafthttp.raft.runtime.snapshots import Snapshots
-from rafthttp.raft.runtime.state_restorer import StateRestorer
-from rafthttp.raft.runtime.stored_commit import StoredCommit
+from rafthttp.raft.runtime.commands.applier import Applier
+from rafthttp.raft.runtime.commands.proposals import Pending, Proposal, not_leader_error
+from rafthttp.raft.runtime.commands.reads import LeaderReads
+from rafthttp.raft.runtime.core_config import core_config, watch_interval_ns
+from rafthttp.raft.runtime.log.cache import LogCache
+from rafthttp.raft.runtime.log.disk import DiskQueue, InlineDiskQueue, ThreadDiskQueue
+from rafthttp.raft.runtime.log.writes import LogWriteEncoder, StoredCommit
+from rafthttp.raft.runtime.peers.inbound import Inbound
+from rafthttp.raft.runtime.peers.outbound import Outbound
+from rafthttp.raft.runtime.reporting.notifier import Notifier
+from rafthttp.raft.runtime.snapshots.install import Installer
+from rafthttp.raft.runtime.snapshots.restore import StateRestorer
+from rafthttp.raft.runtime.snapshots.send import SnapshotSender
+from rafthttp.raft.runtime.snapshots.take import Snapshots
 from rafthttp.raft.runtime.watchers import Watchers
 from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
 from rafthttp.raft.transport.protocols import Transport

@@ -20,7 +20,6 @@ from pathlib import Path
 from typing import BinaryIO, Final, cast
 
 from rafthttp.raft.errors import CorruptSnapshotError, DataDirectoryError, StorageError
-from rafthttp.raft.inputs import parse_file_path
 from rafthttp.raft.storage.private_files import make_directory, sync_directory
 from rafthttp.raft.storage.protocols import SnapshotMeta
 from rafthttp.raft.storage.snapshot_meta import (
@@ -44,6 +43,7 @@ from rafthttp.raft.storage.snapshot_state import (
     read_error,
 )
 from rafthttp.raft.storage.snapshots import SNAPSHOT_VERSION, check_new
+from rafthttp.raft.support.inputs import parse_file_path
 from rafthttp.raft.types import Configuration, Index, Term
 
 _logger = logging.getLogger("rafthttp.raft.storage")

@@ -28,7 +28,6 @@ from rafthttp.raft.errors import (
     StorageError,
     StoragePoisonedError,
 )
-from rafthttp.raft.inputs import parse_file_path
 from rafthttp.raft.storage import log_table, rows, state_row
 from rafthttp.raft.storage.connection import (
     connect,
@@ -46,6 +45,7 @@ from rafthttp.raft.storage.shrink import MOVED_AT_OPEN_BYTES_MAX, MOVED_BYTES_MA
 from rafthttp.raft.storage.state_row import FIRST_INDEX, GENERATION, NODE_ID, STABLE
 from rafthttp.raft.storage.system import after_fork
 from rafthttp.raft.storage.wal import Wal
+from rafthttp.raft.support.inputs import parse_file_path
 from rafthttp.raft.types import Index, LogWrite, ServerID, Term
 
 _logger = logging.getLogger("rafthttp.raft.storage")

@@ -20,7 +20,7 @@ from concurrent.futures import Future
 from functools import lru_cache
 from typing import Any, Final, TypeVar
 
-from rafthttp.raft.tasks import start_task
+from rafthttp.raft.support.tasks import start_task
 
 _P = TypeVar("_P", bound=asyncio.Protocol)
 

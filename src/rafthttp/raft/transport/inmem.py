@@ -6,7 +6,7 @@ format.
 
 from __future__ import annotations
 
-from rafthttp.raft.durations import Duration
+from rafthttp.raft.support.durations import Duration
 from rafthttp.raft.transport.memory import InmemNetwork, MemoryStreamLayer
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import ServerAddress

@@ -12,7 +12,6 @@ import logging
 from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
-from rafthttp.raft.durations import Duration, seconds_of
 from rafthttp.raft.errors import (
     ConfigError,
     PeerUnreachableError,
@@ -20,7 +19,8 @@ from rafthttp.raft.errors import (
     RemoteError,
     TransportError,
 )
-from rafthttp.raft.tasks import start_task
+from rafthttp.raft.support.durations import Duration, seconds_of
+from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.acceptor import Acceptor
 from rafthttp.raft.transport.bounded_log import BoundedLog
 from rafthttp.raft.transport.client import RPCStream, check_sender

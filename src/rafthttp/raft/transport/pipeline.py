@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final, cast
 
 from rafthttp.raft.errors import PeerUnreachableError, RemoteError, TransportError
-from rafthttp.raft.tasks import start_task
+from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.client import KEEPALIVE_SECONDS, ClientStream, check_sender
 from rafthttp.raft.transport.outbound import AppendFrame
 from rafthttp.raft.transport.protocols import Stream

@@ -10,7 +10,7 @@ from typing import Any, Final
 import msgpack
 
 from rafthttp.raft.errors import CommandError, describe_error
-from rafthttp.raft.runtime.fsm_calls import answer_of
+from rafthttp.raft.runtime.commands.fsm_calls import answer_of
 
 ANSWER_SIZE_BYTES_MAX: Final = 16 << 10
 """Size of the content. Of a larger answer, replicas only remember that there was one."""

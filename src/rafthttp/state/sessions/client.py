@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any, Final, Protocol, TypeAlias, TypeVar
 
 from rafthttp.raft.errors import Outcome, RaftError, SessionExpiredError, TimedOutError
-from rafthttp.raft.tasks import start_task
+from rafthttp.raft.support.tasks import start_task
 from rafthttp.state.sessions.envelope import (
     ID_SIZE_BYTES,
     Payload,

@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from rafthttp.raft.runtime.stored_state import COMMITTED
+from rafthttp.raft.runtime.log.stored_state import COMMITTED
 from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
-from rafthttp.raft.tasks import start_task
+from rafthttp.raft.support.tasks import start_task
 from rafthttp.state.sessions.fsm import Remembering, SessionFSM
 
 LATER_KEYS: Final = (COMMITTED, b"DirectoryID")

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from rafthttp.raft.errors import CommandError
 from rafthttp.raft.fsm import FSM, ConfigurationStore, FSMSnapshot, OwnState, check_fsm
-from rafthttp.raft.runtime.fsm_calls import RefusedCommand, answer_of
+from rafthttp.raft.runtime.commands.fsm_calls import RefusedCommand, answer_of
 from rafthttp.raft.types import Configuration, Index, Log
 from rafthttp.state.sessions import answers
 from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES, MAGIC

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from rafthttp.public_names import accepts_first_release
-from rafthttp.raft import recover
 from rafthttp.raft.config import Config
 from rafthttp.raft.fsm import FSM
-from rafthttp.raft.recover import Recovered
+from rafthttp.raft.offline import recover
+from rafthttp.raft.offline.recover import Recovered
 from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
 from rafthttp.raft.types import Configuration
 from rafthttp.state.machine import StateMachine

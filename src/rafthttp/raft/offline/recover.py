@@ -1,0 +1,176 @@
+"""Recover a cluster that has lost its quorum for good, from the stores of its stopped servers.
+
+The recovery takes effect with one rename, that of the new snapshot. After a crash before it the old
+state is complete, and after a crash behind it the new one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+from typing import Final
+
+from rafthttp.public_names import accepts_first_release
+from rafthttp.raft.config import Config, check_advertised
+from rafthttp.raft.core.ready import InitialState
+from rafthttp.raft.errors import CantRecoverError, ConfigError
+from rafthttp.raft.fsm import FSM, check_fsm
+from rafthttp.raft.offline.cluster_id import CLUSTER_ID, begin_recovery, finish_recovery
+from rafthttp.raft.runtime.commands.fsm_calls import apply_entries, configuration_store
+from rafthttp.raft.runtime.log import stored_state
+from rafthttp.raft.runtime.snapshots import copying as snapshot_bytes
+from rafthttp.raft.runtime.snapshots.copying import Target, TransferProgress
+from rafthttp.raft.status import LatestConfiguration
+from rafthttp.raft.storage.protocols import LogStore, SnapshotMeta, SnapshotStore
+from rafthttp.raft.support.tasks import start_task
+from rafthttp.raft.types import Configuration, Index, LogPosition, Term
+from rafthttp.raft.wire.entries import decode_records
+
+# As when a start applies the log: bytes in memory, and entries decoded at a time.
+_READ_BYTES: Final = 4 << 20
+_SLICE_ENTRIES: Final = 1024
+_ALL: Final = 1 << 63
+
+
+@accepts_first_release
+@dataclass(frozen=True, slots=True)
+class Recovered:
+    """The result of a recovery.
+
+    Attributes:
+        index: the index of the last entry, which is that of the new snapshot, too.
+        term: the term of that entry.
+        replayed: how many entries were applied after the snapshot that the state machine started
+            from.
+        size: the size of the new snapshot in bytes.
+        cluster_id: the new id of the cluster. Servers that were recovered with the same members
+            form one cluster only if this is the same for all of them.
+    """
+
+    index: Index
+    term: Term
+    replayed: int
+    size: int
+    cluster_id: str
+
+
+@dataclass(frozen=True, slots=True)
+class StoredConfiguration(LatestConfiguration):
+    """The latest configuration that a stopped server has stored, and where its log ends.
+
+    Attributes:
+        configuration: the members.
+        index: the index of the entry with this configuration; 0 if none is stored.
+        last: the term and index of the last entry, in the log or in the newest snapshot.
+        cluster_id: the id of the server's cluster, if it has one.
+    """
+
+    last: LogPosition
+    cluster_id: str | None = None
+
+
+async def recover_cluster(
+    config: Config,
+    fsm: FSM,
+    log_store: LogStore,
+    snapshot_store: SnapshotStore,
+    configuration: Configuration,
+) -> Recovered:
+    """Recover one server, with a state machine that understands its whole log.
+
+    `rafthttp.recover_cluster` calls this, and has the full description.
+    """
+    config.validate()
+    check_fsm(fsm)
+    if not configuration.voters:
+        raise ConfigError("configuration has no voter; it needs at least one")
+    if configuration.get(config.local_id) is None:
+        raise ConfigError(f"local_id {config.local_id!r} is not in the configuration")
+    for server in configuration:
+        check_advertised(server.address)
+    work = start_task(asyncio.to_thread(_recover, fsm, log_store, snapshot_store, configuration))
+    try:
+        await asyncio.wait({work})  # `shield` would log a later error, from Python 3.14 on
+        return work.result()
+    except asyncio.CancelledError:
+        # The thread uses the stores until it has ended.
+        await asyncio.gather(work, return_exceptions=True)
+        raise
+
+
+def get_configuration(
+    log_store: LogStore, snapshot_store: SnapshotStore | None
+) -> StoredConfiguration:
+    """Read the latest configuration of a stopped server (hashicorp/raft's `GetConfiguration`).
+
+    Changes nothing in the stores. Blocks while it reads the whole newest snapshot, to check that it
+    can be used.
+
+    Raises:
+        StorageError: the disk failed, every snapshot is damaged, or entries are missing.
+    """
+
+    def verify(store: SnapshotStore, meta: SnapshotMeta) -> None:
+        store.open(meta.id)[1].close()
+
+    state = stored_state.inspect(log_store, snapshot_store, verify)
+    last = LogPosition(_last_term(state), state.last_index)
+    cluster_id = (log_store.get(CLUSTER_ID) or b"").decode() or None
+    if not state.configurations:
+        return StoredConfiguration(Configuration(), 0, last, cluster_id)
+    index, configuration = state.configurations[-1]
+    return StoredConfiguration(configuration, index, last, cluster_id)
+
+
+def _recover(
+    fsm: FSM,
+    log_store: LogStore,
+    snapshot_store: SnapshotStore,
+    configuration: Configuration,
+) -> Recovered:
+    if not stored_state.has_existing_state(log_store, snapshot_store):
+        raise CantRecoverError(
+            "there is no state to recover. Check that this is the right data directory"
+        )
+
+    def restore(store: SnapshotStore, meta: SnapshotMeta) -> None:
+        snapshot_bytes.restore(fsm.restore, store, meta.id, lambda _: None)
+
+    finish_recovery(log_store, snapshot_store)
+    # Keep the whole log until the new snapshot is complete.
+    state = stored_state.load(log_store, snapshot_store, restore, trailing_logs=_ALL)
+    index, term = state.last_index, _last_term(state)
+    if index == 0:
+        raise CantRecoverError("the log is empty, so there is nothing to recover")
+    _replay(fsm, log_store, state.snapshot_index + 1, index)
+    configurations = configuration_store(fsm)
+    if configurations is not None:
+        configurations.store_configuration(index, configuration)
+    cluster_id = begin_recovery(log_store, configuration, LogPosition(term, index))
+    # The configuration gets the index of the snapshot, where hashicorp/raft uses 1. If the next
+    # write is lost, an older configuration that is still stored then has a lower index.
+    target = Target(snapshot_store, index, term, configuration, index)
+    meta = snapshot_bytes.persist(target, fsm.snapshot(), TransferProgress(index))
+    stored_state.reset_log(log_store, meta)
+    # This log now defines what is committed, so the server may vote. After a crash before this
+    # line, a readmitted server that had not caught up must be recovered again to vote.
+    log_store.set({CLUSTER_ID: cluster_id.encode(), stored_state.VOTES_FROM: None})
+    return Recovered(index, term, index - state.snapshot_index, meta.size, cluster_id)
+
+
+def _last_term(state: InitialState) -> Term:
+    if state.term_runs:
+        return state.term_runs[-1][1]
+    return state.snapshot_term if state.log_base is None else state.log_base[1]
+
+
+def _replay(fsm: FSM, log_store: LogStore, first: Index, last: Index) -> None:
+    """Apply all entries: without a quorum nobody can tell which of them were committed."""
+    configurations = configuration_store(fsm)
+    while first <= last:
+        records = log_store.get_records(first, last, _READ_BYTES)
+        for at in range(0, len(records), _SLICE_ENTRIES):
+            logs = decode_records(records[at : at + _SLICE_ENTRIES])
+            # The results are dropped: no client waits for them.
+            apply_entries(fsm, configurations, logs, [])
+        first += len(records)

@@ -1,0 +1,1 @@
+"""Commands and reads, from the call until the state machine has answered."""

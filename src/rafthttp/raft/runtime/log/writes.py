@@ -1,0 +1,129 @@
+"""Encode what the core wants on disk as one write of the log store.
+
+Store the commit index, so that the next start can apply entries before it finds a leader.
+
+Any leader finds the commit index out again, so it need not be durable at once. It is written
+together with entries, at most ten times a second, and once at the shutdown.
+"""
+
+from __future__ import annotations
+
+import bisect
+import logging
+from typing import Final
+
+from rafthttp.raft.core.consensus import Consensus
+from rafthttp.raft.core.messages import Persist
+from rafthttp.raft.errors import RaftHttpError
+from rafthttp.raft.runtime.log.cache import LogCache
+from rafthttp.raft.runtime.log.disk import DiskQueue
+from rafthttp.raft.runtime.log.stored_state import (
+    COMMITTED,
+    CONFIGURATIONS,
+    HARD_STATE,
+    RECEIVED,
+    encode_configurations,
+    encode_hard_state,
+    encode_position,
+)
+from rafthttp.raft.storage.protocols import LogStore
+from rafthttp.raft.types import Index, LogBatch, LogPosition, LogWrite, Term
+
+_log = logging.getLogger("rafthttp.raft")
+
+_INTERVAL_NS: Final = 100_000_000
+
+
+class StoredCommit:
+    """Stores the commit index of one server.
+
+    Args:
+        core: knows the commit index.
+        log_store: where the commit index is stored.
+    """
+
+    def __init__(self, core: Consensus, log_store: LogStore) -> None:
+        self._core = core
+        self._log_store = log_store
+        self._stored_index: Index = 0
+        self._due_ns = 0
+
+    def add_to(self, values: dict[bytes, bytes | None], now_ns: int) -> None:
+        """Add the commit index to a write of entries, if it is due."""
+        if now_ns >= self._due_ns and self._core.commit_index > self._stored_index:
+            self._due_ns = now_ns + _INTERVAL_NS
+            values[COMMITTED] = self._encode()
+
+    async def close(self, disk: DiskQueue) -> None:
+        """Store the final commit index."""
+        core = self._core
+        if core.commit_index > self._stored_index and not core.disk_failed:
+            try:
+                await disk.call(self._log_store.set, {COMMITTED: self._encode()})
+            except RaftHttpError as error:
+                _log.debug(
+                    "The commit index was not stored: %s. The next start learns it from a leader.",
+                    error,
+                )
+
+    def _encode(self) -> bytes:
+        self._stored_index = self._core.commit_index
+        term = self._core.term_at(self._stored_index)
+        assert term is not None, "a committed entry is in the log or just before it"
+        return encode_position(LogPosition(term, self._stored_index))
+
+
+class LogWriteEncoder:
+    """Encodes the writes of one server.
+
+    Args:
+        core: knows the term of each entry.
+        cache: has the records of all entries that are not durable.
+        stored_commit: adds the commit index when that is due.
+    """
+
+    def __init__(self, core: Consensus, cache: LogCache, stored_commit: StoredCommit) -> None:
+        self._core = core
+        self._cache = cache
+        self._stored_commit = stored_commit
+
+    def encode(self, persist: Persist, now_ns: int) -> LogWrite:
+        """Return the write that makes `persist` durable."""
+        values: dict[bytes, bytes | None] = {}
+        if persist.hard_state is not None:
+            values[HARD_STATE] = encode_hard_state(persist.hard_state)
+        if persist.configurations is not None:
+            values[CONFIGURATIONS] = encode_configurations(tuple(persist.configurations))
+        if persist.reset_to is not None:
+            # In the same write that makes the log begin there: see `core.snapshots`.
+            position = LogPosition(self._term_at(persist.reset_to), persist.reset_to)
+            values[RECEIVED] = encode_position(position)
+        if persist.last >= persist.first:
+            self._stored_commit.add_to(values, now_ns)
+        batches = self._batches(persist.first, persist.last)
+        return LogWrite(values, persist.truncate_from, batches, persist.reset_to)
+
+    def _batches(self, first: Index, last: Index) -> tuple[LogBatch, ...]:
+        """Return the entries `first..last` of the cache, in one batch for each term."""
+        if first > last:
+            return ()
+        term = self._term_at(first)
+        if term == self._term_at(last):
+            return (LogBatch(first, term, self._cache.get(first, last)),)
+        batches: list[LogBatch] = []
+        while first <= last:
+            term = self._term_at(first)
+            end = last
+            if self._term_at(last) != term:
+                # Terms never fall, so a binary search finds the last entry of this one.
+                end = (
+                    bisect.bisect_right(range(first, last + 1), term, key=self._term_at) + first - 1
+                )
+            batches.append(LogBatch(first, term, self._cache.get(first, end)))
+            first = end + 1
+        return tuple(batches)
+
+    def _term_at(self, index: Index) -> Term:
+        term = self._core.term_at(index)
+        assert term is not None, "the core knows the term of every entry of its log"
+        return term

@@ -1,0 +1,1 @@
+"""The RPCs to and from the other members."""

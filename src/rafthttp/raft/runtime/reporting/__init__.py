@@ -1,0 +1,1 @@
+"""Reports what a server does: log lines, observations and metrics."""

@@ -1,0 +1,289 @@
+"""Send a snapshot to a member that needs entries which the log no longer has.
+
+The file is read in chunks on a thread. Each member gets at most one snapshot at a time, on its own
+stream.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import BinaryIO, Final, NamedTuple, Protocol
+
+from rafthttp.raft.core.consensus import Consensus
+from rafthttp.raft.core.messages import SendSnapshot
+from rafthttp.raft.errors import RaftHttpError, StorageError, TransportError
+from rafthttp.raft.runtime.number_limits import is_plausible_term
+from rafthttp.raft.runtime.snapshots.copying import TransferProgress
+from rafthttp.raft.runtime.snapshots.take import Snapshots
+from rafthttp.raft.runtime.worker import Worker, forget
+from rafthttp.raft.storage.protocols import SnapshotMeta
+from rafthttp.raft.storage.snapshots import open_checking
+from rafthttp.raft.support.tasks import start_task
+from rafthttp.raft.transport.protocols import Transport
+from rafthttp.raft.types import Server, ServerID
+from rafthttp.raft.wire.configuration import encode_configuration
+from rafthttp.raft.wire.records import InstallSnapshotRequest, InstallSnapshotResponse, RPCHeader
+
+_log = logging.getLogger("rafthttp.raft.snapshots")
+
+# As in hashicorp/raft, the timeout grows by this for each 256 KiB of the snapshot.
+_TIMEOUT_S: Final = 10.0
+_TIMEOUT_SIZE_BYTES: Final = 256 << 10
+# A member that accepts no bytes for this time, although more are waiting, is gone. The timeout
+# above is for a member that has all bytes and still writes or restores a large state: it sends
+# nothing until it has finished.
+_STALLED_S: Final = 30.0
+# How often to try to open the newest snapshot. Snapshots are seconds apart and opening one takes
+# milliseconds, so the second attempt succeeds.
+_OPENS_MAX: Final = 3
+
+
+class SendOwner(Protocol):
+    """What this module needs of the driver."""
+
+    def now_ns(self) -> int:
+        """Return the clock for all inputs."""
+        ...
+
+    def wake(self) -> None:
+        """Schedule a turn."""
+        ...
+
+
+class _Source:
+    """Implements `SnapshotSource` for a file. The next chunk is read while one is being sent."""
+
+    def __init__(
+        self, file: BinaryIO, worker: Worker, progress: TransferProgress, size: int
+    ) -> None:
+        self._file = file
+        self._worker = worker
+        self._progress = progress
+        self._left = size  # bytes that are still to be read from the file
+        self._rest = b""
+        self._ahead: asyncio.Future[bytes] | None = None
+
+    async def read(self, size: int, /) -> bytes:
+        """Return up to `size` bytes (`SnapshotSource.read`)."""
+        data = self._rest
+        if not data:
+            self._ahead = self._ahead or self._begin(size)
+            data = await self._ahead
+            self._ahead = None
+            self._left -= len(data)
+            if data and self._left:
+                self._ahead = self._begin(size)
+        self._rest = data[size:]
+        data = data[:size]
+        self._progress.passed(len(data))
+        return data
+
+    def close(self) -> None:
+        """Close the file after the read that may still be running."""
+        if self._ahead is not None:
+            forget(self._ahead)
+        self._worker.post(self._file.close)
+
+    def _begin(self, size: int) -> asyncio.Future[bytes]:
+        return self._worker.begin(self._file.read, min(size, self._left))
+
+
+class _Sending(NamedTuple):
+    server: Server
+    epoch: int
+    task: asyncio.Task[None]
+
+
+class SnapshotSender:
+    """Sends the newest snapshot to members that need it.
+
+    Args:
+        snapshots: the snapshots of this server.
+    """
+
+    def __init__(
+        self,
+        core: Consensus,
+        transport: Transport,
+        header: RPCHeader,
+        snapshots: Snapshots,
+        owner: SendOwner,
+    ) -> None:
+        self.progress: dict[ServerID, TransferProgress] = {}
+        """The progress of the running transfers."""
+        self._core = core
+        self._transport = transport
+        self._header = header
+        self._snapshots = snapshots
+        self._workers = snapshots.workers
+        self._owner = owner
+        self._tasks: dict[ServerID, _Sending] = {}
+        self._old: set[asyncio.Task[None]] = set()
+
+    def send(self, server: Server, ask: SendSnapshot) -> None:
+        """Start to send a snapshot. The core gets the result in any case."""
+        self._cancel(server.id)
+        task = start_task(self._run(server, ask))
+        self._tasks[server.id] = _Sending(server, ask.epoch, task)
+
+    def keep(self, wanted: dict[ServerID, Server]) -> None:
+        """Stop sending to servers that are no longer in `wanted`, or have another address there."""
+        for peer, sending in list(self._tasks.items()):
+            now = wanted.get(peer)
+            if now is None or now.address != sending.server.address:
+                self._cancel(peer)
+                # Tell the core here: a task that was cancelled before its first step does not.
+                self._core.snapshots.on_send_failed(peer, sending.epoch, self._owner.now_ns())
+
+    async def close(self) -> None:
+        """Stop all transfers."""
+        for peer in list(self._tasks):
+            self._cancel(peer)
+        await asyncio.gather(*self._old, return_exceptions=True)
+
+    def _cancel(self, peer: ServerID) -> None:
+        sending = self._tasks.pop(peer, None)
+        if sending is not None:
+            self._old.add(sending.task)
+            sending.task.add_done_callback(self._old.discard)
+            sending.task.cancel()
+
+    async def _run(self, server: Server, ask: SendSnapshot) -> None:
+        peer = server.id
+        worker = self._workers.start("rafthttp-send")
+        response: InstallSnapshotResponse | None = None
+        meta = None
+        try:
+            meta, response = await self._transfer(server, ask, worker)
+        except (RaftHttpError, OSError) as error:
+            _log.warning(
+                "No snapshot could be sent to %s: %s. The leader tries again.", peer, error
+            )
+        except Exception:  # noqa: BLE001 - the top of a task; an application's store may raise anything
+            _log.exception(
+                "No snapshot could be sent to %s because of an unexpected error. The leader tries"
+                " again.",
+                peer,
+            )
+        finally:
+            worker.finish()
+            sending = self._tasks.get(peer)
+            if sending is not None and sending.task is asyncio.current_task():
+                del self._tasks[peer]
+            if response is None or meta is None:
+                self._core.snapshots.on_send_failed(peer, ask.epoch, self._owner.now_ns())
+            elif is_plausible_term(self._core, response.term):
+                if not response.success and response.term <= ask.term:
+                    _log.warning(
+                        "%s refused the snapshot at index %d. The leader tries again, with a newer"
+                        " snapshot if there is one.",
+                        peer,
+                        meta.index,
+                    )
+                    self._snapshots.outdated(meta.term)
+                self._core.snapshots.on_sent(
+                    peer,
+                    ask.epoch,
+                    meta.index,
+                    response.term,
+                    response.success,
+                    self._owner.now_ns(),
+                )
+            else:
+                _log.warning(
+                    "Ignoring a reply of %s, because no correct member can be in its term, %d.",
+                    peer,
+                    response.term,
+                )
+                self._core.snapshots.on_send_failed(peer, ask.epoch, self._owner.now_ns())
+            self._owner.wake()
+
+    async def _transfer(
+        self, server: Server, ask: SendSnapshot, worker: Worker
+    ) -> tuple[SnapshotMeta, InstallSnapshotResponse]:
+        meta, file = await self._open_newest(worker)
+        progress = TransferProgress(meta.index, meta.size)
+        source = _Source(file, worker, progress, meta.size)
+        self.progress[server.id] = progress
+        _log.info(
+            "Sending the snapshot at index %d to %s (%d bytes).", meta.index, server.id, meta.size
+        )
+        request = InstallSnapshotRequest(
+            header=self._header,
+            snapshot_version=meta.version,
+            term=ask.term,
+            leader=self._header.address,
+            last_log_index=meta.index,
+            last_log_term=meta.term,
+            peers=None,
+            configuration=encode_configuration(meta.configuration),
+            configuration_index=meta.configuration_index,
+            size=meta.size,
+        )
+        timeout = _TIMEOUT_S * max(1, meta.size // _TIMEOUT_SIZE_BYTES)
+        try:
+            sending = start_task(self._transport.install_snapshot(server, request, source, timeout))
+            try:
+                return meta, await _while_moving(sending, progress)
+            finally:
+                sending.cancel()
+                await asyncio.gather(sending, return_exceptions=True)
+        finally:
+            if self.progress.get(server.id) is progress:
+                del self.progress[server.id]
+            source.close()
+
+    async def _open_newest(self, worker: Worker) -> tuple[SnapshotMeta, BinaryIO]:
+        """Open the newest usable snapshot.
+
+        A newer one may replace it in the store before it is open. Then that one is opened.
+        """
+        tries = _OPENS_MAX
+        while True:
+            meta = await self._newest(worker)
+            store = self._snapshots.store
+            assert store is not None, "`_newest` found a snapshot in it"
+            tries -= 1
+            try:
+                # Some stores check the whole snapshot now. Others check it while it is read, and
+                # raise before the end of a damaged one: the member then gets an incomplete stream
+                # and installs nothing.
+                return await worker.call(open_checking, store, meta.id)
+            except StorageError:
+                if not tries:
+                    raise
+
+    async def _newest(self, worker: Worker) -> SnapshotMeta:
+        """Return the newest committed snapshot that the log continues.
+
+        A backup whose restore is not committed yet is skipped. A snapshot that ends before the log
+        begins, or at which the log has another term, would be sent again and again: the store has
+        dropped a damaged one, and the next older one, or an uncommitted backup, is the newest now.
+        A new snapshot is taken in that case.
+        """
+        store, core = self._snapshots.store, self._core
+        if store is None:
+            raise StorageError(
+                "it needs entries that the log no longer has, and this server has no snapshot store"
+            )
+        for meta in await worker.call(store.list):
+            if meta.index <= core.commit_index:
+                if core.term_at(meta.index) == meta.term:
+                    return meta
+                break
+        self._snapshots.renew()
+        raise StorageError("the log continues none of the snapshots; a new one is being taken")
+
+
+async def _while_moving(
+    sending: asyncio.Task[InstallSnapshotResponse], progress: TransferProgress
+) -> InstallSnapshotResponse:
+    seen = -1
+    while True:
+        done, _ = await asyncio.wait({sending}, timeout=_STALLED_S)
+        if done:
+            return await sending
+        if progress.done == seen and progress.size is not None and seen < progress.size:
+            raise TransportError(f"it accepted no bytes for {_STALLED_S:g} s")
+        seen = progress.done

@@ -1,0 +1,473 @@
+"""Take snapshots when they are due, and remove the log entries that they cover.
+
+The state machine is asked for its state on a thread, between two entries, and the state is written
+there. No turn of the driver waits for this: if writing hangs, the server goes on and logs an error.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import random
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Any, Final, Protocol
+
+from rafthttp.raft.config import Config
+from rafthttp.raft.core.consensus import Consensus
+from rafthttp.raft.errors import (
+    NothingNewToSnapshotError,
+    RaftError,
+    ShutdownError,
+    SnapshotError,
+    StorageError,
+)
+from rafthttp.raft.fsm import FSM, FSMSnapshot
+from rafthttp.raft.runtime.commands.applier import Applier
+from rafthttp.raft.runtime.reporting.notifier import event
+from rafthttp.raft.runtime.snapshots import copying as snapshot_bytes
+from rafthttp.raft.runtime.snapshots.copying import Target, TransferProgress
+from rafthttp.raft.runtime.snapshots.log_size import LogSize
+from rafthttp.raft.runtime.snapshots.request import RequestedSnapshots
+from rafthttp.raft.runtime.worker import Worker, Workers, forget
+from rafthttp.raft.storage.protocols import LogStore, SnapshotMeta, SnapshotStore
+from rafthttp.raft.support.tasks import start_task
+from rafthttp.raft.types import Index, Term
+
+_log = logging.getLogger("rafthttp.raft.snapshots")
+
+# Writes wait while entries are deleted. So each deletion has as many entries as take about this
+# time.
+_PIECE_SECONDS: Final = 0.005
+_PIECE_ENTRIES: Final = 512
+# On a slow disk or a busy event loop, even the smallest deletion takes longer than that.
+_PIECE_ENTRIES_MIN: Final = 64
+_PIECE_ENTRIES_MAX: Final = 1 << 16
+# A snapshot that writes nothing for this time counts as hanging, as on the network
+# (send_snapshot.py). This is noticed after one to two such intervals.
+_STALLED_S: Final = 30.0
+
+
+class DiskCalls(Protocol):
+    """The part of the disk queue that this module needs."""
+
+    async def call(self, function: Callable[..., Any], *args: Any) -> Any:
+        """Call a method of a store after all writes submitted so far."""
+        ...
+
+
+class SnapshotOwner(Protocol):
+    """What this module needs of the driver."""
+
+    @property
+    def core(self) -> Consensus:
+        """The consensus core."""
+        ...
+
+    @property
+    def applier(self) -> Applier:
+        """Applies entries to the state machine."""
+        ...
+
+    @property
+    def disk(self) -> DiskCalls:
+        """The disk queue."""
+        ...
+
+    def on_write_failed(self, seq: int, error: Exception) -> None:
+        """Stop using the disk after a failed write."""
+        ...
+
+    def fail(self, error: Exception) -> None:
+        """Stop the server after an internal error."""
+        ...
+
+
+class _Taking:
+    """A snapshot that is being taken."""
+
+    def __init__(self) -> None:
+        self.task: asyncio.Task[SnapshotMeta]
+        self.progress: TransferProgress | None = None
+        self.hangs = asyncio.get_running_loop().create_future()
+        """Done once the snapshot hangs, so that nothing continues to wait for it."""
+
+    async def wait(self) -> None:
+        """Wait until the snapshot has ended or hangs."""
+        await asyncio.wait({self.task, self.hangs}, return_when=asyncio.FIRST_COMPLETED)
+
+
+class Snapshots:
+    """Takes the snapshots of one server and compacts its log.
+
+    Args:
+        store: where snapshots are kept. If None, no snapshot is taken.
+        last_index: the index of the snapshot that the server started from, or 0.
+        last_term: its term.
+
+    Attributes:
+        config: the current settings.
+        last_index: the index of the newest snapshot, taken here or received.
+        last_term: its term.
+        error: why the last attempt failed, until one succeeds.
+        failures: how many attempts failed or hung.
+        persisting: the progress of the snapshot that is being written.
+        requested: takes the place of own snapshots if the state machine takes none.
+    """
+
+    def __init__(
+        self,
+        config: Config,
+        fsm: FSM,
+        log_store: LogStore,
+        store: SnapshotStore | None,
+        last_index: Index,
+        last_term: Term,
+        owner: SnapshotOwner,
+    ) -> None:
+        self.config = config
+        self.last_index, self.last_term = last_index, last_term
+        self.error: str | None = None
+        self.failures = 0
+        self.persisting: TransferProgress | None = None
+        self.store = store
+        self.workers = Workers()
+        self.requested = RequestedSnapshots(self, owner)
+        self._fsm = fsm
+        self._log_store = log_store
+        self._owner = owner
+        self._taking: _Taking | None = None
+        self._hanging: _Taking | None = None
+        """A snapshot that hangs. One more may be taken beside it."""
+        self._is_lost = False
+        self._schedule: asyncio.Task[None] | None = None
+        self._woken = asyncio.Event()
+        """Set when the interval changes, or when a snapshot is due by bytes."""
+        self._log_size = LogSize(config.snapshot_threshold_bytes, self._woken.set)
+        self._closed = False
+
+    def start(self) -> None:
+        """Take snapshots when they are due, from now on."""
+        if self.store is not None:
+            self._owner.applier.on_applied = self._log_size.applied
+            self._schedule = start_task(self._run())
+            self._schedule.add_done_callback(self._schedule_ended)
+
+    def reconfigure(self, config: Config) -> None:
+        """Use changed settings. A new interval starts at once."""
+        if config.snapshot_interval != self.config.snapshot_interval:
+            self._woken.set()
+        self.config = config
+
+    async def take(self) -> SnapshotMeta:
+        """Take a snapshot of everything applied so far. Concurrent calls share one.
+
+        Raises:
+            NothingNewToSnapshotError: definite; nothing was applied since the last snapshot.
+            SnapshotError: definite; the state machine or the disk failed, or there is no store.
+            ShutdownError: definite; the server was shut down first.
+        """
+        goal = self._owner.applier.applied
+        while (running := self._taking) is not None:
+            await running.wait()
+            if not running.task.done():
+                if self._taking is running:
+                    raise SnapshotError(f"no snapshot can be taken now: {self.error}")
+                continue
+            if not running.task.cancelled() and running.task.exception() is None:
+                meta = running.task.result()
+                if meta.index >= goal:
+                    return meta
+            if self._taking is running:
+                break
+        if self._closed:
+            raise ShutdownError("the server was shut down before the snapshot was started")
+        running = self._begin()
+        await running.wait()
+        if not running.task.done():
+            raise SnapshotError(f"no snapshot can be taken now: {self.error}")
+        if running.task.cancelled():
+            raise ShutdownError("the server was shut down before the snapshot was complete")
+        return running.task.result()
+
+    def replaced(self, index: Index, term: Term) -> None:
+        """Note that a received snapshot is now the newest."""
+        self.last_index, self.last_term = index, term
+
+    def renew(self) -> None:
+        """Take a snapshot: a member needs one, and the log continues none of those in the store."""
+        if self._taking is None and not self._closed and self.store is not None:
+            if self.last_index:
+                _log.error(
+                    "The snapshot at index %d is unusable: it is damaged, or the log does not"
+                    " continue it. Taking a new one.",
+                    self.last_index,
+                )
+            self._is_lost = True
+            self._begin().task.add_done_callback(self._log_failure)
+
+    def outdated(self, term: Term) -> None:
+        """Take a newer snapshot, because a member refused the newest one, which ends in `term`.
+
+        A member that received a backup which was never committed accepts only snapshots of a later
+        term (`core.snapshots`).
+        """
+        owner = self._owner
+        applied_term = owner.core.term_at(owner.applier.applied)
+        if applied_term is not None and applied_term > term and self._taking is None:
+            self._begin().task.add_done_callback(self._log_failure)
+
+    def _log_failure(self, task: asyncio.Task[SnapshotMeta]) -> None:
+        """Log why a snapshot failed that no caller waits for."""
+        error = None if task.cancelled() or self._closed else task.exception()
+        if error is None or isinstance(error, NothingNewToSnapshotError):
+            return
+        _log.error(
+            "A member needs a new snapshot, but %s. The server tries again while it is needed.",
+            error,
+            exc_info=error.__cause__ or error,
+            extra=event("snapshot_failed", error=str(error)),
+        )
+
+    async def compact(self, index: Index, at_least: Index = 0) -> None:
+        """Remove the entries that a durable snapshot covers, except the last `trailing_logs`.
+
+        Those up to `at_least` are removed in any case.
+        """
+        owner = self._owner
+        core = owner.core
+        last = max(index - self.config.trailing_logs, at_least)
+        # Tell the core first, so that it no longer sends the entries that are about to be deleted.
+        # A sender that is reading one of them gets an error, and the core then checks again what
+        # that member needs.
+        core.snapshots.on_compacted(
+            index, core.term_at(index) or 0, max(last + 1, core.first_index)
+        )
+        try:
+            await self._delete(last)
+        except Exception as error:  # noqa: BLE001 - an application's store may raise anything
+            if isinstance(error, StorageError):
+                _log.exception("The disk failed while old log entries were deleted.")
+                owner.on_write_failed(0, error)
+            else:
+                _log.exception(
+                    "Old log entries could not be deleted. The log stays longer than it needs to be"
+                    " until the next snapshot."
+                )
+
+    async def close(self) -> None:
+        """Stop taking snapshots. An incomplete one is deleted."""
+        self._closed = True
+        tasks: list[asyncio.Task[Any] | None] = [self._schedule]
+        for taking in (self._taking, self._hanging):
+            if taking is not None:
+                tasks.append(taking.task)
+                if taking.progress is not None:
+                    taking.progress.give_up()
+        for task in tasks:
+            if task is not None:
+                task.cancel()
+                await asyncio.wait({task})
+        await self.requested.close()
+        await self.workers.close()
+
+    async def _run(self) -> None:
+        """Check regularly whether a snapshot is due. Each server checks at other, random times."""
+        while True:
+            pause = self.config.snapshot_interval * (1 + random.random())  # noqa: S311 - no secret
+            with suppress(TimeoutError):
+                async with asyncio.timeout(pause):
+                    await self._woken.wait()
+                    self._woken.clear()
+                    if not self._log_size.is_due:
+                        continue
+            entries = self._owner.applier.applied - self.last_index
+            if entries >= self.config.snapshot_threshold or self._log_size.is_due:
+                try:
+                    await self.take()
+                except NothingNewToSnapshotError:
+                    pass
+                except RaftError as error:
+                    if self._closed:
+                        return
+                    if isinstance(error.__cause__, NotImplementedError):
+                        self.requested.ask()
+                        continue
+                    _log.error(
+                        "%s. The server goes on, and tries again after the next interval.",
+                        error,
+                        exc_info=error.__cause__,
+                        extra=event("snapshot_failed", error=str(error)),
+                    )
+
+    def _schedule_ended(self, task: asyncio.Task[None]) -> None:
+        if not task.cancelled() and isinstance(error := task.exception(), Exception):
+            self._owner.fail(error)
+
+    def _begin(self) -> _Taking:
+        self._log_size.attempted()
+        taking = self._taking = _Taking()
+        taking.task = start_task(self._take(taking))
+        taking.task.add_done_callback(lambda _: self._ended(taking))
+        return taking
+
+    def _ended(self, taking: _Taking) -> None:
+        if self._taking is taking:
+            self._taking = None
+        if self._hanging is taking:
+            self._hanging = None
+        if not taking.task.cancelled():
+            taking.task.exception()  # retrieved, because the caller may have been cancelled
+
+    async def _take(self, taking: _Taking) -> SnapshotMeta:
+        if self.store is None:
+            raise SnapshotError("this server has no snapshot store")
+        worker = self.workers.start("rafthttp-persist")
+        try:
+            target, snapshot = await self._capture(worker, self.store)
+            progress = taking.progress = self.persisting = TransferProgress(target.index)
+            writing = worker.begin(snapshot_bytes.persist, target, snapshot, progress)
+            try:
+                meta = await self._written(writing, taking, progress)
+            except Exception as error:
+                raise self._failed(target.index, error) from error
+        finally:
+            worker.finish()
+            if self.persisting is taking.progress:
+                self.persisting = None
+        self.error = None
+        self._is_lost = False
+        _log.info(
+            "Took snapshot %s up to index %d (%d bytes).",
+            meta.id,
+            meta.index,
+            meta.size,
+            extra=event("snapshot_taken", index=meta.index, size_bytes=meta.size),
+        )
+        if meta.index >= self.last_index:
+            self.last_index, self.last_term = meta.index, meta.term
+            await self.compact(meta.index, self._log_size.taken(meta.index, meta.size))
+        return meta
+
+    async def _written(
+        self, writing: asyncio.Future[SnapshotMeta], taking: _Taking, progress: TransferProgress
+    ) -> SnapshotMeta:
+        """Wait until the snapshot is written.
+
+        If nothing is written for long, stop others from waiting.
+        """
+        seen = -1
+        try:
+            while not writing.done():
+                await asyncio.wait({writing}, timeout=_STALLED_S)
+                if progress.done == seen and not writing.done() and not taking.hangs.done():
+                    self._give_way(taking, progress.index)
+                seen = progress.done
+        except asyncio.CancelledError:
+            forget(writing)
+            raise
+        return writing.result()
+
+    def _give_way(self, taking: _Taking, index: Index) -> None:
+        """Allow another snapshot beside one that hangs in `FSMSnapshot.persist` or on the disk.
+
+        The hanging one still counts if it ends after all. No third one is started, because each
+        keeps a thread and a state in memory.
+        """
+        self.error = (
+            f"the snapshot at index {index} has written nothing for {_STALLED_S:g} s. Check whether"
+            " FSMSnapshot.persist waits for something. The log grows until a snapshot is complete"
+        )
+        _log.error("%s", self.error)
+        self.failures += 1
+        taking.hangs.set_result(None)
+        if self._hanging is None:
+            self._hanging, self._taking = taking, None
+
+    async def _capture(self, worker: Worker, store: SnapshotStore) -> tuple[Target, FSMSnapshot]:
+        """Capture the current state, and return it with the target to write it to.
+
+        Commands wait meanwhile, heartbeats do not.
+
+        Raises:
+            SnapshotError: definite; there is nothing new, or the state machine raised.
+            ShutdownError: definite; the server was shut down.
+        """
+        core, applier = self._owner.core, self._owner.applier
+        while True:
+            await applier.hold()
+            try:
+                if applier.ended:
+                    raise ShutdownError("the server was shut down before the snapshot was started")
+                # A snapshot has the configuration that is valid at its index (S46), and the core
+                # knows only the newest committed one. So wait until that one is applied.
+                goal = max(core.committed_configuration_index, core.snapshot_index)
+                if applier.applied >= goal:
+                    target = self._next_target(store)
+                    try:
+                        return target, await self._captured(worker.begin(self._fsm.snapshot))
+                    except Exception as error:
+                        raise self._failed(target.index, error) from error
+            finally:
+                applier.release()
+            await applier.wait(goal)
+
+    async def _captured(self, capturing: asyncio.Future[FSMSnapshot]) -> FSMSnapshot:
+        """Wait for `FSM.snapshot`, and log an error if it hangs: no command is applied then."""
+        try:
+            while not (await asyncio.wait({capturing}, timeout=_STALLED_S))[0]:
+                self.error = (
+                    f"FSM.snapshot has not returned for {_STALLED_S:g} s or more, and no command is"
+                    " applied until it does. Check whether it waits for a lock, or writes the state"
+                    " itself"
+                )
+                _log.error("%s", self.error)
+        except asyncio.CancelledError:
+            forget(capturing)
+            raise
+        return capturing.result()
+
+    def _next_target(self, store: SnapshotStore) -> Target:
+        """Return the target for the state that the state machine has now.
+
+        Raises:
+            NothingNewToSnapshotError: definite; nothing was applied since the last snapshot.
+        """
+        core, index = self._owner.core, self._owner.applier.applied
+        if index <= self.last_index and not (self._is_lost and index):
+            raise NothingNewToSnapshotError(
+                f"nothing was applied since the snapshot at index {self.last_index}"
+                if self.last_index
+                else "nothing was applied yet"
+            )
+        term = core.term_at(index)
+        assert term is not None, "an applied entry that no snapshot covers is in the log"
+        return Target(
+            store, index, term, core.committed_configuration, core.committed_configuration_index
+        )
+
+    def _failed(self, index: Index, error: Exception) -> SnapshotError:
+        if not isinstance(error, NotImplementedError):
+            self.failures += 1
+            self.error = f"{type(error).__name__}: {error}"
+        return SnapshotError(f"the snapshot at index {index} could not be taken: {error}")
+
+    async def _delete(self, last: Index) -> None:
+        call: Callable[..., Awaitable[Any]] = self._owner.disk.call
+        first: Index = await call(self._log_store.first_index)
+        piece = _PIECE_ENTRIES
+        while first <= last and not self._closed:
+            upto = min(first + piece - 1, last)
+            began, end = time.perf_counter(), self._owner.core.last_index
+            await call(self._log_store.delete_prefix, upto)
+            took = time.perf_counter() - began
+            if took < _PIECE_SECONDS / 2:
+                piece = min(2 * piece, _PIECE_ENTRIES_MAX)
+            elif took > _PIECE_SECONDS:
+                piece = max(piece // 2, _PIECE_ENTRIES_MIN)
+            first = upto + 1
+            # Let writes that wait for the disk go first.
+            await asyncio.sleep(0)
+            # Delete faster than the log grows, or it would fill the disk.
+            piece = max(piece, 2 * (self._owner.core.last_index - end))

@@ -1,0 +1,47 @@
+"""Large entries lead to snapshots, and their disk space is given back."""
+
+from pathlib import Path
+
+import pytest
+
+from harness.servers.typed_nodes import EmptyFSM
+from harness.waiting import until
+from rafthttp import Config, Node
+from rafthttp.raft.runtime.snapshots.log_size import LogSize
+
+MIB = 1 << 20
+
+
+@pytest.mark.parametrize(("state_mib", "kept", "next_due"), [(0, 12, 120), (50, 50, 150)])
+def test_the_limits_grow_with_the_state(state_mib: int, kept: int, next_due: int) -> None:
+    due: list[int] = []
+    index = 0
+    size = LogSize(20 * MIB, lambda: due.append(index))
+    for index in range(1, 101):
+        size.applied(index, MIB)
+    assert due[0] == 20
+    size.attempted()
+    assert size.taken(100, state_mib * MIB) == 100 - kept
+    due.clear()
+    for index in range(101, 200):
+        size.applied(index, MIB)
+    assert due[0] == next_due
+
+
+def test_a_small_log_is_kept() -> None:
+    size = LogSize(MIB, lambda: None)
+    size.applied(5, 11 * MIB)
+    size.applied(9, 50 * MIB)  # while the snapshot is written
+    assert size.taken(5, 100) == 0
+
+
+@pytest.mark.slow
+async def test_few_large_entries_lead_to_a_snapshot_and_a_small_file(tmp_path: Path) -> None:
+    config = Config(snapshot_threshold_bytes=90 * MIB)
+    async with Node(EmptyFSM(), data_dir=tmp_path, config=config) as node:
+        for _ in range(89):
+            await node.apply(bytes(MIB))
+        assert node.raft.stats()["last_snapshot_index"] == 0
+        assert (tmp_path / "raft.db").stat().st_size > 80 * MIB
+        await node.apply(bytes(MIB))
+        await until(lambda: (tmp_path / "raft.db").stat().st_size < 17 * MIB, "space is given back")

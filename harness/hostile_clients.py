@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Final
 
 from harness.waiting import TIMEOUT_SECONDS
-from rafthttp.http.identity import NOBODY, Identity
-from rafthttp.http.secret_files import read_lines
+from rafthttp.http.security.identity import NOBODY, Identity
+from rafthttp.http.security.secret_files import read_lines
 from rafthttp.http.validation import split_address
 
 _UPGRADE: Final = b"GET /raft HTTP/1.1\r\nHost: h\r\nConnection: Upgrade\r\nUpgrade: raft\r\n"

@@ -31,8 +31,8 @@ from rafthttp import (
     TimedOutError,
 )
 from rafthttp.http import Administrator, Handler, Layer, dial_tcp, new_secret
-from rafthttp.http.identity import Identity
 from rafthttp.http.membership import ChangeKind
+from rafthttp.http.security.identity import Identity
 from rafthttp.kv.client import KVClient
 from rafthttp.raft import (
     InmemNetwork,

@@ -27,7 +27,7 @@ import uvloop
 
 from bench.peers.base import LineProcess
 from rafthttp.http import Handler, Layer, Listener, dial_tcp, raft_protocol
-from rafthttp.http.identity import Identity
+from rafthttp.http.security.identity import Identity
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.types import ServerAddress
 

@@ -22,10 +22,10 @@ from uvicorn.server import ServerState
 from fuzz.targets.pipe import Pipe
 from fuzz.targets.target import Target, choices, cut
 from harness.servers.endpoints import RecordingReceiver
-from rafthttp.http.handler import ForwardRequest, ForwardResponse, Handler
-from rafthttp.http.servers.standalone import Listener
-from rafthttp.http.servers.uvicorn import RaftH11Protocol
-from rafthttp.http.servers.uvicorn_httptools import RaftHttpToolsProtocol
+from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse, Handler
+from rafthttp.http.servers.listener import Listener
+from rafthttp.http.servers.uvicorn.httptools import RaftHttpToolsProtocol
+from rafthttp.http.servers.uvicorn.protocol import RaftH11Protocol
 from rafthttp.raft.transport.socket_stream import TransportStream
 
 _LOGGERS: Final = ("uvicorn", "uvicorn.error", "rafthttp.http")

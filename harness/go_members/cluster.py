@@ -21,7 +21,7 @@ import httpx
 from harness.go_members.member import Language, Member, Option, RefusedError
 from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, wait_until
-from rafthttp.http.secret_files import new_secret, write_secret
+from rafthttp.http.security.secret_files import new_secret, write_secret
 
 LANGUAGES: Final[dict[str, Language]] = {"g": "go", "p": "python"}
 

@@ -8,7 +8,7 @@ from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 
 from harness.relays.server import RelayServer, connect, relay
-from rafthttp.http.call_frames import QUERY
+from rafthttp.http.streams.call_frames import QUERY
 from rafthttp.testing.member_relay import CHUNK_BYTES, copy
 
 

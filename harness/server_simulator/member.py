@@ -20,8 +20,8 @@ from harness.server_simulator.jobs import DEVICE
 from harness.server_simulator.loop import Process, VirtualLoop
 from harness.server_simulator.machine import Registers
 from harness.server_simulator.network import VirtualNetwork
-from rafthttp.http.servers.accepting import SocketAcceptor
-from rafthttp.http.servers.standalone import Listener
+from rafthttp.http.servers.descriptors.accepting import SocketAcceptor
+from rafthttp.http.servers.listener import Listener
 from rafthttp.node.autopilot import AutopilotConfig
 from rafthttp.node.node import Node
 from rafthttp.raft.config import Config

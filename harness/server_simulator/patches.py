@@ -22,10 +22,10 @@ from unittest import mock
 from harness.server_simulator.jobs import VirtualJobs
 from harness.server_simulator.loop import VirtualLoop
 from harness.server_simulator.memory import small_limits
-from rafthttp.http.connection import ClientConnection
 from rafthttp.http.membership import ChangeRequest
-from rafthttp.http.secret_files import write_secret
-from rafthttp.http.servers import accepting
+from rafthttp.http.outgoing.connection import ClientConnection
+from rafthttp.http.security.secret_files import write_secret
+from rafthttp.http.servers.descriptors import accepting
 from rafthttp.node import find_cluster, membership
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime import threads

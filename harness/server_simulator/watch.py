@@ -29,7 +29,7 @@ from harness.server_simulator.machine import Registers
 from harness.server_simulator.member import Member
 from harness.server_simulator.memory import check_memory
 from harness.server_simulator.steady import Steady
-from rafthttp.http.handler import Handler
+from rafthttp.http.incoming.handler import Handler
 from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.runtime.driver import Driver
 from rafthttp.raft.runtime.snapshots.send import SnapshotSender

@@ -11,9 +11,9 @@ from typing import Any, Protocol
 
 from aiohttp import web
 
-from rafthttp.http.handler import Handler
+from rafthttp.http.incoming.asgi import Receive, Scope, Send, serve_lifespan
+from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.servers.aiohttp import AiohttpEndpoint
-from rafthttp.http.servers.asgi import Receive, Scope, Send, serve_lifespan
 
 
 class Service(Protocol):

@@ -10,9 +10,9 @@ from typing import Any, Final
 from harness.servers.endpoints import PATIENCE_SECONDS, ServerKind
 from harness.waiting import until
 from rafthttp.http import ForwardRequest, ForwardResponse, Handler, Layer, dial_tcp
-from rafthttp.http.call_frames import Receipt
-from rafthttp.http.carriers import OwnStream
-from rafthttp.http.identity import Identity
+from rafthttp.http.security.identity import Identity
+from rafthttp.http.streams.call_frames import Receipt
+from rafthttp.http.streams.carriers import OwnStream
 from rafthttp.node.call_client import CallClient
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.types import Leader, ServerAddress, ServerID

@@ -13,8 +13,8 @@ import uvicorn
 
 from harness.servers.web_servers import UVICORN_WS
 from harness.waiting import until
-from rafthttp.http.handler import Handler
-from rafthttp.http.servers.standalone import Listener
+from rafthttp.http.incoming.handler import Handler
+from rafthttp.http.servers.listener import Listener
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.transport.socket_stream import TransportStream
 

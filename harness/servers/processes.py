@@ -21,7 +21,7 @@ import httpx
 from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import form_cluster
-from rafthttp.http.secret_files import new_secret, write_secret
+from rafthttp.http.security.secret_files import new_secret, write_secret
 
 
 def run_cli(*arguments: str, timeout: float = 60.0) -> subprocess.CompletedProcess[str]:

@@ -15,9 +15,9 @@ from harness.servers.web_servers import served
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import form_cluster
 from rafthttp.http import Handler, Layer, dial_tcp, dial_tls
-from rafthttp.http.identity import Identity
-from rafthttp.http.roles import Role, role_key
-from rafthttp.http.secret_files import read_lines
+from rafthttp.http.security.identity import Identity
+from rafthttp.http.security.roles import Role, role_key
+from rafthttp.http.security.secret_files import read_lines
 from rafthttp.raft.types import ServerAddress
 
 _CODE: Final = """

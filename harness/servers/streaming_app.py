@@ -13,8 +13,8 @@ import os
 from collections.abc import Iterator
 from typing import Any, Final
 
-from rafthttp.http.handler import Handler
-from rafthttp.http.servers.asgi import Receive, Scope, Send
+from rafthttp.http.incoming.asgi import Receive, Scope, Send
+from rafthttp.http.incoming.handler import Handler
 from rafthttp.raft.errors import PeerUnreachableError
 from rafthttp.raft.transport.protocols import Stream
 

@@ -18,11 +18,11 @@ from aiohttp import web
 from harness.servers.aiohttp import aiohttp_server
 from harness.servers.endpoints import uvicorn_server
 from harness.servers.web_servers import COMMANDS
-from rafthttp.http.handler import Handler
+from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.servers.aiohttp import AiohttpEndpoint
-from rafthttp.http.servers.standalone import Listener
-from rafthttp.http.servers.uvicorn import RaftH11Protocol
-from rafthttp.http.servers.uvicorn_httptools import RaftHttpToolsProtocol
+from rafthttp.http.servers.listener import Listener
+from rafthttp.http.servers.uvicorn.httptools import RaftHttpToolsProtocol
+from rafthttp.http.servers.uvicorn.protocol import RaftH11Protocol
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,12 +10,12 @@ from typing import Any
 from harness.servers.endpoints import (
     uvicorn_server,
 )
-from rafthttp.http.dial import dial_tcp
-from rafthttp.http.handler import Handler
+from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.layer import Layer
-from rafthttp.http.servers.standalone import Listener
-from rafthttp.http.servers.uvicorn import RaftH11Protocol
-from rafthttp.http.servers.uvicorn_httptools import RaftHttpToolsProtocol
+from rafthttp.http.outgoing.dial import dial_tcp
+from rafthttp.http.servers.listener import Listener
+from rafthttp.http.servers.uvicorn.httptools import RaftHttpToolsProtocol
+from rafthttp.http.servers.uvicorn.protocol import RaftH11Protocol
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.types import ServerAddress
 

@@ -37,9 +37,9 @@ from rafthttp import (
     query,
 )
 from rafthttp.http import Role, dial_tcp, new_secret, read_secrets, role_key, write_secret
-from rafthttp.http.client import MemberClient
-from rafthttp.http.identity import Identity
-from rafthttp.http.secret_files import shared_secret_file
+from rafthttp.http.outgoing.requests import MemberClient
+from rafthttp.http.security.identity import Identity
+from rafthttp.http.security.secret_files import shared_secret_file
 from rafthttp.node.client_messages import Acquire
 from rafthttp.node.forward_messages import decode_answers
 from rafthttp.state.cluster import ClusterState

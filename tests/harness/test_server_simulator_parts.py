@@ -29,7 +29,7 @@ from harness.server_simulator.disk import Disk
 from harness.server_simulator.loop import Process
 from harness.server_simulator.machine import COMMAND
 from harness.server_simulator.run import SimulatedCluster
-from rafthttp.http.handler import Handler
+from rafthttp.http.incoming.handler import Handler
 from rafthttp.raft.calls import CallChecks
 from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.core.election import Campaign

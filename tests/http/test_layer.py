@@ -14,11 +14,11 @@ import trustme
 
 from harness.servers.endpoints import EchoReceiver, RawConnection, RecordingReceiver, ServerKind
 from harness.waiting import until
-from rafthttp.http.access import PeerInfo, Principal, Refusal
-from rafthttp.http.dial import Dial, dial_tcp, dial_tls
-from rafthttp.http.handler import Handler
+from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.layer import Layer
-from rafthttp.http.servers.standalone import Listener
+from rafthttp.http.outgoing.dial import Dial, dial_tcp, dial_tls
+from rafthttp.http.security.access import PeerInfo, Principal, Refusal
+from rafthttp.http.servers.listener import Listener
 from rafthttp.raft.errors import (
     ConfigError,
     ForwardError,

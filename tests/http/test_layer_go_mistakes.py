@@ -14,11 +14,11 @@ import pytest
 
 from harness.servers.endpoints import RecordingReceiver, ServerKind, raw_connection
 from harness.waiting import until
-from rafthttp.http.access import PeerInfo, Principal, Refusal
-from rafthttp.http.dial import dial_tcp
-from rafthttp.http.handler import Handler
+from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.layer import Layer
 from rafthttp.http.membership import ChangeKind
+from rafthttp.http.outgoing.dial import dial_tcp
+from rafthttp.http.security.access import PeerInfo, Principal, Refusal
 from rafthttp.raft.errors import (
     ConfigError,
     DifferentLeaderError,

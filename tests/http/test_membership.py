@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from harness.waiting import until
-from rafthttp.http.handler import Handler
+from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.membership import (
     ChangeKind,
     ChangeRequest,

@@ -10,11 +10,11 @@ from typing import BinaryIO
 import pytest
 
 from harness.waiting import until
-from rafthttp.http.dial import dial_tcp
-from rafthttp.http.handler import Handler
+from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.layer import Layer
 from rafthttp.http.membership import handle_change_requests
-from rafthttp.http.servers.standalone import Listener
+from rafthttp.http.outgoing.dial import dial_tcp
+from rafthttp.http.servers.listener import Listener
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import MembershipError, TimedOutError
 from rafthttp.raft.fsm import FSM, BytesSnapshot

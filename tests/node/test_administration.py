@@ -17,11 +17,11 @@ from harness.servers.in_process import address_of, loopback_listener, served
 from harness.waiting import until
 from rafthttp import Config, MembershipError, Node, cli, form_cluster
 from rafthttp.http import ForwardRequest, ForwardResponse
-from rafthttp.http.access import token_headers
 from rafthttp.http.administrator import Administrator
-from rafthttp.http.dial import dial_tcp
-from rafthttp.http.roles import Role, role_key
-from rafthttp.http.secret_files import new_secret
+from rafthttp.http.outgoing.dial import dial_tcp
+from rafthttp.http.security.access import token_headers
+from rafthttp.http.security.roles import Role, role_key
+from rafthttp.http.security.secret_files import new_secret
 from rafthttp.raft.errors import PeerUnreachableError
 
 QUICK = Config(heartbeat_timeout=1.0, election_timeout=1.0, leader_lease_timeout=0.5)
@@ -136,7 +136,7 @@ async def test_a_client_cannot_do_what_administrators_do(tmp_path: Path) -> None
 async def test_the_keys_of_administrators_change_with_the_secret(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("rafthttp.http.secret_files.FOLLOW_SECONDS", 0.05)
+    monkeypatch.setattr("rafthttp.http.security.secret_files.FOLLOW_SECONDS", 0.05)
     async with a_cluster(tmp_path) as nodes:
         old, new = (tmp_path / "secret").read_text().strip(), new_secret()
         keys = [role_key(secret, Role.ADMIN) for secret in (old, new)]

@@ -14,11 +14,11 @@ from harness.servers.endpoints import RecordingReceiver
 from harness.servers.ports import free_ports
 from harness.waiting import until
 from rafthttp.http import ForwardRequest, ForwardResponse
-from rafthttp.http import handler as handler_module
-from rafthttp.http.call_frames import Receipt, frame
-from rafthttp.http.call_server import KEPT_ANSWER_BYTES_MAX
-from rafthttp.http.client import IDLE_CONNECTIONS_MAX
+from rafthttp.http.incoming import handler as handler_module
+from rafthttp.http.incoming.calls import KEPT_ANSWER_BYTES_MAX
 from rafthttp.http.messages import NOTHING_DONE
+from rafthttp.http.outgoing.requests import IDLE_CONNECTIONS_MAX
+from rafthttp.http.streams.call_frames import Receipt, frame
 from rafthttp.node import call_client
 from rafthttp.raft.errors import ForwardError, Outcome, TransportError
 from rafthttp.raft.types import Leader, ServerID

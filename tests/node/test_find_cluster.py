@@ -215,7 +215,7 @@ def uses(node: Node, secrets: list[str]) -> bool:
 async def test_the_secret_changes_while_the_cluster_works(
     hosts: Callable[[int], Hosts], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("rafthttp.http.secret_files.FOLLOW_SECONDS", 0.02)
+    monkeypatch.setattr("rafthttp.http.security.secret_files.FOLLOW_SECONDS", 0.02)
     two = hosts(2)
     new = SECRET[::-1]
     async with two.node(1) as n1, two.node(2) as n2:

@@ -27,7 +27,7 @@ from rafthttp import (
     SessionFSM,
 )
 from rafthttp.http import ForwardRequest, ForwardResponse
-from rafthttp.http.call_frames import Receipt
+from rafthttp.http.streams.call_frames import Receipt
 from rafthttp.node import forwarder
 from rafthttp.node.forward_messages import ForwardRefusedError, raise_for_status
 from rafthttp.raft import ForwardError

@@ -29,8 +29,8 @@ from rafthttp import (
     form_cluster,
 )
 from rafthttp.http import Handler, dial_tcp
-from rafthttp.http.identity import Identity
 from rafthttp.http.layer import Layer
+from rafthttp.http.security.identity import Identity
 from rafthttp.node.formation import FirstConfiguration, FirstServer
 from rafthttp.node.membership import Membership
 from rafthttp.node.notes import FIRST_CONFIGURATION, LEFT, Notes

@@ -19,9 +19,9 @@ from harness.servers.ports import free_ports
 from harness.servers.proxies import TEMPLATES, Kind, Proxy, Upstream
 from harness.waiting import until
 from rafthttp.http import allow_everybody
-from rafthttp.http.dial import dial_tcp
-from rafthttp.http.handler import Handler
+from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.layer import Layer
+from rafthttp.http.outgoing.dial import dial_tcp
 from rafthttp.raft.types import ServerAddress
 
 pytestmark = pytest.mark.proxy

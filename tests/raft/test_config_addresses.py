@@ -7,9 +7,9 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from harness.memory_cluster import MemoryCluster, Recorder
-from rafthttp.http.dial import dial_tcp
-from rafthttp.http.handler import Handler
+from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.layer import Layer
+from rafthttp.http.outgoing.dial import dial_tcp
 from rafthttp.node.node import Node
 from rafthttp.raft.config import check_advertised
 from rafthttp.raft.errors import ConfigError, ConfigurationChangeError

@@ -1,6 +1,6 @@
 """Access control of the dashboard and the key-value service: tokens and a list of networks.
 
-The endpoint for members has access control of its own (`rafthttp.http.access`).
+The endpoint for members has access control of its own (`rafthttp.http.security.access`).
 """
 
 from __future__ import annotations

@@ -18,8 +18,8 @@ from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 from rafthttp.client.background import Background
 from rafthttp.client.invocation import Invocation
 from rafthttp.client.settings import ClientSettings
-from rafthttp.http.access import HeadersFactory
-from rafthttp.http.tls_files import TLSFiles
+from rafthttp.http.security.access import HeadersFactory
+from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.http.validation import parse_path
 from rafthttp.raft.errors import ConfigError, ShutdownError
 from rafthttp.raft.support.durations import Duration, seconds_of

@@ -15,7 +15,7 @@ from operator import attrgetter
 from typing import Any, Final
 
 from rafthttp.client.sender import Sender, UnknownRequestError
-from rafthttp.http.client import CONNECTIONS_MAX
+from rafthttp.http.outgoing.requests import CONNECTIONS_MAX
 from rafthttp.node import client_messages as messages
 from rafthttp.raft.errors import OverloadedError, RaftError
 from rafthttp.state.claims import Asking, Leaving, Place, Queue, read_clock

@@ -16,13 +16,13 @@ import msgspec
 
 from rafthttp.client.invocation import Invocation
 from rafthttp.client.settings import ClientSettings
-from rafthttp.http.client import MemberClient
-from rafthttp.http.dial import dial_tcp, dial_tls
-from rafthttp.http.foreign_answer import ANOTHER_SECRET
-from rafthttp.http.handshake import printable
-from rafthttp.http.identity import Identity
 from rafthttp.http.messages import OUTCOME_HEADER
-from rafthttp.http.secret_files import follow, read_lines
+from rafthttp.http.outgoing.dial import dial_tcp, dial_tls
+from rafthttp.http.outgoing.foreign_answer import ANOTHER_SECRET
+from rafthttp.http.outgoing.requests import MemberClient
+from rafthttp.http.security.identity import Identity
+from rafthttp.http.security.secret_files import follow, read_lines
+from rafthttp.http.streams.handshake import printable
 from rafthttp.node.client_messages import CALL, SECONDS_MAX, Acquire, ClientRequest, Open, Wait
 from rafthttp.node.forward_messages import ANSWER_SIZE_BYTES_MAX, ForwardFormatError, decode_answers
 from rafthttp.raft.errors import (

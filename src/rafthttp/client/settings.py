@@ -7,11 +7,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from rafthttp.http.access import HeadersFactory
 from rafthttp.http.address_lists import names_tls, parse_addresses, split_list
-from rafthttp.http.roles import Role, role_key
-from rafthttp.http.secret_files import shared_secret_file
-from rafthttp.http.tls_files import TLSFiles
+from rafthttp.http.security.access import HeadersFactory
+from rafthttp.http.security.roles import Role, role_key
+from rafthttp.http.security.secret_files import shared_secret_file
+from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.inputs import parse_file_path
 from rafthttp.raft.types import ServerAddress

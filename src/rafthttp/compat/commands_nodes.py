@@ -30,7 +30,7 @@ from rafthttp.cli.parser import Parser
 from rafthttp.cli.service.kv import with_client
 from rafthttp.compat.commands_warning import warn
 from rafthttp.http import Administrator, Dial, token_headers
-from rafthttp.http.client import MemberClient
+from rafthttp.http.outgoing.requests import MemberClient
 from rafthttp.http.validation import parse_path
 
 _MEMBER_SECONDS: Final = 1.0

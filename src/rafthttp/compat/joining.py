@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 from rafthttp import Config, ConfigError, ServerAddress, ServerID
 from rafthttp.http import bearer_token, token_headers
-from rafthttp.http.identity import Identity
+from rafthttp.http.security.identity import Identity
 from rafthttp.http.validation import parse_address
 from rafthttp.node.connections import Connections
 from rafthttp.node.formation import Introduction

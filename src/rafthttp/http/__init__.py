@@ -3,11 +3,11 @@
 It is the counterpart of Go's `raft-http`. Of `rafthttp.raft` it uses only the stream protocols, the
 types and the errors. `__init__.pyi` lists the public names. Where to find what:
 
-- `client.py` sends every request to other members (`MemberClient`), for `layer.py` and
-  `membership_client.py`.
-- `handler.py` receives and answers every request (`Handler.handle`), and `servers/` connects it to
-  web servers. `access.py` decides who may send requests.
-- `carriers.py`, `handshake.py` and `websocket.py` turn a request into a stream, raw or over
+- `http/outgoing/requests.py` sends every request to other members (`MemberClient`), for `layer.py` and
+  `http/outgoing/changes.py`.
+- `http/incoming/handler.py` receives and answers every request (`Handler.handle`), and `servers/` connects it to
+  web servers. `http/security/access.py` decides who may send requests.
+- `http/streams/carriers.py`, `http/streams/handshake.py` and `http/streams/websocket_frames.py` turn a request into a stream, raw or over
   WebSocket.
 - `membership.py` makes the changes that joins and leaves request, on the leader.
 """

@@ -10,13 +10,13 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from rafthttp.http.client import MemberClient
-from rafthttp.http.connection import ClientResponse
-from rafthttp.http.dial import Dial
-from rafthttp.http.handshake import printable
-from rafthttp.http.identity import Identity
 from rafthttp.http.membership import ChangeKind
-from rafthttp.http.membership_client import request_change
+from rafthttp.http.outgoing.changes import request_change
+from rafthttp.http.outgoing.connection import ClientResponse
+from rafthttp.http.outgoing.dial import Dial
+from rafthttp.http.outgoing.requests import MemberClient
+from rafthttp.http.security.identity import Identity
+from rafthttp.http.streams.handshake import printable
 from rafthttp.http.validation import parse_address, parse_path
 from rafthttp.raft.errors import ForwardError, MembershipError, Outcome, PeerUnreachableError
 from rafthttp.raft.offline.backup_file import BackupInfo, write_backup

@@ -9,21 +9,21 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from rafthttp.http.access import HeadersFactory
-from rafthttp.http.call_frames import QUERY
-from rafthttp.http.carriers import CARRIERS, CarrierMemory, OwnStream
-from rafthttp.http.client import MemberClient
 from rafthttp.http.deadlines import Deadlines
-from rafthttp.http.dial import Dial
-from rafthttp.http.foreign_answer import ForeignAnswerLog
-from rafthttp.http.handler import Handler
-from rafthttp.http.handshake import ClientHandshake
+from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.membership import ChangeKind
-from rafthttp.http.membership_client import Changed, request_change
 from rafthttp.http.messages import ForwardResponse
+from rafthttp.http.outgoing.changes import Changed, request_change
+from rafthttp.http.outgoing.dial import Dial
+from rafthttp.http.outgoing.foreign_answer import ForeignAnswerLog
+from rafthttp.http.outgoing.requests import MemberClient
+from rafthttp.http.security.access import HeadersFactory
+from rafthttp.http.streams.call_frames import QUERY
+from rafthttp.http.streams.carriers import CARRIERS, CarrierMemory, OwnStream
+from rafthttp.http.streams.handshake import ClientHandshake
+from rafthttp.http.streams.websocket_frames import PING_SECONDS, WEBSOCKET, WebSocketHandshake
+from rafthttp.http.streams.websocket_stream import WebSocketStream
 from rafthttp.http.validation import parse_address, parse_operation, parse_path
-from rafthttp.http.websocket import PING_SECONDS, WEBSOCKET, WebSocketHandshake
-from rafthttp.http.websocket_stream import WebSocketStream
 from rafthttp.raft.errors import (
     ConfigError,
     ForwardError,

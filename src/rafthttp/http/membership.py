@@ -1,7 +1,7 @@
 """Change the cluster's members on request: the leader's side of joins, leaves and readmissions.
 
 `Handler` receives the requests and puts them into a queue; `handle_change_requests` makes the
-changes through the few methods of a `Raft` that `MembershipRaft` lists. `membership_client.py`
+changes through the few methods of a `Raft` that `MembershipRaft` lists. `http/outgoing/changes.py`
 sends the requests.
 """
 

@@ -17,8 +17,8 @@ from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.transport.socket_stream import TransportStream
 
 if TYPE_CHECKING:
-    from rafthttp.http.access import Principal
-    from rafthttp.http.signatures import Signature
+    from rafthttp.http.security.access import Principal
+    from rafthttp.http.security.signatures import Signature
 
 CLUSTER_ID_HEADER: Final = "Raft-Cluster-Id"
 """The id of the sender's cluster. Missing while the sender does not know it, and from Go."""

@@ -12,7 +12,7 @@ from typing import Final, Protocol
 
 import msgspec
 
-from rafthttp.http.handler import ForwardRequest, ForwardResponse
+from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.node.forward_endpoint import answer_forward
 from rafthttp.node.overview import Overview
 from rafthttp.raft.errors import MembershipError, NotLeaderError, Outcome, RaftError, RaftHttpError

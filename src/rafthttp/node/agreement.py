@@ -22,7 +22,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from rafthttp.http.handler import ForwardRequest, ForwardResponse
+from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.http.layer import Layer
 from rafthttp.node.format_change import OUTDATED, UNCHECKED, UNFIT, FormatChange
 from rafthttp.raft.errors import EntryTooLargeError, ForwardError, RaftError

@@ -18,7 +18,7 @@ from typing import BinaryIO, Final
 import msgspec
 
 from rafthttp.http.administrator import PIECE_BYTES
-from rafthttp.http.handler import ForwardRequest, ForwardResponse
+from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.node.administration import AdministeredNode
 from rafthttp.raft.errors import NothingNewToSnapshotError, RaftError, RaftHttpError, SnapshotError
 from rafthttp.raft.offline.backup_file import BackupInfo, BackupMembers, BackupServer

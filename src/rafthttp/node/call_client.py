@@ -1,4 +1,4 @@
-"""Send calls to the leader on call streams (`http/call_frames.py`), and keep these open.
+"""Send calls to the leader on call streams (`http/streams/call_frames.py`), and keep these open.
 
 A stream carries one call at a time, and is closed if its caller stops waiting. So no call waits
 behind another one, and a late answer reaches nobody. No call is sent twice.
@@ -15,7 +15,10 @@ import secrets
 from contextlib import suppress
 from typing import Final
 
-from rafthttp.http.call_frames import (
+from rafthttp.http.layer import Layer
+from rafthttp.http.messages import NOTHING_DONE, ForwardResponse
+from rafthttp.http.outgoing.requests import IDLE_CONNECTIONS_MAX
+from rafthttp.http.streams.call_frames import (
     NAME_SIZE_BYTES,
     NOT_DONE,
     OPERATIONS,
@@ -26,10 +29,7 @@ from rafthttp.http.call_frames import (
     Receipt,
     frame,
 )
-from rafthttp.http.carriers import OwnStream
-from rafthttp.http.client import IDLE_CONNECTIONS_MAX
-from rafthttp.http.layer import Layer
-from rafthttp.http.messages import NOTHING_DONE, ForwardResponse
+from rafthttp.http.streams.carriers import OwnStream
 from rafthttp.node.forward_messages import APPLY
 from rafthttp.raft.errors import ForwardError, HandshakeError, Outcome, TransportError
 from rafthttp.raft.support.tasks import start_task

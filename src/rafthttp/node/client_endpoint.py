@@ -10,7 +10,7 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
-from rafthttp.http.handler import ForwardHandler, ForwardRequest, ForwardResponse
+from rafthttp.http.incoming.handler import ForwardHandler, ForwardRequest, ForwardResponse
 from rafthttp.node import client_messages as messages
 from rafthttp.node.client_locks import ClientLocks
 from rafthttp.node.forward_messages import encode_answers

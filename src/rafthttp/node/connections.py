@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from rafthttp.http.access import Authorize, HeadersFactory
-from rafthttp.http.carriers import CARRIERS
-from rafthttp.http.dial import Dial, dial_tcp, dial_tls
-from rafthttp.http.handler import ForwardHandler, Handler
-from rafthttp.http.identity import Identity
+from rafthttp.http.incoming.handler import ForwardHandler, Handler
 from rafthttp.http.layer import Layer
-from rafthttp.http.tls_files import TLSFiles
+from rafthttp.http.outgoing.dial import Dial, dial_tcp, dial_tls
+from rafthttp.http.security.access import Authorize, HeadersFactory
+from rafthttp.http.security.identity import Identity
+from rafthttp.http.security.tls_files import TLSFiles
+from rafthttp.http.streams.carriers import CARRIERS
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.inputs import parse_choice
 from rafthttp.raft.transport.protocols import ServerAddressProvider

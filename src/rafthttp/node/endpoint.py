@@ -1,6 +1,6 @@
 """The endpoint of a `Node` as an ASGI application, whether or not the node runs.
 
-Knows ASGI through `http.servers.asgi`. `Handler` decides what a request means.
+Knows ASGI through `http.incoming.asgi`. `Handler` decides what a request means.
 """
 
 from __future__ import annotations
@@ -9,10 +9,10 @@ import logging
 from collections.abc import Awaitable, Callable, MutableMapping
 from typing import Any, Protocol
 
-from rafthttp.http.handler import Handler
+from rafthttp.http.incoming.asgi import serve, serve_lifespan
+from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import NOTHING_DONE, Request, Response, text_response
 from rafthttp.http.probes import is_probe, probe_paths
-from rafthttp.http.servers.asgi import serve, serve_lifespan
 from rafthttp.node.first_request import FirstRequest
 
 _log = logging.getLogger("rafthttp.node")

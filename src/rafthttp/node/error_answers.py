@@ -12,7 +12,7 @@ from collections.abc import MutableMapping
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final
 
-from rafthttp.http.servers.asgi import Application, Receive, Scope, Send
+from rafthttp.http.incoming.asgi import Application, Receive, Scope, Send
 from rafthttp.raft.errors import Outcome, RaftError
 
 if TYPE_CHECKING:  # an application that serves aiohttp or Django does not have it

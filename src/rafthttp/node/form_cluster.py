@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from rafthttp.http.address_lists import parse_members, parse_urls
-from rafthttp.http.secret_files import new_secret, write_secret
+from rafthttp.http.security.secret_files import new_secret, write_secret
 from rafthttp.http.validation import parse_address
 from rafthttp.node.formation import FirstConfiguration, FirstServer
 from rafthttp.node.notes import DIRECTORY_ID, FIRST_CONFIGURATION

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, Protocol
 
-from rafthttp.http.handler import ForwardRequest, ForwardResponse
+from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.http.messages import NOTHING_DONE
 from rafthttp.node import forward_messages as messages
 from rafthttp.raft.errors import RaftError, ShutdownError

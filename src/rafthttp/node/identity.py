@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import logging
 
-from rafthttp.http.identity import Identity
-from rafthttp.http.secret_files import follow, new_secret, read_lines, shared_secret_file
+from rafthttp.http.security.identity import Identity
+from rafthttp.http.security.secret_files import follow, new_secret, read_lines, shared_secret_file
 from rafthttp.node.settings import NodeSettings
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.supervisor import Supervisor

@@ -13,7 +13,7 @@ from http import HTTPStatus
 from typing import Final
 
 from rafthttp.http.layer import Layer
-from rafthttp.http.membership_client import Changed
+from rafthttp.http.outgoing.changes import Changed
 from rafthttp.raft.errors import HandshakeError, MembershipError, StorageError, TransportError
 from rafthttp.raft.status import LatestConfiguration
 from rafthttp.raft.types import ServerAddress, ServerID

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
-from rafthttp.http.call_frames import Receipt
 from rafthttp.http.layer import Layer
 from rafthttp.http.messages import ForwardResponse
+from rafthttp.http.streams.call_frames import Receipt
 from rafthttp.node import forward_messages as messages
 from rafthttp.node.call_client import CallClient
 from rafthttp.node.forwarder import Forwarder

@@ -12,7 +12,7 @@ from collections.abc import AsyncGenerator, Callable, MutableMapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext
 from typing import Any, Protocol, TypeAlias
 
-from rafthttp.http.servers.asgi import Application, Receive, Scope, Send
+from rafthttp.http.incoming.asgi import Application, Receive, Scope, Send
 from rafthttp.node.access_log import without_routine_requests
 from rafthttp.node.first_request import FirstRequest
 from rafthttp.node.runner import Runner

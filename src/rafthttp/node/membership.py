@@ -15,7 +15,7 @@ from typing import Final
 
 from rafthttp.http.layer import Layer
 from rafthttp.http.membership import ChangeRequest
-from rafthttp.http.membership_client import Changed
+from rafthttp.http.outgoing.changes import Changed
 from rafthttp.node.find_cluster import EMPTY_SECONDS, WARN_SECONDS, find_cluster
 from rafthttp.node.find_members import MemberFinder
 from rafthttp.node.formation import Adopt, FirstConfiguration, Introduction, Join, Stage

@@ -15,7 +15,7 @@ from typing import Final
 
 import msgspec
 
-from rafthttp.http.handler import ForwardResponse
+from rafthttp.http.incoming.handler import ForwardResponse
 from rafthttp.http.layer import Layer
 from rafthttp.node.coordination import Coordination
 from rafthttp.node.health import ClusterHealth

@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from rafthttp.http.incoming.asgi import Application, Receive, Scope, Send
 from rafthttp.http.probes import probe_paths
-from rafthttp.http.servers.asgi import Application, Receive, Scope, Send
 from rafthttp.node.error_answers import ErrorAnswers, answer_error
 from rafthttp.node.first_request import FirstRequest
 from rafthttp.node.lifespan import Lifespan

@@ -13,12 +13,12 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, Self, TypeVar
 
-from rafthttp.http.access import Authorize, HeadersFactory
-from rafthttp.http.dial import Dial
-from rafthttp.http.handler import Handler
+from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import Request, Response
+from rafthttp.http.outgoing.dial import Dial
 from rafthttp.http.probes import probe_paths
-from rafthttp.http.tls_files import TLSFiles
+from rafthttp.http.security.access import Authorize, HeadersFactory
+from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.http.validation import parse_path
 from rafthttp.node.autopilot import AutopilotConfig
 from rafthttp.node.connections import Connections

@@ -20,7 +20,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
-from rafthttp.http.servers.listening_socket import served_addresses
+from rafthttp.http.servers.descriptors.listening_socket import served_addresses
 from rafthttp.raft.errors import ConfigError, DataDirectoryError, DirectoryInUseError
 from rafthttp.raft.storage.lock import DirectoryLock
 from rafthttp.raft.storage.system import after_fork

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from msgspec import Struct, convert
 
-from rafthttp.http.conflict import Conflict
+from rafthttp.http.incoming.admission import Conflict
 from rafthttp.node.health import ClusterHealth
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime.reporting.metrics import BOUNDS

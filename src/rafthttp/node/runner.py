@@ -16,10 +16,10 @@ from typing import (
     Protocol,
 )
 
-from rafthttp.http.call_frames import RECEIPT, Receipt
-from rafthttp.http.handler import ForwardHandler, ForwardRequest, ForwardResponse, Handler
-from rafthttp.http.identity import Identity
+from rafthttp.http.incoming.handler import ForwardHandler, ForwardRequest, ForwardResponse, Handler
 from rafthttp.http.layer import Layer
+from rafthttp.http.security.identity import Identity
+from rafthttp.http.streams.call_frames import RECEIPT, Receipt
 from rafthttp.node.administration import AdministeredNode, answer_request
 from rafthttp.node.agreement import Agreement, answer_state_request
 from rafthttp.node.autopilot import Autopilot, AutopilotConfig

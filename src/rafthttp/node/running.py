@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from rafthttp.http.handler import Handler
+from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.layer import Layer
 from rafthttp.http.membership import handle_change_requests
 from rafthttp.node.agreement import Agreement

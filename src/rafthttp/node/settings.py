@@ -16,9 +16,9 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
 
-from rafthttp.http.access import parse_networks
 from rafthttp.http.address_lists import names_tls, parse_addresses, parse_members, split_list
-from rafthttp.http.tls_files import TLSFiles
+from rafthttp.http.security.access import parse_networks
+from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.http.validation import parse_id, split_address
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.storage.system import IS_WINDOWS

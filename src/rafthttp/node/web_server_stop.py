@@ -12,10 +12,10 @@ from collections.abc import Callable
 from contextlib import closing, suppress
 from typing import Final
 
-from rafthttp.http.call_frames import SETTLE_SECONDS
-from rafthttp.http.call_server import CallServer
-from rafthttp.http.servers.descriptors import DescriptorGuard
-from rafthttp.http.servers.listening_socket import Listening
+from rafthttp.http.incoming.calls import CallServer
+from rafthttp.http.servers.descriptors.guard import DescriptorGuard
+from rafthttp.http.servers.descriptors.listening_socket import Listening
+from rafthttp.http.streams.call_frames import SETTLE_SECONDS
 from rafthttp.node.leader_client import LeaderClient
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.types import ServerID, State

@@ -24,11 +24,11 @@ from typing import Final, Self
 import msgspec
 
 from rafthttp.http.administrator import Administrator
-from rafthttp.http.client import MemberClient
-from rafthttp.http.dial import dial_tcp
-from rafthttp.http.identity import Identity
-from rafthttp.http.roles import Role, role_key
-from rafthttp.http.secret_files import read_lines, write_secret
+from rafthttp.http.outgoing.dial import dial_tcp
+from rafthttp.http.outgoing.requests import MemberClient
+from rafthttp.http.security.identity import Identity
+from rafthttp.http.security.roles import Role, role_key
+from rafthttp.http.security.secret_files import read_lines, write_secret
 from rafthttp.http.validation import parse_address
 from rafthttp.node.agreement import STATE, WHOLE
 from rafthttp.node.form_cluster import form_cluster

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from rafthttp import cli
-from rafthttp.http.roles import Role, role_key
+from rafthttp.http.security.roles import Role, role_key
 
 
 def test_a_secret_is_printed_or_written_once(

@@ -21,10 +21,10 @@ from harness.servers.aiohttp import aiohttp_server
 from harness.servers.endpoints import EchoReceiver, RecordingReceiver, raw_connection
 from harness.waiting import until
 from rafthttp import form_cluster
-from rafthttp.http.dial import dial_tcp
-from rafthttp.http.handler import ForwardRequest, Handler
+from rafthttp.http.incoming.handler import ForwardRequest, Handler
 from rafthttp.http.layer import Layer
 from rafthttp.http.messages import ForwardResponse
+from rafthttp.http.outgoing.dial import dial_tcp
 from rafthttp.http.servers import aiohttp as adapter
 from rafthttp.http.servers.aiohttp import AiohttpEndpoint, setup
 from rafthttp.node.node import Node

@@ -18,15 +18,15 @@ from harness.servers.served_nodes import ServedNode, served_nodes
 from harness.servers.table import SERVERS, TlsFiles
 from harness.waiting import until
 from rafthttp.http import token_headers
-from rafthttp.http.bodies import LARGEST_BODIES_MAX
-from rafthttp.http.call_frames import OPERATIONS, QUERY, frame
-from rafthttp.http.handshake import ClientHandshake
-from rafthttp.http.heads import request_head
-from rafthttp.http.identity import NOBODY, Identity
+from rafthttp.http.headers import request_head
+from rafthttp.http.incoming.budgets import LARGEST_BODIES_MAX
 from rafthttp.http.messages import HeaderFields
-from rafthttp.http.roles import Role
-from rafthttp.http.signatures import digest
-from rafthttp.http.websocket import WebSocketHandshake
+from rafthttp.http.security.identity import NOBODY, Identity
+from rafthttp.http.security.roles import Role
+from rafthttp.http.security.signatures import digest
+from rafthttp.http.streams.call_frames import OPERATIONS, QUERY, frame
+from rafthttp.http.streams.handshake import ClientHandshake
+from rafthttp.http.streams.websocket_frames import WebSocketHandshake
 from rafthttp.node.forward_messages import encode_commands
 from rafthttp.raft.errors import MembershipError, TransportError
 from rafthttp.raft.transport.network import NetworkTransport

@@ -16,10 +16,10 @@ from harness.servers.endpoints import RecordingReceiver
 from harness.servers.served_nodes import ServedNode, served_nodes
 from harness.servers.table import SERVERS
 from harness.waiting import until
-from rafthttp.http.call_frames import CONFIRMATION, NAME_SIZE_BYTES, PING, QUERY, frame
-from rafthttp.http.handshake import switching_protocols
-from rafthttp.http.signatures import SigningKey, sign_response
-from rafthttp.http.websocket import switching_to_websocket
+from rafthttp.http.security.signatures import SigningKey, sign_response
+from rafthttp.http.streams.call_frames import CONFIRMATION, NAME_SIZE_BYTES, PING, QUERY, frame
+from rafthttp.http.streams.handshake import switching_protocols
+from rafthttp.http.streams.websocket_frames import switching_to_websocket
 
 pytestmark = pytest.mark.slow
 

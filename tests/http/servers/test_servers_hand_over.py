@@ -24,7 +24,8 @@ from harness.servers.web_servers import Served, served
 from harness.servers.writers import writing_without_failure
 from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import Node
-from rafthttp.http import Listener, call_server
+from rafthttp.http import Listener
+from rafthttp.http.incoming import calls as call_server
 from rafthttp.node import call_client
 
 pytestmark = pytest.mark.process

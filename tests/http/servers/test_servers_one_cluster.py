@@ -9,7 +9,7 @@ from harness.scripted_leader import ScriptedLeader
 from harness.servers.served_nodes import served_nodes
 from harness.servers.table import SERVERS
 from rafthttp.http import Handler, Layer, dial_tcp
-from rafthttp.http.servers.standalone import Listener
+from rafthttp.http.servers.listener import Listener
 from rafthttp.raft.errors import MembershipError
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import Configuration, Server, ServerID

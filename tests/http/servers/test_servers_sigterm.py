@@ -27,8 +27,8 @@ CAUSE = "in callback\n    exc = task.exception()\n"
 ENDPOINT = """
 import asyncio, sys
 from contextlib import asynccontextmanager
-from rafthttp.http.access import allow_loopback
-from rafthttp.http.handler import Handler
+from rafthttp.http.security.access import allow_loopback
+from rafthttp.http.incoming.handler import Handler
 from harness.servers import applications
 from harness.servers.endpoints import EchoReceiver
 

@@ -12,10 +12,10 @@ import pytest
 from harness.servers.endpoints import EchoReceiver, RecordingReceiver
 from harness.servers.table import SERVERS, TlsFiles
 from harness.servers.web_servers import served
-from rafthttp.http.access import allow_loopback, client_certificate
-from rafthttp.http.dial import dial_tcp, dial_tls
-from rafthttp.http.handler import Handler
+from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.layer import Layer
+from rafthttp.http.outgoing.dial import dial_tcp, dial_tls
+from rafthttp.http.security.access import allow_loopback, client_certificate
 from rafthttp.raft.errors import PeerUnreachableError
 from rafthttp.raft.types import ServerAddress
 
@@ -26,8 +26,8 @@ COLUMNS = ["raw, plain", "raw, TLS", "WebSocket, plain", "WebSocket, TLS", "clie
 ECHO = """
 import asyncio, sys
 from contextlib import asynccontextmanager
-from rafthttp.http.access import allow_loopback, client_certificate
-from rafthttp.http.handler import Handler
+from rafthttp.http.security.access import allow_loopback, client_certificate
+from rafthttp.http.incoming.handler import Handler
 from harness.servers import applications
 from harness.servers.endpoints import EchoReceiver
 

@@ -1,6 +1,6 @@
 """Adapters: one module for each kind of web server that serves the endpoint.
 
-Every ASGI server works without an adapter: `asgi.py` serves the endpoint there, and streams use
+Every ASGI server works without an adapter: `http/incoming/asgi.py` serves the endpoint there, and streams use
 WebSocket. An adapter is needed for a server that is not ASGI, or to hand over the socket of a
 connection, which `Upgrade: raft` needs. To add one:
 

@@ -22,12 +22,12 @@ from typing import Final, Protocol, cast
 
 from aiohttp import web
 
-from rafthttp.http.handler import Handler
-from rafthttp.http.handshake import RAFT_PROTOCOL
+from rafthttp.http.incoming.asgi import STOP_SECONDS, PendingResponse
+from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import NOTHING_DONE, Headers, Request, Response, text_response
 from rafthttp.http.probes import probe_paths
-from rafthttp.http.servers.answering import STOP_SECONDS, PendingResponse
-from rafthttp.http.websocket import WEBSOCKET
+from rafthttp.http.streams.handshake import RAFT_PROTOCOL
+from rafthttp.http.streams.websocket_frames import WEBSOCKET
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.transport.socket_stream import (
     TransportStream,

@@ -1,0 +1,247 @@
+"""Answer the calls on call streams (`http/streams/call_frames.py`) that `Handler` has accepted.
+
+These calls count against the same budget as the requests of members. A stream holds one call or one
+answer at a time: it is closed if the member sends a call before it has the previous answer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import Counter
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Final, TypeAlias
+
+from rafthttp.http.incoming.asgi import STOP_SECONDS
+from rafthttp.http.incoming.budgets import CallBudget
+from rafthttp.http.messages import NOTHING_DONE, ForwardResponse
+from rafthttp.http.streams.call_frames import (
+    NAME_SIZE_BYTES,
+    NOT_DONE,
+    OPERATIONS,
+    PING,
+    FrameReader,
+    Receipt,
+    frame,
+)
+from rafthttp.http.streams.carriers import OwnStream
+from rafthttp.raft.errors import RaftHttpError, RequestRefusedError
+from rafthttp.raft.support.tasks import start_task
+from rafthttp.raft.transport.protocols import Stream
+from rafthttp.raft.types import ServerID
+
+log: Final = logging.getLogger("rafthttp.http")
+
+STREAMS_MAX: Final = 1024
+"""As for Raft streams. A busy follower has nine, and at most 16 idle ones."""
+
+KEPT_ANSWER_BYTES_MAX: Final = 1 << 20
+"""A stream with a name keeps its last answer for the receipt, unless the answer is larger."""
+
+RECEIPTS_MAX: Final = 80
+"""Receipts under way to one member; more are dropped. Each takes a file descriptor for seconds if
+the member accepts no connection. A follower has 56 streams with commands, and 16 idle ones."""
+
+_SILENCE_CHECK_SECONDS: Final = 0.05
+
+_NOT_KEPT: Final = (502, b"the stream was cut, and the answer is lost")
+
+_Answer: TypeAlias = Callable[[str, bytes], Awaitable[ForwardResponse]]
+
+
+class CallServer:
+    """The call streams that other members have opened. End it with `close`.
+
+    Attributes:
+        send_receipt: Delivers a receipt to a member. Without it, no receipts are sent.
+    """
+
+    def __init__(self, budget: CallBudget) -> None:
+        self.send_receipt: Callable[[ServerID, Receipt], Awaitable[None]] | None = None
+        self._budget = budget
+        self._streams: dict[_ServedStream, asyncio.Task[None]] = {}
+        self._receipts: Counter[ServerID] = Counter()
+
+    @property
+    def is_full(self) -> bool:
+        """Whether another stream must be refused."""
+        return len(self._streams) >= STREAMS_MAX
+
+    def serve(self, stream: Stream, answer: _Answer, timeout: float) -> None:
+        """Pass operation and body of each call to `answer`. It has `timeout` seconds to arrive."""
+        served = _ServedStream(stream, self._budget, timeout)
+        task = start_task(self._run(served, answer))
+        self._streams[served] = task
+        task.add_done_callback(lambda _: self._streams.pop(served))
+        if isinstance(stream, OwnStream):
+            stream.stop_with(served.stop)
+        stream.start(served)
+
+    async def _run(self, served: _ServedStream, answer: _Answer) -> None:
+        receipt, member = await served.run(answer), served.member
+        if not receipt.name or member is None or self.send_receipt is None:
+            return
+        if self._receipts[member] >= RECEIPTS_MAX:
+            log.debug("dropped a receipt for %s: too many are under way", member)
+            return
+        self._receipts[member] += 1
+        try:
+            await self.send_receipt(member, receipt)
+        except RaftHttpError as error:  # usually the member has stopped
+            log.debug("could not send a receipt to %s: %s", member, error)
+        finally:
+            self._receipts -= Counter([member])  # also deletes a count of zero
+
+    async def settle(self, timeout: float, is_silent: Callable[[ServerID], bool]) -> None:
+        """End each stream once its call is answered, and wait until the receipts are sent.
+
+        A leader that stops does this first, because members stop waiting once another one leads.
+        Forwarded writes pause meanwhile, so neither this nor `close` waits for a silent member.
+        """
+        for served in self._streams:
+            served.stop()
+        named = {served: task for served, task in self._streams.items() if served.name}
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout):
+                for served, task in named.items():
+                    while served.is_awaited and not task.done():
+                        if served.member is not None and is_silent(served.member):
+                            served.is_awaited = False
+                        else:
+                            await asyncio.wait([task], timeout=_SILENCE_CHECK_SECONDS)
+
+    async def close(self) -> None:
+        """Close each stream once its call is answered, within `STOP_SECONDS`. Idempotent."""
+        for served in self._streams:
+            served.stop()
+        if awaited := [task for served, task in self._streams.items() if served.is_awaited]:
+            await asyncio.wait(awaited, timeout=STOP_SECONDS)
+        for task in self._streams.values():
+            task.cancel()
+        await asyncio.gather(*self._streams.values(), return_exceptions=True)
+
+
+class _ServedStream:
+    """The answering end of one stream; implements `StreamReceiver`."""
+
+    def __init__(self, stream: Stream, budget: CallBudget, timeout: float) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._stream = stream
+        self._budget = budget
+        self._timeout = timeout
+        self._reader = FrameReader()
+        self._call: asyncio.Future[tuple[str, bytes] | None] = self._loop.create_future()
+        """Done from the arrival of a call until its answer; None if no more calls are taken."""
+        self._reserved_bytes: int | None = None
+        self._refusal: ForwardResponse | None = None
+        """For the call that is arriving."""
+        self._timer: asyncio.TimerHandle | None = None
+        self._is_ending = False
+        self.member = stream.peer_id
+        self.is_awaited = True
+        """Whether a server that stops waits for its call and its receipt."""
+        self.name = b""
+        """Empty unless the member has asked for a receipt."""
+        self._calls = 0
+        self._last_answer: tuple[int, bytes] = _NOT_KEPT
+
+    async def run(self, answer: _Answer) -> Receipt:
+        """Answer calls until the stream or the server ends."""
+        try:
+            while call := await self._call:
+                self._write(await answer(*call))
+                del call  # an idle stream keeps no body
+                self._release()
+                if self._is_ending:
+                    break
+                self._call = self._loop.create_future()
+            # If another call is on its way, this is its answer, and its outcome is definite.
+            self._stream.write(frame(NOT_DONE, b"the server is shutting down"))
+        except Exception:
+            log.exception("a call from %s failed: internal error", self._stream.peer)
+        finally:
+            self._is_ending = True
+            self._release()
+            self._stream.close()
+        return Receipt(self.name, self._calls, *self._last_answer)
+
+    def stop(self) -> None:
+        """Take no more calls, and give the one under way `STOP_SECONDS`."""
+        if not self._is_ending:
+            self._end()
+            self._timer = self._loop.call_later(STOP_SECONDS, self._stream.abort)
+
+    def data_received(self, data: bytes) -> None:
+        if self._is_ending:
+            return
+        if self._call.done():
+            self._abort("it sent a call before the previous one was answered")
+            return
+        read = self._reader.read(data, self._admit)
+        if read is None:
+            if self._timer is None:
+                reason = "its call did not arrive in time"
+                self._timer = self._loop.call_later(self._timeout, self._abort, reason)
+            return
+        self._cancel_timer()
+        code, body, has_more = read
+        if has_more or code >= len(OPERATIONS):
+            self._abort("it sent something other than one call")
+            return
+        self._calls += 1
+        self._last_answer = _NOT_KEPT
+        if code == PING and len(body) == NAME_SIZE_BYTES:
+            self.name = body
+        if self._refusal is not None or code == PING:
+            self._write(self._refusal or ForwardResponse(200))
+            self._release()
+        else:
+            self._call.set_result((OPERATIONS[code], body))
+
+    def closed(self, error: Exception | None) -> None:
+        del error  # the caller reports it
+        self._end()
+
+    def pause_writing(self) -> None:
+        """Take no call while the member has not read its answers."""
+        self._stream.pause_reading()
+
+    def resume_writing(self) -> None:
+        self._stream.resume_reading()
+
+    def _admit(self, size_bytes: int) -> bool:
+        try:
+            self._budget.reserve(size_bytes)
+        except RequestRefusedError as error:
+            self._refusal = ForwardResponse(error.status, str(error).encode(), error.headers)
+            return False
+        self._reserved_bytes = size_bytes
+        return True
+
+    def _release(self) -> None:
+        if self._reserved_bytes is not None:
+            self._budget.release(self._reserved_bytes)
+        self._reserved_bytes = self._refusal = None
+
+    def _write(self, response: ForwardResponse) -> None:
+        code = NOT_DONE if response.headers == NOTHING_DONE else response.status
+        if self.name and len(response.body) <= KEPT_ANSWER_BYTES_MAX:
+            self._last_answer = (code, response.body)
+        self._stream.write(frame(code, response.body))
+
+    def _abort(self, reason: str) -> None:
+        log.warning("closing the call stream from %s: %s", self._stream.peer, reason)
+        self._stream.abort()
+        self._end()
+
+    def _end(self) -> None:
+        self._is_ending = True
+        self._cancel_timer()
+        if not self._call.done():
+            self._call.set_result(None)
+
+    def _cancel_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None

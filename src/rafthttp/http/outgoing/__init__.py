@@ -1,0 +1,1 @@
+"""Requests to the endpoint of another member, from the dial to the answer."""

@@ -1,0 +1,298 @@
+"""Ask the cluster from outside to add or remove a server: whom to ask, how often, when to give up.
+
+The leader makes the change (`membership.py`), and each of its steps is idempotent, so a request may
+always be repeated.
+
+A redirect only changes the host and port; path, query and scheme stay as they were. A member of an
+`https` cluster may redirect to `http://leader`, as Go always does, and the request still uses TLS.
+A redirect to `https` is refused if this side has no TLS. The headers, which may contain
+credentials, go to the address that a member named which had already received them. With TLS, `dial`
+checks the certificate of that address.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Iterator, Sequence
+from http import HTTPStatus
+from typing import Final, NamedTuple
+from urllib.parse import quote, urlsplit
+
+from rafthttp.http.membership import ChangeKind
+from rafthttp.http.messages import CLUSTER_ID_HEADER, READMITTED_HEADER
+from rafthttp.http.outgoing.connection import ClientResponse
+from rafthttp.http.outgoing.dial import Dial
+from rafthttp.http.outgoing.requests import MemberClient
+from rafthttp.http.security.access import HeadersFactory
+from rafthttp.http.streams.handshake import printable
+from rafthttp.http.validation import (
+    parse_address,
+    parse_cluster_id,
+    parse_id,
+    parse_path,
+    parse_position,
+)
+from rafthttp.raft.errors import ConfigError, MembershipError, PeerUnreachableError
+from rafthttp.raft.support.durations import Duration, seconds_of
+from rafthttp.raft.types import LogPosition, ServerAddress, ServerID
+
+REDIRECTS_MAX: Final = 5
+"""Redirects followed in a row. One leads to the leader, a second one if the leader has just
+changed."""
+
+ATTEMPT_SECONDS_MAX: Final = 15.0
+"""How long to wait for one member. Handlers respond within 10 s by default, so this one hangs."""
+
+PAUSE_SECONDS: Final = (0.05, 2.0)
+"""The first and the longest pause between attempts."""
+
+RESPONSE_SIZE_BYTES_MAX: Final = 64 << 10
+"""Largest response: a line of text, or a proxy's error page."""
+
+# For Go, a readmission is a plain leave. That is enough: it removes the server with this id.
+_METHODS: Final = {
+    ChangeKind.JOIN: "POST",
+    ChangeKind.LEAVE: "DELETE",
+    ChangeKind.READMIT: "DELETE",
+}
+_VERBS: Final = {
+    ChangeKind.JOIN: "add",
+    ChangeKind.LEAVE: "remove",
+    ChangeKind.READMIT: "readmit",
+}
+# 429, 502 and 504 come from proxies in front of members that are busy, restarting or slow.
+_RETRIED: Final = (429, 502, 503, 504)
+_REDIRECTED: Final = (307, 308)
+
+
+class Changed(NamedTuple):
+    """A change that the cluster made.
+
+    Attributes:
+        member: The member that made it, the leader.
+        cluster_id: The cluster's id, or None if the member did not send it.
+        votes_from: For a readmission, the log position from which on the server may vote; None from
+            a leader in Go.
+    """
+
+    member: ServerAddress
+    cluster_id: str | None
+    votes_from: LogPosition | None
+
+
+class _RetryError(Exception):
+    """An attempt failed for a reason that may pass."""
+
+    def __init__(
+        self,
+        text: str,
+        member: ServerAddress,
+        status: int | None = None,
+        after_seconds: float = 0.0,
+    ) -> None:
+        super().__init__(text)
+        self.member = member
+        self.status = status
+        self.after_seconds = after_seconds
+
+
+async def change_membership(
+    kind: ChangeKind,
+    path: str,
+    dial: Dial,
+    server_id: str,
+    address: str,
+    target: str | Sequence[str],
+    timeout: Duration,
+    *,
+    headers: HeadersFactory | None = None,
+    scheme: str = "http",
+) -> str | None:
+    """Ask the members at `target` in turn until the change is made (Go's `ChangeMembership`).
+
+    `address` is the joining server's own. A 503 or a failed connection is tried again, after the
+    Retry-After of the response or longer, until `timeout` seconds have passed. Members that belong
+    to another cluster (409) are skipped as long as there are others.
+
+    Returns:
+        The cluster's id, or None if the member that made the change did not send it.
+
+    Raises:
+        MembershipError: The cluster refused, or the change was not confirmed in time; in that case
+            it may still be made.
+        ConfigError: The timeout is not positive, or an id, address or path is not valid.
+    """
+    client = MemberClient(parse_path(path), dial, headers)
+    changed = await request_change(client, kind, server_id, address, target, timeout, scheme=scheme)
+    return changed.cluster_id
+
+
+async def request_change(
+    client: MemberClient,
+    kind: ChangeKind,
+    server_id: str,
+    address: str,
+    target: str | Sequence[str],
+    timeout: Duration,
+    *,
+    scheme: str = "http",
+) -> Changed:
+    """Do the same as `change_membership` with a given client; return the whole result."""
+    timeout = seconds_of(timeout, "timeout")
+    if not timeout > 0:
+        raise ConfigError(f"timeout is {timeout}; it must be more than 0")
+    targets = [target] if isinstance(target, str) else list(target)
+    if not targets:
+        raise ConfigError("the list of members to ask is empty")
+    try:
+        query = f"id={quote(parse_id(server_id), safe='')}"
+        if kind is not ChangeKind.LEAVE:
+            query += f"&address={quote(parse_address(address), safe='')}"
+        members = [parse_address(member) for member in targets]
+    except ValueError as error:
+        raise ConfigError(str(error)) from None
+    return await _RequestedChange(client, kind, ServerID(server_id), query, scheme).run(
+        members, timeout
+    )
+
+
+def pauses() -> Iterator[float]:
+    """Yield the seconds between attempts: doubled up to a limit, and cut randomly by up to half."""
+    pause, pause_max = PAUSE_SECONDS
+    while True:
+        yield pause * random.uniform(0.5, 1.0)  # noqa: S311 - jitter, not a secret
+        pause = min(pause * 2, pause_max)
+
+
+class _RequestedChange:
+    """One change, requested until the leader has made it."""
+
+    def __init__(
+        self, client: MemberClient, kind: ChangeKind, server_id: ServerID, query: str, scheme: str
+    ) -> None:
+        self._client = client
+        self._kind = kind
+        self._id = server_id
+        self._query = query
+        self._scheme = scheme
+
+    async def run(self, members: Sequence[ServerAddress], timeout: float) -> Changed:
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + timeout
+        waits = pauses()
+        attempts = 0
+        last: _RetryError | None = None
+        while True:
+            member = members[attempts % len(members)]
+            attempts += 1
+            remaining = max(deadline - loop.time(), 0.001)
+            try:
+                return await self._attempt(member, min(remaining, ATTEMPT_SECONDS_MAX))
+            except MembershipError as refusal:
+                # This member belongs to another cluster; the others may not.
+                others = [other for other in members if other != member]
+                if refusal.status != HTTPStatus.CONFLICT or not others:
+                    raise
+                members = others
+                continue
+            except _RetryError as failed:
+                # If the deadline cut this attempt short, the one before gives the better reason.
+                was_cut = remaining < ATTEMPT_SECONDS_MAX and loop.time() >= deadline
+                last = retry = last if last is not None and was_cut else failed
+                wait = max(next(waits), retry.after_seconds)
+                if loop.time() + wait >= deadline:
+                    raise self._error(
+                        f"{retry}; gave up after {attempts} attempts in {timeout:g} s",
+                        retry.status,
+                        retry.member,
+                    ) from retry
+            await asyncio.sleep(wait)
+
+    async def _attempt(self, member: ServerAddress, timeout: float) -> Changed:
+        """Ask one member, and follow its redirects, within `timeout` seconds."""
+        asked: list[ServerAddress] = []
+        deadline = asyncio.get_running_loop().time() + timeout
+        while True:
+            asked.append(member)
+            response = await self._call(member, deadline)
+            if response.status == 200:
+                return self._changed(response, member)
+            reason = printable(response.body)
+            text = f"{member} answered {response.status}{': ' if reason else ''}{reason}"
+            if response.status in _RETRIED:
+                raise _RetryError(text, member, response.status, _retry_after(response))
+            if response.status not in _REDIRECTED:
+                raise self._error(text, response.status, member)
+            member = self._redirected(response, member)
+            if member in asked or len(asked) > REDIRECTS_MAX:
+                # During an election, two members may each take the other for the leader.
+                route = " -> ".join((*asked, member))
+                raise _RetryError(f"redirected in a loop: {route}", member, response.status)
+
+    async def _call(self, member: ServerAddress, deadline: float) -> ClientResponse:
+        timeout = max(deadline - asyncio.get_running_loop().time(), 0.001)
+        try:
+            return await self._client.call(
+                member,
+                _METHODS[self._kind],
+                self._query,
+                b"",
+                timeout,
+                response_size_bytes_max=RESPONSE_SIZE_BYTES_MAX,
+                keep_alive=False,  # membership changes are rare
+            )
+        except PeerUnreachableError as error:
+            raise _RetryError(str(error), member) from error
+
+    def _redirected(self, response: ClientResponse, member: ServerAddress) -> ServerAddress:
+        location = response.headers.get("Location") or ""
+        where = printable(location) or "nowhere"
+        try:
+            parts = urlsplit(location)
+            leader = parse_address(parts.netloc)
+        except ValueError as error:
+            raise self._error(
+                f"{member} redirected to {where}: {error}", response.status, member
+            ) from None
+        path = self._client.path
+        # Behind a proxy that removes a prefix, a member only knows the rest of its path.
+        if not (parts.path.startswith("/") and path.endswith(parts.path)):
+            raise self._error(
+                f"{member} redirected to {where}, another path than {path}", response.status, member
+            )
+        if parts.scheme not in ("http", self._scheme):
+            raise self._error(
+                f"{member} redirected to {where}, but this side does not speak {parts.scheme}",
+                response.status,
+                member,
+            )
+        return leader
+
+    def _changed(self, response: ClientResponse, member: ServerAddress) -> Changed:
+        cluster = response.headers.get(CLUSTER_ID_HEADER)
+        votes_from = response.headers.get(READMITTED_HEADER)
+        try:
+            return Changed(
+                member,
+                None if cluster is None else parse_cluster_id(cluster),
+                None if votes_from is None else parse_position(votes_from),
+            )
+        except ValueError as error:
+            raise self._error(f"{member}: {error}", response.status, member) from None
+
+    def _error(
+        self, text: str, status: int | None, address: ServerAddress | None
+    ) -> MembershipError:
+        return MembershipError(
+            f"could not {_VERBS[self._kind]} server {self._id}: {text}",
+            status=status,
+            server_id=self._id,
+            address=address,
+        )
+
+
+def _retry_after(response: ClientResponse) -> float:
+    """Return the seconds of a Retry-After, or 0 for a date, which proxies rarely send."""
+    text = (response.headers.get("Retry-After") or "").strip()
+    return float(text) if text.isdecimal() and len(text) <= 6 else 0.0

@@ -1,0 +1,222 @@
+"""One HTTP/1.1 connection to another member: for calls, or until it becomes a stream.
+
+`MemberClient` decides what is sent on it. The connection records whether the member may have
+received any byte of a request, because then the request must not be sent again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+
+import h11
+
+from rafthttp.http.headers import request_head, usual_response
+from rafthttp.http.messages import HeaderFields, Headers
+from rafthttp.http.outgoing.dial import early_close_text
+from rafthttp.http.streams.handshake import NOT_HTTP, ClientHandshake, response_parser
+from rafthttp.raft.errors import HandshakeError
+from rafthttp.raft.transport.socket_stream import TransportStream
+
+
+@dataclass(slots=True)
+class ClientResponse:
+    """The response to a request that this server sent."""
+
+    status: int
+    headers: Headers
+    body: bytes
+
+
+class ClientConnection:
+    """A connection that carries one request at a time. It owns its stream; end it with `abort`.
+
+    Attributes:
+        sent: Whether the member may have received a byte of the current request.
+        client: Host and port of the member's end of the socket.
+    """
+
+    def __init__(self, stream: TransportStream) -> None:
+        self.sent = False
+        self.client = stream.client
+        self._stream = stream
+        self._http: h11.Connection | None = None
+        """Created only for a response other than the usual 200."""
+        self._is_idle = True
+        self._is_last = False
+        self._response: asyncio.Future[ClientResponse] | None = None
+        self._head: h11.Response | None = None
+        self._chunks: list[bytes] = []
+        self._size_bytes = 0
+        self._size_bytes_max = 0
+        self._broken = False
+        stream.start(self)
+
+    @property
+    def reusable(self) -> bool:
+        """Whether the connection can carry another request."""
+        return not self._broken and not self._stream.is_closing and self._is_idle
+
+    @property
+    def is_tls(self) -> bool:
+        """Whether the connection uses TLS."""
+        return self._stream.is_tls
+
+    @property
+    def partial(self) -> ClientResponse | None:
+        """What has arrived of a response that `send` did not return, if its head has."""
+        if self._head is None:
+            return None
+        headers = Headers(list(self._head.headers))
+        return ClientResponse(self._head.status_code, headers, b"".join(self._chunks))
+
+    async def send(
+        self,
+        method: str,
+        target: str,
+        headers: HeaderFields,
+        body: bytes,
+        *,
+        response_size_bytes_max: int,
+    ) -> ClientResponse:
+        """Send one request and wait for its response.
+
+        The caller sets the deadline, checks the headers, and calls `abort` after any exception.
+
+        Raises:
+            ConnectionError: The connection broke, or the response is too large or not HTTP.
+        """
+        self.sent, self._head = False, None
+        if not self.reusable:
+            raise ConnectionResetError("the connection is closed")
+        self._response = asyncio.get_running_loop().create_future()
+        self._chunks.clear()
+        self._size_bytes = 0
+        self._size_bytes_max = response_size_bytes_max
+        head = request_head(method, target, (*headers, ("Content-Length", str(len(body)))))
+        self._http, self._is_idle = None, False
+        self._is_last = ("Connection", "close") in headers
+        self.sent = True
+        self._stream.write(head + body)
+        return await self._response
+
+    def abort(self) -> None:
+        """Close the connection now. Idempotent."""
+        self._broken = True
+        self._stream.abort()
+
+    # -- StreamReceiver
+
+    def data_received(self, data: bytes) -> None:
+        """Read a part of the response."""
+        if self._response is None or self._response.done():
+            self._fail(ConnectionResetError("the member sent bytes without a request"))
+            return
+        if self._http is None and (usual := usual_response(data, b"200")) is not None:
+            headers, body = usual
+            if (
+                headers.get_all("Content-Length") == (str(len(body)),)
+                and len(body) <= self._size_bytes_max
+                and "Transfer-Encoding" not in headers
+                and "Connection" not in headers
+            ):
+                self._finish(ClientResponse(200, headers, body), reusable=True)
+                return
+        self._parse(data)
+
+    def closed(self, error: Exception | None) -> None:
+        """End the request. The end of the connection also ends a response without a length."""
+        waiting = self._response is not None and not self._response.done()
+        if error is None and waiting and self._head is not None:
+            self._parse(b"")
+        self._fail(ConnectionResetError(early_close_text(error, is_tls=self._stream.is_tls)))
+
+    def pause_writing(self) -> None:
+        """Do nothing: `send` waits for the response, not for the write buffer."""
+
+    def resume_writing(self) -> None:
+        """See `pause_writing`."""
+
+    def _parse(self, data: bytes) -> None:
+        http = self._http = self._http or response_parser()
+        try:
+            http.receive_data(data)
+            while True:
+                event = http.next_event()
+                if isinstance(event, h11.Response):
+                    self._head = event
+                elif isinstance(event, h11.Data):
+                    self._size_bytes += len(event.data)
+                    self._chunks.append(bytes(event.data))
+                    if self._size_bytes > self._size_bytes_max:
+                        text = f"the response is larger than {self._size_bytes_max} bytes"
+                        self._fail(ConnectionAbortedError(text))
+                        return
+                elif isinstance(event, h11.EndOfMessage):
+                    self._finish_parsed(http)
+                    return
+                elif not isinstance(event, h11.InformationalResponse):
+                    return  # h11 needs more data, or the connection has ended
+        except h11.RemoteProtocolError:
+            self._fail(ConnectionAbortedError(NOT_HTTP))
+
+    def _finish_parsed(self, http: h11.Connection) -> None:
+        head = self._head
+        assert head is not None, "h11 yields the head first"
+        self._finish(
+            ClientResponse(head.status_code, Headers(list(head.headers)), b"".join(self._chunks)),
+            # The next request would take bytes behind this response for its own response.
+            reusable=http.their_state is h11.DONE and not http.trailing_data[0],
+        )
+
+    def _finish(self, response: ClientResponse, *, reusable: bool) -> None:
+        assert self._response is not None, "checked before parsing"
+        self._response.set_result(response)
+        self._is_idle = True
+        if self._is_last or not reusable:
+            self.abort()
+
+    def _fail(self, error: ConnectionError) -> None:
+        self._broken = True
+        if self._response is not None and not self._response.done():
+            self._response.set_exception(error)
+        self._stream.abort()
+
+
+class HandshakeReceiver:
+    """Passes what a stream receives to a `ClientHandshake`, and completes a future."""
+
+    def __init__(self, handshake: ClientHandshake, *, is_tls: bool) -> None:
+        self._handshake = handshake
+        self._is_tls = is_tls
+        self.established: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+    def data_received(self, data: bytes) -> None:
+        """Read a part of the response. The handshake keeps the bytes behind the 101."""
+        if self.established.done():
+            # The 101 has been read, but the waiting task has not run yet.
+            self._handshake.leftover += data
+            return
+        try:
+            if self._handshake.receive(data):
+                self.established.set_result(None)
+        except HandshakeError as error:
+            self.established.set_exception(error)
+
+    def closed(self, error: Exception | None) -> None:
+        """Fail the handshake, unless it is complete."""
+        if self.established.done():
+            return
+        reason = HandshakeError(early_close_text(error, is_tls=self._is_tls))
+        if error is None and not self._is_tls:
+            try:
+                self._handshake.receive(b"")
+            except HandshakeError as refusal:
+                reason = refusal
+        self.established.set_exception(reason)
+
+    def pause_writing(self) -> None:
+        """Do nothing: a request head is far smaller than the write buffer."""
+
+    def resume_writing(self) -> None:
+        """See `pause_writing`."""

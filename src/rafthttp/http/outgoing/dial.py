@@ -1,0 +1,165 @@
+"""Open plain and TLS connections to other members.
+
+`MemberClient` sends HTTP requests on them. A dial function is any `async (address, timeout) ->
+TransportStream`. To reach members in another way, such as a SOCKS proxy or a Unix socket, pass
+`TransportStream` to your own `create_connection`.
+"""
+
+from __future__ import annotations
+
+import ssl
+from typing import Any, Final, Protocol
+
+from rafthttp.http.deadlines import Deadlines
+from rafthttp.http.security.tls_files import TLSFiles
+from rafthttp.http.validation import split_address
+from rafthttp.raft.errors import ConfigError, PeerUnreachableError, TransportError, describe_error
+from rafthttp.raft.transport.connector import Connector
+from rafthttp.raft.transport.socket_stream import TransportStream
+from rafthttp.raft.types import ServerAddress
+
+
+class Dial(Protocol):
+    """Opens a connection to a member."""
+
+    async def __call__(self, address: ServerAddress, timeout: float) -> TransportStream:
+        """Return a connected stream that is not started, within `timeout` seconds, TLS included.
+
+        Raises:
+            PeerUnreachableError: There is no connection; no socket is left open.
+        """
+        ...
+
+
+def guarded(dial: Dial) -> Dial:
+    """Turn any exception of an application's own dial function into a `PeerUnreachableError`.
+
+    Callers only handle that error. They also conclude from it that nothing was sent.
+    """
+
+    async def call(address: ServerAddress, timeout: float) -> TransportStream:
+        try:
+            return await dial(address, timeout)
+        except (TransportError, OSError):
+            raise
+        except Exception as error:
+            raise PeerUnreachableError(f"cannot dial {address}: {describe_error(error)}") from error
+
+    return call
+
+
+def dial_tcp() -> Dial:
+    """Make a dial function for plain TCP (Go's `NewDialTCP`)."""
+    connector, deadlines = Connector(), Deadlines()
+
+    async def dial(address: ServerAddress, timeout: float) -> TransportStream:
+        return await connect(connector, deadlines, address, timeout)
+
+    return dial
+
+
+def dial_tls(context: ssl.SSLContext | TLSFiles, *, server_hostname: str | None = None) -> Dial:
+    """Make a dial function for TLS over TCP (Go's `NewDialTLS`).
+
+    Args:
+        context: For clients. Each dial uses it as it is then, so `context.load_cert_chain(…)`
+            replaces the client certificate. Its ALPN is set to `http/1.1`, because other versions
+            of HTTP have no upgrade. Or files, of which each dial uses the newest context.
+        server_hostname: The name to request (SNI) and to expect in the certificate. By default it
+            is the host of the dialled address.
+
+    Raises:
+        ConfigError: The context is for servers.
+    """
+    if isinstance(context, ssl.SSLContext):
+        if context.protocol is ssl.PROTOCOL_TLS_SERVER:
+            raise ConfigError("dial_tls needs a client context (ssl.PROTOCOL_TLS_CLIENT)")
+        context.set_alpn_protocols(["http/1.1"])
+    connector, deadlines = Connector(), Deadlines()
+
+    async def dial(address: ServerAddress, timeout: float) -> TransportStream:
+        current = context.client if isinstance(context, TLSFiles) else context
+        return await connect(
+            connector, deadlines, address, timeout, context=current, server_hostname=server_hostname
+        )
+
+    return dial
+
+
+async def connect(
+    connector: Connector,
+    deadlines: Deadlines,
+    address: str,
+    timeout: float,
+    *,
+    context: ssl.SSLContext | None = None,
+    server_hostname: str | None = None,
+) -> TransportStream:
+    """Resolve the name, connect, and make the TLS handshake, all within `timeout` seconds.
+
+    Raises:
+        PeerUnreachableError: There is no connection; no socket is left open.
+    """
+    try:
+        host, port = split_address(address)
+    except ValueError as error:
+        raise PeerUnreachableError(f"cannot dial {address!r}: {error}") from error
+    options: dict[str, Any] = {}
+    if context is not None:
+        options = {"ssl": context, "server_hostname": server_hostname or host}
+    try:
+        # A little shorter than the caller's timeout, so that the error here, which says more, wins.
+        with deadlines.after(0.99 * timeout):
+            _, stream = await connector.connect(TransportStream, host, port, **options)
+    except TimeoutError as error:
+        text = f"{address} did not answer within {timeout:g} s"
+        if connector.is_looking_up(host):
+            text = f"the name {host} could not be resolved within {timeout:g} s"
+        raise PeerUnreachableError(text) from error
+    except ssl.SSLError as error:
+        why = _tls_failure(error, server_hostname or host)
+        raise PeerUnreachableError(f"no TLS connection to {address}: {why}") from error
+    except (ConnectionResetError, ConnectionAbortedError, BrokenPipeError) as error:
+        why = f": {error}" if context is None else f" during the TLS handshake; {_MAYBE_REFUSED}"
+        raise PeerUnreachableError(f"{address} closed the connection{why}") from error
+    except ConnectionRefusedError as error:
+        raise PeerUnreachableError(f"cannot connect to {address}: connection refused") from error
+    except (OSError, UnicodeError) as error:
+        raise PeerUnreachableError(f"cannot connect to {address}: {error}") from error
+    return stream
+
+
+# OpenSSL's X509_V_ERR_CERT_HAS_EXPIRED, _HOSTNAME_MISMATCH and _IP_ADDRESS_MISMATCH.
+_EXPIRED: Final = 10
+_WRONG_NAME: Final = (62, 64)
+_MAYBE_REFUSED: Final = "it may have refused the client certificate, or need one"
+_NOT_TLS: Final = ("WRONG_VERSION_NUMBER", "HTTP_REQUEST", "RECORD_LAYER_FAILURE")
+
+
+def _tls_failure(error: ssl.SSLError, name: str) -> str:
+    """Say why there is no TLS connection."""
+    if isinstance(error, ssl.SSLCertVerificationError):
+        if error.verify_code == _EXPIRED:
+            return "its certificate has expired"
+        if error.verify_code in _WRONG_NAME:
+            return f"its certificate is not for {name}"
+        return f"its certificate is not trusted ({error.verify_message})"
+    if error.reason in _NOT_TLS:
+        return "the server at this port does not speak TLS: use TLS on both sides, or on neither"
+    if "ALERT" in (error.reason or "") or "EOF" in (error.reason or ""):
+        return f"it broke off the handshake ({error.reason}); {_MAYBE_REFUSED}"
+    return str(error.reason or error)
+
+
+def early_close_text(error: Exception | None, *, is_tls: bool) -> str:
+    """Say why a connection ended before its response.
+
+    In TLS 1.3, the client has finished its handshake when the server checks the client certificate.
+    So a refused certificate looks like any end of the connection (RFC 8446 §4.4.2.4, §6.2).
+    """
+    if is_tls:
+        why = "" if error is None else f" ({getattr(error, 'reason', None) or error})"
+        return f"the peer closed the TLS connection without a response{why}; {_MAYBE_REFUSED}"
+    if error is not None:
+        return f"the connection broke before the response: {error}"
+    return "the peer closed the connection without a response"

@@ -1,0 +1,118 @@
+"""Say what answered at the members' path, if no member signed the answer, and what to do.
+
+Everything in such an answer is text of an unknown program. It is shortened, and put in quotes.
+A member writes it only to its own log. Its errors reach probes, clients and servers that join, and
+these must not be able to read an internal service through it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import re
+from typing import Final
+
+from rafthttp.http.outgoing.connection import ClientResponse
+from rafthttp.http.security.signatures import SIGNATURE_HEADER
+from rafthttp.http.streams.handshake import printable
+from rafthttp.raft.transport.repeats import Repeats
+
+_log = logging.getLogger("rafthttp.http")
+
+ANOTHER_SECRET: Final = "do both servers have the same secret?"  # noqa: S105 - a question
+MAYBE_TLS: Final = "if this port expects TLS, this side needs the TLS settings, too"
+
+_PASSING_SECONDS: Final = 10.0  # an ordinary restart takes less
+_ADDRESSES_MAX: Final = 256  # four times the largest list of members
+_SHOWN_HEADERS: Final = ("Server", "Location", "WWW-Authenticate", "Content-Type")
+_SHOWN_LENGTH_MAX: Final = 100
+_READ_BYTES_MAX: Final = 4096
+_TITLE: Final = re.compile(rb"<title>([^<]+)", re.IGNORECASE)
+_EXPECTS_TLS: Final = re.compile(rb"to (an )?https (port|server)|ssl-enabled", re.IGNORECASE)
+
+
+class ForeignAnswerLog:
+    """Warns of the answers at one path: for each address, once for each change of the cause."""
+
+    def __init__(self, path: str) -> None:
+        self._path = path
+        self._repeats: dict[str, Repeats] = {}
+        self._passing: dict[str, tuple[Repeats, float]] = {}
+        """For answers that a restart causes, too; with the time of the latest one."""
+
+    def note(self, address: str, response: ClientResponse, *, is_upgrade: bool) -> None:
+        """Log an answer. If a server that restarts or its proxy may give it, only once it lasts."""
+        if len(self._repeats) + len(self._passing) > _ADDRESSES_MAX:
+            self._repeats.clear()
+            self._passing.clear()
+        if response.status >= 500 or is_upgrade:
+            now = asyncio.get_running_loop().time()
+            repeats, latest = self._passing.get(address, (None, now))
+            if repeats is None or now - latest > _PASSING_SECONDS:
+                repeats = Repeats(_PASSING_SECONDS)
+            self._passing[address] = repeats, now
+        else:
+            repeats = self._repeats.setdefault(address, Repeats())
+        text = describe(response, self._path, is_upgrade=is_upgrade)
+        if repeats.is_due(text):
+            _log.warning("cannot reach a member at %s: %s %s", self._path, address, text)
+
+
+def describe(
+    response: ClientResponse, path: str, *, is_upgrade: bool = False, quotes: bool = True
+) -> str:
+    """Return "answered 404 without a member's signature (what it sent): cause and remedy"."""
+    body = response.body[:_READ_BYTES_MAX]
+    # The query of a redirect to a login page may have a token.
+    shown = [
+        f"{name} {_quoted(value.partition('?')[0])}"
+        for name in _SHOWN_HEADERS
+        if (value := response.headers.get(name))
+    ]
+    if title := _TITLE.search(body):
+        shown.append(f"title {_quoted(title[1])}")
+    elif body.strip():
+        shown.append(f"body {_quoted(body)}")
+    details = f" ({', '.join(shown)})" if shown and quotes else ""
+    advice = _advice(response.status, response.headers.get("Location") or "", body, path)
+    if SIGNATURE_HEADER in response.headers:
+        advice = ANOTHER_SECRET
+    elif is_upgrade and response.status < 500:
+        advice = f"a proxy or middleware may refuse upgrades at {path}; if not, {advice}"
+    return f"answered {response.status} without a member's signature{details}: {advice}"
+
+
+def _quoted(text: bytes | str) -> str:
+    return json.dumps(printable(text, _SHOWN_LENGTH_MAX), ensure_ascii=False)
+
+
+def _advice(status: int, location: str, body: bytes, path: str) -> str:
+    let_pass = (
+        f"Let requests for {path} pass it. `node.mount` bypasses middleware, unless the node has"
+        " `trust=` or the application is wrapped afterwards"
+    )
+    if status == 403 and body.startswith(b"members only"):
+        return ANOTHER_SECRET
+    if status == 503 and b" is not running: " in body:
+        return "its node does not run at the moment"
+    if status == 400 and b"upgrade header" in body.lower():
+        return "a member that does not sign, as in Go, needs `trust=` (--trust) on this side"
+    if status == 400 and _EXPECTS_TLS.search(body):
+        return MAYBE_TLS
+    if status == 400:
+        return f"a check of the Host header (TrustedHost, ALLOWED_HOSTS) may refuse it. {let_pass}"
+    if status in (401, 403, 407):
+        return f"a login or an access rule, in middleware or a proxy, is in front. {let_pass}"
+    if status == 429:
+        return f"a rate limit, in middleware or a proxy, is in front. {let_pass}"
+    if 300 <= status < 400:
+        target = "HTTPS or a login" if location.startswith("https:") else "a login or another path"
+        return f"middleware or a proxy redirects to {target}. {let_pass}"
+    if status >= 500:
+        return "the application fails, or a proxy cannot reach it. Start it, or read its log"
+    return (
+        f"no node is at {path} there. Check that the port is not another application's, that the"
+        " application calls `node.mount`, and that `path` (--path) is the same on both sides. In"
+        " a sub-application, `path` begins with its prefix. With `trust=`, middleware is in front"
+    )

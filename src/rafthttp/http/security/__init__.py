@@ -1,0 +1,1 @@
+"""Who may use the endpoint: secrets, signatures, tokens, certificates and access rules."""

@@ -1,0 +1,1 @@
+"""The adapter to uvicorn, which lets the endpoint take over a socket."""

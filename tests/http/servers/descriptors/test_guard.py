@@ -1,0 +1,40 @@
+"""Which connections are closed when file descriptors run out, by what the kernel knows of them."""
+
+from __future__ import annotations
+
+import socket
+import sys
+from contextlib import ExitStack
+
+import pytest
+
+from harness.waiting import wait_until
+from rafthttp.http.servers.descriptors import guard as descriptors
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has this TCP_INFO")
+def test_unanswered_connections_go_first_then_silent_ones_and_busy_ones_never(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(descriptors, "_NEWEST_KEPT", 1)
+    with socket.create_server(("127.0.0.1", 0)) as listening, ExitStack() as stack:
+        port, sockets = listening.getsockname()[1], [listening]
+
+        def connect() -> tuple[socket.socket, socket.socket]:
+            client = stack.enter_context(socket.create_connection(("127.0.0.1", port)))
+            sockets.extend((client, stack.enter_context(listening.accept()[0])))
+            return client, sockets[-1]
+
+        def least_useful() -> list[int]:
+            return descriptors._least_useful([one.fileno() for one in sockets], port)
+
+        (_, silent), (_, busy), (slow_client, slow) = connect(), connect(), connect()
+        for answered in (silent, busy):
+            answered.send(b"x")
+        assert least_useful() == []
+        monkeypatch.setattr(descriptors, "HEAD_SECONDS", 0.5)
+        wait_until(lambda: len(least_useful()) == 2, "both are silent")
+        connect()
+        slow_client.send(b"G")  # a byte now and then does not make it newer
+        busy.send(b"x")
+        assert least_useful() == [slow.fileno(), silent.fileno()]

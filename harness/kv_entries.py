@@ -6,7 +6,7 @@ from typing import Final
 
 from rafthttp.kv.state import KeyValues
 from rafthttp.raft.types import Log, LogType
-from rafthttp.state.typed_fsm import TypedFSM
+from rafthttp.state.replica.fsm import TypedFSM
 
 ACTIVATION: Final = TypedFSM(KeyValues).activation()
 """The first command of every log."""

@@ -8,9 +8,9 @@ from typing import Any
 
 from rafthttp import Log, StateMachine
 from rafthttp.raft.types import LogType
-from rafthttp.state.active_rules import ACTIVATION_HEAD
 from rafthttp.state.format1.values import ENCODER
-from rafthttp.state.typed_fsm import TypedFSM
+from rafthttp.state.replica.active_rules import ACTIVATION_HEAD
+from rafthttp.state.replica.fsm import TypedFSM
 
 _EPOCH_NS = 1_700_000_000_000_000_000
 

@@ -24,7 +24,7 @@ from bench.figures.figure import Figure, Line, main
 from bench.peers import ours
 from rafthttp import FSM, Log, Node, StateMachine, command
 from rafthttp.raft import IS_COMPILED, LogType
-from rafthttp.state.typed_fsm import TypedFSM
+from rafthttp.state.replica.fsm import TypedFSM
 
 COMMANDS: Final = 2500
 GOALS_US: Final = {"at the caller": 5.0, "on a replica": 1.0}

@@ -20,7 +20,7 @@ from pydantic import BaseModel
 
 from rafthttp import Log, Node, StateMachine, command
 from rafthttp.raft import LogType
-from rafthttp.state.typed_fsm import TypedFSM
+from rafthttp.state.replica.fsm import TypedFSM
 
 COMMANDS: Final = 2000
 OBJECTS: Final = 100_000

@@ -112,7 +112,7 @@ def _slow_disk(injected: _FaultsFile) -> None:
 def _block_apply(injected: _FaultsFile) -> None:
     """Let the key-value state machine block, and with it the whole event loop."""
     from rafthttp.raft.types import Log
-    from rafthttp.state.typed_fsm import TypedFSM
+    from rafthttp.state.replica.fsm import TypedFSM
 
     inner = TypedFSM[Any].apply
 

@@ -36,11 +36,11 @@ from rafthttp.raft.types import ServerID as ServerID
 from rafthttp.raft.types import State as State
 from rafthttp.raft.types import Suffrage as Suffrage
 from rafthttp.state.changes import Change as Change
-from rafthttp.state.lock import Lock as Lock
+from rafthttp.state.locks.lock import Lock as Lock
 from rafthttp.state.machine import StateMachine as StateMachine
 from rafthttp.state.machine import command as command
 from rafthttp.state.machine import query as query
+from rafthttp.state.recovery import recover_cluster as recover_cluster
 from rafthttp.state.sessions.client import ClientSession as ClientSession
 from rafthttp.state.sessions.envelope import SessionRequest as SessionRequest
 from rafthttp.state.sessions.fsm import SessionFSM as SessionFSM
-from rafthttp.state.sessions.recovery import recover_cluster as recover_cluster

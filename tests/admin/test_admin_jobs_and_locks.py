@@ -20,7 +20,7 @@ from rafthttp import Node
 from rafthttp.admin import admin_app
 from rafthttp.cli.commands.status import describe
 from rafthttp.node import collector
-from rafthttp.state.job_status import JobStatus
+from rafthttp.state.jobs.status import JobStatus
 
 REFERENCE = Path(__file__).parents[2] / "docs/reference/metrics-and-logs.md"
 ODD = '<b>"a\\b"\nforged\x1b[2J\u202e'

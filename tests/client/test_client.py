@@ -42,7 +42,7 @@ from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.secret_files import shared_secret_file
 from rafthttp.node.client_messages import Acquire
 from rafthttp.node.forward_messages import decode_answers
-from rafthttp.state.cluster import ClusterState
+from rafthttp.state.builtin.state import ClusterState
 
 
 @dataclass

@@ -14,7 +14,7 @@ from rafthttp.client import remote_claims
 from rafthttp.node import client_locks
 from rafthttp.node.client_locks import ClientLocks
 from rafthttp.node.client_messages import Wait
-from rafthttp.state import claims
+from rafthttp.state.locks import claims
 
 
 @asynccontextmanager

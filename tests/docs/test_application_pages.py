@@ -27,7 +27,7 @@ from harness.waiting import until
 from rafthttp import Log, Node, SessionFSM, TimedOutError
 from rafthttp.http import new_secret, write_secret
 from rafthttp.raft import TCPStreamLayer
-from rafthttp.state import claims
+from rafthttp.state.locks import claims
 
 JOINING = "docs/explanation/how-a-node-joins.md"
 RETRY = "docs/how-to/retry-safely.md"

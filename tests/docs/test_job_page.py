@@ -12,7 +12,7 @@ from harness.pages import ROOT, block, run_python
 from harness.servers.typed_nodes import Empty
 from harness.waiting import until
 from rafthttp import Lock, Node
-from rafthttp.state import job, jobs, schedules
+from rafthttp.state.jobs import job, jobs, schedules
 
 PAGE = "docs/how-to/run-a-job.md"
 

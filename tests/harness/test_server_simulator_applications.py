@@ -6,9 +6,9 @@ from harness.invariants import InvariantError
 from harness.server_simulator.locks import simulate_locks
 from harness.server_simulator.upgrades import simulate_upgrade
 from rafthttp.raft.support.supervisor import Supervisor
-from rafthttp.state import leases
-from rafthttp.state.lock_keeper import LockKeeper
-from rafthttp.state.rules import ExactRules
+from rafthttp.state.locks import leases
+from rafthttp.state.locks.keeper import LockKeeper
+from rafthttp.state.replica.rules import ExactRules
 from rafthttp.state.values.writer import Writer
 
 pytestmark = pytest.mark.slow

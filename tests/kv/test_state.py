@@ -23,7 +23,7 @@ from rafthttp import (
 from rafthttp.kv.model import KEY_SIZE_BYTES_MAX, BadRequestError, KeyInfo, check_key
 from rafthttp.kv.state import KeyValues
 from rafthttp.raft import LogType
-from rafthttp.state.typed_fsm import TypedFSM
+from rafthttp.state.replica.fsm import TypedFSM
 
 TEXT = st.text(st.characters(exclude_categories=["Cs"]), min_size=1, max_size=8)
 

@@ -83,7 +83,7 @@ async def test_writes_without_an_event_cause_no_reset(
     services: Any, http: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(watch, "_CONFIRM_SECONDS", 0.05)
-    monkeypatch.setattr("rafthttp.state.history.COMMANDS_MAX", 4)
+    monkeypatch.setattr("rafthttp.state.replica.history.COMMANDS_MAX", 4)
     async with services() as (member,), http(member) as client, asyncio.timeout(TIMEOUT_SECONDS):
         async with client.stream("GET", "/kv?watch") as response:
             lines = response.aiter_lines()

@@ -11,7 +11,7 @@ from harness.typed_members import Members
 from harness.waiting import until
 from rafthttp import Node, StateMachine, command
 from rafthttp.node import format_change
-from rafthttp.state.typed_fsm import TypedFSM
+from rafthttp.state.replica.fsm import TypedFSM
 
 MIDNIGHT = datetime(2026, 1, 2, tzinfo=timezone(timedelta(hours=2)))
 

@@ -6,10 +6,10 @@ import msgspec
 
 from rafthttp.http.administrator import PIECE_BYTES
 from rafthttp.node.summary import AwaitedLock, LockSummary, summarize
-from rafthttp.state.cluster import ClusterState
-from rafthttp.state.job_status import JobStatus
-from rafthttp.state.locks import Claim
-from rafthttp.state.runs import Run
+from rafthttp.state.builtin.locks import Claim
+from rafthttp.state.builtin.runs import Run
+from rafthttp.state.builtin.state import ClusterState
+from rafthttp.state.jobs.status import JobStatus
 
 NOW = 1000
 

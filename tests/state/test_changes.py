@@ -14,7 +14,7 @@ from harness.servers.ports import free_ports
 from harness.servers.typed_nodes import Empty, TypedNodes
 from harness.waiting import PROMPT_SECONDS_MAX, until
 from rafthttp import Change, ConfigError, Node, ShutdownError, StateMachine, command
-from rafthttp.state import history
+from rafthttp.state.replica import history
 
 
 class Seats(StateMachine):

@@ -18,8 +18,8 @@ from rafthttp.client.remote_claims import RemoteClaims
 from rafthttp.client.sender import Sender
 from rafthttp.client.settings import ClientSettings
 from rafthttp.raft.errors import Outcome, ShutdownError
-from rafthttp.state.hold import works_under_lock
-from rafthttp.state.lock_keeper import LockKeeper
+from rafthttp.state.locks.hold import works_under_lock
+from rafthttp.state.locks.keeper import LockKeeper
 
 _T = TypeVar("_T")
 

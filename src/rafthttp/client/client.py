@@ -23,10 +23,10 @@ from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.http.validation import parse_path
 from rafthttp.raft.errors import ConfigError, ShutdownError
 from rafthttp.raft.support.durations import Duration, seconds_of
-from rafthttp.state.hold import Hold, current_task
-from rafthttp.state.lock import Lock
-from rafthttp.state.lock_block import Canceller
-from rafthttp.state.lock_keeper import LockKeeper
+from rafthttp.state.locks.block import Canceller
+from rafthttp.state.locks.hold import Hold, current_task
+from rafthttp.state.locks.keeper import LockKeeper
+from rafthttp.state.locks.lock import Lock
 
 P = ParamSpec("P")
 R = TypeVar("R")

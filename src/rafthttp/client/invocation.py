@@ -13,12 +13,12 @@ import msgspec
 
 from rafthttp.node.client_messages import Call, Invoke
 from rafthttp.raft.errors import VersionError, describe_error
-from rafthttp.state import results
-from rafthttp.state.callers import caller_id, describe_caller
-from rafthttp.state.definition import KIND, OWNER, Definition
+from rafthttp.state.encoding import results
+from rafthttp.state.encoding.callers import caller_id, describe_caller
+from rafthttp.state.encoding.definition import KIND, OWNER, Definition
+from rafthttp.state.encoding.methods import PLAIN, Method
 from rafthttp.state.format1.values import ENCODER
 from rafthttp.state.machine import StateMachine
-from rafthttp.state.methods import PLAIN, Method
 from rafthttp.state.sessions.envelope import SessionRequest
 from rafthttp.state.values.packing import unpack
 from rafthttp.state.values.reader import Reader

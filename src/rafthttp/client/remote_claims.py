@@ -18,8 +18,8 @@ from rafthttp.client.sender import Sender, UnknownRequestError
 from rafthttp.http.outgoing.requests import CONNECTIONS_MAX
 from rafthttp.node import client_messages as messages
 from rafthttp.raft.errors import OverloadedError, RaftError
-from rafthttp.state.claims import Asking, Leaving, Place, Queue, read_clock
-from rafthttp.state.leases import Lease
+from rafthttp.state.locks.claims import Asking, Leaving, Place, Queue, read_clock
+from rafthttp.state.locks.leases import Lease
 
 _ATTEMPTS: Final = 4
 """An attempt may take this part of a ttl, so that two silent members cost no lock."""

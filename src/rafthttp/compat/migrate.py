@@ -43,11 +43,11 @@ from rafthttp.raft.storage.system import lock_file
 from rafthttp.raft.support.inputs import parse_file_path
 from rafthttp.raft.types import Index, Log, LogType
 from rafthttp.raft.wire.entries import decode_log
-from rafthttp.state import results
-from rafthttp.state.methods import MAGIC
+from rafthttp.state.encoding import results
+from rafthttp.state.encoding.methods import MAGIC
+from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.replica.stored_log import first_command
 from rafthttp.state.sessions.snapshot import TableSnapshot, split
-from rafthttp.state.stored_log import first_command
-from rafthttp.state.typed_fsm import TypedFSM
 
 _READ_BYTES: Final = 4 << 20
 _FINISHED_SNAPSHOTS: Final = "[0-9]*-[0-9]*-*[0-9]"

@@ -5,7 +5,7 @@ not what is active, it writes an entry from which on all members use it.
 
 It also compares the checksums of the same log entry (`History`). The checksums of two members are
 equal up to one entry, and differ from there on, so a binary search finds it. After a member
-has taken a snapshot, it lets the checksums cover the whole state (`state.comparison`). A leader
+has taken a snapshot, it lets the checksums cover the whole state (`state.replica.comparison`). A leader
 whose own copy differs from that of a quorum lets one of them lead.
 """
 
@@ -29,11 +29,11 @@ from rafthttp.raft.errors import EntryTooLargeError, ForwardError, RaftError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import Index, Leader, Server, ServerAddress, ServerID, State
-from rafthttp.state.cluster import ClusterState
-from rafthttp.state.comparison import StateDivider
+from rafthttp.state.builtin.state import ClusterState
+from rafthttp.state.replica.comparison import StateDivider
+from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.replica.whole_state import WholeState
 from rafthttp.state.sessions.envelope import plain
-from rafthttp.state.typed_fsm import TypedFSM
-from rafthttp.state.whole_state import WholeState
 
 _log = logging.getLogger("rafthttp.node")
 

@@ -15,13 +15,13 @@ from rafthttp.node import client_messages as messages
 from rafthttp.node.client_locks import ClientLocks
 from rafthttp.node.forward_messages import encode_answers
 from rafthttp.raft.errors import CommandError, ConfigError, RaftError, VersionError, describe_error
-from rafthttp.state.callers import Caller, answer_in_format_1, caller_id
+from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.calls import Calls
-from rafthttp.state.cluster_client import ClusterClient
-from rafthttp.state.methods import Method
+from rafthttp.state.encoding.callers import Caller, answer_in_format_1, caller_id
+from rafthttp.state.encoding.methods import Method
+from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions.client import ClientSession
 from rafthttp.state.sessions.envelope import Hashed, Payload
-from rafthttp.state.typed_fsm import TypedFSM
 
 _CALLERS_MAX: Final = 256
 """Descriptions of clients' classes that a member keeps. A client sends its own again if needed."""

@@ -10,9 +10,9 @@ from typing import Final
 
 from rafthttp.node import client_messages as messages
 from rafthttp.raft.errors import OverloadedError, RaftError
-from rafthttp.state.claims import Asking, Leaving, Place
-from rafthttp.state.cluster_client import ClusterClient
-from rafthttp.state.member_claims import MemberClaims
+from rafthttp.state.builtin_client import ClusterClient
+from rafthttp.state.locks.claims import Asking, Leaving, Place
+from rafthttp.state.locks.member_claims import MemberClaims
 
 _WAITING_MAX: Final = 512
 """Requests that may wait for a lock: renewals must find room. It is half of what a `Handler`

@@ -11,7 +11,7 @@ from typing import Annotated, Final, TypeAlias
 
 from msgspec import Meta, Raw, Struct, msgpack
 
-from rafthttp.state.claims import (
+from rafthttp.state.locks.claims import (
     CHANGES_MAX,
     CLAIMS_MAX,
     FENCES_MAX,
@@ -53,7 +53,7 @@ class Call(_ClientRequest, frozen=True):
 
 
 class Invoke(_ClientRequest, frozen=True):
-    """Call a command or a query of the application. The answer is encoded (`state.results`).
+    """Call a command or a query of the application. The answer is encoded (`state.encoding.results`).
 
     The answer is nil if the member needs the `description`; nothing was done then. A member of an
     earlier release answers 400, and gets a `Call`.
@@ -65,7 +65,7 @@ class Invoke(_ClientRequest, frozen=True):
         fingerprint: the SHA-256 of `Method.encode_given`, if the request id is a key.
         base: the name of the class from which the caller took the method.
         caller: the id of the description.
-        description: of the client's class (`state.callers`), or empty.
+        description: of the client's class (`state.encoding.callers`), or empty.
     """
 
     name: str

@@ -5,11 +5,11 @@ from __future__ import annotations
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import State
-from rafthttp.state.abandoned_claims import remove_abandoned_claims
-from rafthttp.state.cluster_client import ClusterClient
-from rafthttp.state.jobs import Jobs
-from rafthttp.state.lock_keeper import LockKeeper
-from rafthttp.state.member_claims import MemberClaims
+from rafthttp.state.builtin_client import ClusterClient
+from rafthttp.state.jobs.jobs import Jobs
+from rafthttp.state.locks.abandoned_claims import remove_abandoned_claims
+from rafthttp.state.locks.keeper import LockKeeper
+from rafthttp.state.locks.member_claims import MemberClaims
 
 
 class Coordination:

@@ -17,8 +17,8 @@ from typing import Any, Final
 
 from rafthttp.raft.errors import RaftError, SnapshotError
 from rafthttp.raft.raft import Raft
-from rafthttp.state.snapshots import trial
-from rafthttp.state.typed_fsm import TypedFSM
+from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.replica.snapshots import trial
 
 _log = logging.getLogger("rafthttp.node")
 

@@ -6,13 +6,13 @@ from typing import Any, NamedTuple, cast
 
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.fsm import FSM
+from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.calls import Calls, ReadIndex, Replicate
 from rafthttp.state.changes import Changes
-from rafthttp.state.cluster_client import ClusterClient
 from rafthttp.state.machine import StateMachine
+from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES
 from rafthttp.state.sessions.fsm import SessionFSM
-from rafthttp.state.typed_fsm import TypedFSM
 
 
 class GivenState(NamedTuple):

@@ -47,10 +47,10 @@ from rafthttp.raft.transport.protocols import ServerAddressProvider
 from rafthttp.raft.types import Index, Leader, ServerAddress, ServerID
 from rafthttp.state.calls import Calls
 from rafthttp.state.changes import Change
-from rafthttp.state.hold import Hold
-from rafthttp.state.jobs import Jobs
-from rafthttp.state.lock import Lock
-from rafthttp.state.lock_block import LockBlock
+from rafthttp.state.jobs.jobs import Jobs
+from rafthttp.state.locks.block import LockBlock
+from rafthttp.state.locks.hold import Hold
+from rafthttp.state.locks.lock import Lock
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.sessions.client import ClientSession
 from rafthttp.state.sessions.envelope import Payload, SessionRequest

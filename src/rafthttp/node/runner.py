@@ -50,10 +50,10 @@ from rafthttp.raft.raft import Raft
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import ServerAddress, ServerID, State
-from rafthttp.state.jobs import Jobs
+from rafthttp.state.jobs.jobs import Jobs
+from rafthttp.state.replica.stored_log import LogLandmark, check_marks, find_marks, refuse_format_0
 from rafthttp.state.sessions.first_log import convert_first_log
 from rafthttp.state.sessions.fsm import SessionFSM
-from rafthttp.state.stored_log import LogLandmark, check_marks, find_marks, refuse_format_0
 
 _FORWARD_EXTRA_BYTES: Final = 2 * BATCH_SIZE_BYTES_MAX
 """A forwarded request may have envelopes and many small commands beside its largest command."""

@@ -15,9 +15,9 @@ from zlib import crc32
 from msgspec import Struct
 from msgspec.structs import replace
 
-from rafthttp.state.job_status import JobStatus
-from rafthttp.state.locks import Claim
-from rafthttp.state.runs import Runs
+from rafthttp.state.builtin.locks import Claim
+from rafthttp.state.builtin.runs import Runs
+from rafthttp.state.jobs.status import JobStatus
 
 JOBS_MAX: Final = 100
 """JSON needs at most 6 bytes for a character, so that these jobs take less than 700 kB."""

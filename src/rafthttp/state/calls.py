@@ -11,9 +11,9 @@ from contextlib import suppress
 from typing import Any, Final, Protocol, TypeAlias
 
 from rafthttp.raft.errors import RaftError, VersionError
-from rafthttp.state.methods import Method
+from rafthttp.state.encoding.methods import Method
+from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions.envelope import Payload, SessionRequest
-from rafthttp.state.typed_fsm import TypedFSM
 
 Replicate: TypeAlias = Callable[
     [bytes, float, str | SessionRequest | None, Payload], Awaitable[Any]

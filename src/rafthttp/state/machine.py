@@ -1,21 +1,59 @@
-"""`StateMachine`: state that all processes of an application share, written as a Python class."""
+"""`StateMachine`: state that all processes of an application share, written as a Python class.
+
+`Entry`: what a command may know of its place in the log.
+"""
 
 from __future__ import annotations
 
 import functools
 import inspect
 import itertools
+import random
 import sys
 import time
 import warnings
 from collections.abc import Callable, MutableMapping, MutableSequence, MutableSet
 from contextlib import AbstractContextManager, nullcontext
 from contextvars import ContextVar
-from typing import Any, ClassVar, TypeVar
+from datetime import UTC, datetime, timedelta
+from functools import cached_property
+from typing import Any, ClassVar, Final, TypeVar
 
 from rafthttp.raft.types import Log, LogType
-from rafthttp.state.definition import COMMAND, KIND, OWNER, QUERY, Definition
-from rafthttp.state.entry import Entry
+from rafthttp.state.encoding.definition import COMMAND, KIND, OWNER, QUERY, Definition
+
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+
+
+class Entry:
+    """The log entry of the command that runs now. It is the same on every copy of the state.
+
+    A query has one, too, with the index of the last command and the present time.
+
+    Args:
+        index: position in the log. It is higher for each later command.
+        time_ns: time at which the leader appended the entry, in nanoseconds since 1970.
+        version: version whose rules apply (`StateMachine.version`).
+    """
+
+    def __init__(self, index: int, time_ns: int, version: int) -> None:
+        self.index = index
+        self.version = version
+        self._time_ns = time_ns
+
+    @cached_property
+    def time(self) -> datetime:
+        """Time at which the leader appended the entry, in UTC.
+
+        It can go back a little when another member begins to lead, as clocks differ.
+        """
+        return _EPOCH + timedelta(microseconds=self._time_ns // 1000)
+
+    @cached_property
+    def random(self) -> random.Random:
+        """Random numbers that are the same on every copy. Anybody can predict them."""
+        return random.Random(self.index)  # noqa: S311 - all copies must have the same
+
 
 _F = TypeVar("_F", bound=Callable[..., Any])
 

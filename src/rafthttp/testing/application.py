@@ -21,7 +21,7 @@ from uvicorn.importer import import_from_string
 
 from rafthttp.http import raft_protocol
 from rafthttp.http.probes import probe_paths
-from rafthttp.state import inspection
+from rafthttp.state.replica import inspection
 from rafthttp.testing.processes import FINDING
 
 _STOP_SECONDS: Final = 5

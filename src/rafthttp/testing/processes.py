@@ -35,7 +35,7 @@ from rafthttp.node.form_cluster import form_cluster
 from rafthttp.raft.errors import RaftHttpError
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.support.tasks import start_task
-from rafthttp.state.whole_state import WholeState
+from rafthttp.state.replica.whole_state import WholeState
 from rafthttp.testing.member_relay import MemberRelay
 
 FINDING: Final = "MISTAKE IN THE APPLICATION: "

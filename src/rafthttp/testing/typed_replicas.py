@@ -16,10 +16,10 @@ from typing import Any, BinaryIO, Final, TypeAlias
 from rafthttp.raft.errors import ResultUnavailableError
 from rafthttp.raft.fsm import FSM, FSMSnapshot
 from rafthttp.raft.types import Index, Log, LogType
-from rafthttp.state import results
+from rafthttp.state.encoding import results
+from rafthttp.state.encoding.methods import MAGIC, decode_call
 from rafthttp.state.machine import StateMachine
-from rafthttp.state.methods import MAGIC, decode_call
-from rafthttp.state.typed_fsm import TypedFSM
+from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.values.checksums import Checksums
 from rafthttp.testing.replicas import FirstResults, StateMachineError, short
 

@@ -32,7 +32,7 @@ from rafthttp.kv.state import KeyValues
 from rafthttp.raft import FileSnapshotStore, SqliteStore, bootstrap_cluster, get_configuration
 from rafthttp.raft.types import LogBatch, LogType, LogWrite
 from rafthttp.raft.wire.entries import encode_log
-from rafthttp.state.typed_fsm import TypedFSM
+from rafthttp.state.replica.fsm import TypedFSM
 
 N1 = ServerID("n1")
 

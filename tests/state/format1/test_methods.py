@@ -22,7 +22,7 @@ from pydantic import (
 
 from harness.typed_members import Members
 from rafthttp import ReplicaFailedError, StateMachine, VersionError, command
-from rafthttp.state.methods import head_of
+from rafthttp.state.encoding.methods import head_of
 
 PAST = datetime(2020, 1, 1, tzinfo=UTC)
 

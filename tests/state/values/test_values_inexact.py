@@ -21,8 +21,8 @@ from harness.portraits import assert_same
 from harness.typed_members import Members
 from rafthttp import StateMachine, command
 from rafthttp.state.values import writer
+from rafthttp.state.values.annotations.declared import NO_DEFAULT, fields_of
 from rafthttp.state.values.checksums import Checksums
-from rafthttp.state.values.declared import NO_DEFAULT, fields_of
 
 ID = UUID(int=1)
 BERLIN = datetime(2030, 1, 1, tzinfo=ZoneInfo("Europe/Berlin"))

@@ -1,0 +1,69 @@
+"""`ClusterClient`: calls commands of the library's own state, and waits for its changes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Concatenate, ParamSpec, TypeVar
+
+from rafthttp.state.builtin.state import ClusterState
+from rafthttp.state.calls import Calls
+from rafthttp.state.replica.fsm import TypedFSM
+
+_P = ParamSpec("_P")
+_R = TypeVar("_R")
+
+
+class ClusterClient:
+    """The library's own state, as one member uses it; see `rafthttp.state.builtin.state`.
+
+    Args:
+        fsm: this process's copies of the state machines.
+        calls: sends commands to the leader.
+
+    Attributes:
+        state: this process's copy. It may be behind, and only commands may change it.
+        read_index: waits until that copy has every change answered before.
+    """
+
+    def __init__(self, fsm: TypedFSM[Any], calls: Calls) -> None:
+        self.state = fsm.cluster
+        self._waiters = fsm.cluster_waiters
+        self._fsm = fsm
+        self._calls = calls
+        self.read_index = calls.read_index
+
+    @property
+    def applied_index(self) -> int:
+        """The log index of the last command that this process's copy has."""
+        return self._fsm.history.index
+
+    def is_active(self, command: Callable[..., Any]) -> bool:
+        """Return whether this copy shows that every member knows a command of the library."""
+        return self._fsm.rules.is_active(self._fsm.method(command).name)
+
+    async def call_within(
+        self,
+        seconds: float,
+        function: Callable[Concatenate[ClusterState, _P], _R],
+        /,
+        *args: _P.args,
+        **kwargs: _P.kwargs,
+    ) -> _R:
+        """Call a command or a query within a time; otherwise the same as `Node.call`."""
+        result: _R = await self._calls.call(function, args, kwargs, seconds)
+        return result
+
+    async def wait_until(self, condition: Callable[[ClusterState], _R | None]) -> _R:
+        """Wait until a condition on this process's copy is true, and return its value.
+
+        It is checked now, and after each command of the library. Limit the time with
+        `asyncio.timeout`.
+
+        Raises:
+            ShutdownError: the node was stopped.
+        """
+        return await self._waiters.until(lambda: condition(self.state))
+
+    def end_waits(self, error: Exception) -> None:
+        """Let everything that waits in `wait_until` raise `error`."""
+        self._waiters.wake(error)

@@ -1,0 +1,155 @@
+"""How a member understands a `Client`, whose class may be of another release.
+
+The client describes its class once. The member then reads arguments and writes answers with the
+client's names for classes, and without the fields that the client lacks.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Collection
+from typing import Any, Final
+
+import msgspec
+
+from rafthttp.raft.errors import CommandError
+from rafthttp.state.encoding import results
+from rafthttp.state.encoding.definition import Definition
+from rafthttp.state.encoding.methods import PLAIN, Method
+from rafthttp.state.format1.methods import encode_text
+from rafthttp.state.values.annotations.binding import Binding
+from rafthttp.state.values.annotations.descriptions import (
+    Classes,
+    Fields,
+    describe_classes,
+    describe_fields,
+)
+from rafthttp.state.values.checksums import Checksums
+from rafthttp.state.values.packing import unpack
+from rafthttp.state.values.reader import Reader
+from rafthttp.state.values.table import Table
+
+
+class _Described(msgspec.Struct):
+    """The class of a client.
+
+    Attributes:
+        names: its own and those of its bases.
+        fields: by name.
+        methods: the arguments and the result of its commands and queries, by the function's name.
+        classes: that these name.
+    """
+
+    names: list[str]
+    fields: Fields
+    methods: dict[str, Fields]
+    classes: Classes
+
+
+_decode: Final = msgspec.msgpack.Decoder(_Described).decode
+
+
+def describe_caller(definition: Definition, machine: type) -> bytes:
+    """Return what a client tells a member of a class, which has this definition."""
+    table = definition.whole_table
+    methods = {
+        one.function.__name__: describe_fields(one.typed(), table)
+        for one in definition.methods.values()
+    }
+    classes = describe_classes(definition.types, table.names, table)
+    fields = describe_fields(definition.fields, table)
+    return msgspec.msgpack.encode(_Described(_names(machine), fields, methods, classes))
+
+
+def caller_id(description: bytes) -> bytes:
+    """Return what stands for a description in later requests."""
+    return hashlib.sha256(description).digest()[:16]
+
+
+def _names(machine: type) -> list[str]:
+    bases = (base for base in machine.__mro__[:-1] if base.__module__ != "rafthttp.state.machine")
+    return [base.__name__ for base in bases if base.__module__ not in ("typing", "abc")]
+
+
+class Caller:
+    """The class of a client, on a member.
+
+    Args:
+        definition: of the member's class.
+        description: from `describe_caller`. If it is damaged, any exception may be raised.
+
+    Attributes:
+        refusal: why no call of this client may run, or None.
+    """
+
+    def __init__(self, definition: Definition, description: bytes) -> None:
+        described = _decode(description)
+        self._definition = definition
+        own = {one.function.__name__: one for one in definition.methods.values()}
+        self.refusal: str | None = None
+        if _is_foreign(described, definition, own):
+            self.refusal = (
+                f"the client's class {described.names[0][:100]} is of another program than the"
+                f" members' class {definition.name}, and nothing was done. Check the client's list"
+                " of members, and from which module it takes the class"
+            )
+        binding = Binding(definition.types, definition.whole_table, described.classes)
+        for name in sorted(own.keys() & described.methods.keys()):
+            binding.add(own[name].typed(), described.methods[name], name)
+        binding.add(definition.fields, described.fields, "")
+        self._table = binding.end(adds_classes=False)
+        self._table.drops_new_fields = True
+
+    def why_hidden(self, base_name: str, name: str) -> str | None:
+        """Do the same as `Definition.why_hidden`, for the name of a base class."""
+        for base in self._definition.machine.__mro__:
+            if base.__name__ == base_name and name in vars(base):
+                return self._definition.why_hidden(base, name)
+        return None
+
+    def arguments(self, data: bytes) -> dict[str, Any]:
+        """Return the arguments that the client gave. Damaged ones may raise any exception."""
+        values: dict[str, Any] = unpack(data[len(PLAIN) :])
+        reader = Reader(self._table)
+        reader.values(values)
+        for kind, name, value in reader.unknown:
+            if Checksums(self._table).of(value) != self._table.unknown_fields[kind][name]:
+                raise TypeError(f"{kind.__name__} has no field {name}")
+        return values
+
+    def answer(self, method: Method, table: Table, answer: bytes) -> bytes:
+        """Return an answer that was written with `table` as the client can read it."""
+        if results.is_portable(answer):
+            return answer
+        if results.is_error(answer):
+            return results.encode_noted_error(self._table, results.decode_error(table, answer))
+        try:
+            result, losses = results.read_result(method, table, answer)
+        except CommandError as error:
+            return results.encode_unavailable(str(error))
+        return results.encode_result(method, self._table, result, losses)
+
+
+def _is_foreign(client: _Described, definition: Definition, methods: Collection[str]) -> bool:
+    """Return whether a client's class is evidently not the member's, of any release or name."""
+    theirs, own = client.fields.keys(), definition.fields.keys()
+    has_name = not set(client.names).isdisjoint(_names(definition.machine))
+    if theirs and own:  # a release never removes a field
+        return not (theirs & own) if has_name else not (theirs <= own or own <= theirs)
+    common = client.methods.keys() & methods
+    is_part = len(common) > 1 and len(common) in (len(client.methods), len(methods))
+    is_same = theirs == own and client.methods.keys() == set(methods)
+    return not (has_name or is_part or is_same)
+
+
+def answer_in_format_1(method: Method, table: Table, answer: bytes) -> bytes:
+    """Return an answer as a client reads it that only has format 1."""
+    old = method.old()
+    if results.is_old(answer) or old is None:
+        return answer
+    if results.is_error(answer):
+        return results.encode_noted_error(None, results.decode_error(table, answer))
+    try:
+        return old.encode_result(results.read_result(method, table, answer)[0])
+    except CommandError as error:
+        return encode_text(str(error))

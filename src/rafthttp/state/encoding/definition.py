@@ -1,0 +1,188 @@
+"""What the class of a state machine declares: its fields, commands and queries."""
+
+from __future__ import annotations
+
+import inspect
+import sys
+import warnings
+from collections import Counter, OrderedDict, defaultdict, deque
+from collections.abc import Callable
+from functools import cached_property
+from types import GenericAlias, NoneType
+from typing import Any, ClassVar, Final, get_args, get_origin, get_type_hints
+
+from rafthttp.state.encoding.methods import Method, MethodSignature, copier
+from rafthttp.state.encoding.schema import Description, Schema
+from rafthttp.state.format1.fields import OldFields
+from rafthttp.state.values import library
+from rafthttp.state.values.annotations.descriptions import Typed, describe_classes, describe_fields
+from rafthttp.state.values.annotations.kinds import Check, Kind, MisfitError
+from rafthttp.state.values.annotations.types import Types
+from rafthttp.state.values.table import Table
+
+KIND: Final = "_raft_kind"
+"""Attribute of a function that is a command or a query."""
+COMMAND: Final = "command"
+QUERY: Final = "query"
+OWNER: Final = "_raft_owner"
+"""Attribute of such a function: the first state machine that had it."""
+
+_EMPTY: Final = (dict, list, str, bytes, int, float, bool, deque, Counter, OrderedDict, bytearray)
+"""A field of one of these types needs no default: it begins empty, as zero or as False."""
+
+
+class Definition:
+    """The fields, commands and queries of a class.
+
+    Args:
+        machine: the class.
+        prefix: begins the names of its commands and queries in the log.
+
+    Attributes:
+        name: of the class, for errors.
+        methods: commands and queries, by their names in the log.
+        fields: the type and the default of each field.
+        types: the classes that its annotations name.
+        table: those that fields and commands name, which the log and snapshots may have.
+        whole_table: also those that queries name.
+        factories: of the `defaultdict` fields that have no default, as their items' type implies.
+
+    Raises:
+        TypeError: a type cannot be sent, or a field needs a default.
+    """
+
+    def __init__(self, machine: type, prefix: str) -> None:
+        self.name = machine.__name__
+        self.machine = machine
+        self.types = Types()
+        self.fields: dict[str, Typed] = {}
+        self.factories: dict[str, type] = {}
+        self._annotations: dict[str, Any] = {}
+        for name, annotation in get_type_hints(machine, include_extras=True).items():
+            if get_origin(annotation) is not ClassVar and annotation is not ClassVar:
+                self._add_field(name, annotation)
+        self.methods: dict[str, Method] = {}
+        # The classes of queries come last, so that they change no stored name.
+        self.table = self._add_methods(
+            prefix, COMMAND, [one.default for one in self.fields.values()]
+        )
+        self.whole_table = self._add_methods(prefix, QUERY, [])
+        for name, field in self.fields.items():
+            try:
+                field.kind.conform(field.default, Check(self.table, is_argument=False))
+            except MisfitError as error:
+                text = f"{self._place(name)} has a default that does not fit its type: {error}"
+                raise TypeError(text) from None
+        self._copiers = {name: copier(one.default, self.table) for name, one in self.fields.items()}
+
+    def _place(self, name: str) -> str:
+        return f"the field {name} of {self.name}"
+
+    def _add_field(self, name: str, annotation: Any) -> None:
+        machine, where = self.machine, self._place(name)
+        if name in vars(machine.__mro__[-2]):
+            raise TypeError(f"{where} needs another name: StateMachine uses this one")
+        origin: Any = get_origin(annotation)
+        self._annotations[name] = checked = annotation
+        is_subclass = _is_dict_subclass(origin) and len(get_args(annotation)) == 2
+        if is_subclass:  # format 1 writes it like a dictionary
+            self._annotations[name] = GenericAlias(dict, get_args(annotation))
+            checked = annotation if library.name_of(origin) else self._annotations[name]
+        kind = self.types.add(checked, where)
+        if hasattr(machine, name):
+            default = getattr(machine, name)
+        elif origin is defaultdict:
+            default = self._implied_defaultdict(name, get_args(annotation)[-1])
+        else:
+            default = origin() if is_subclass else _empty(annotation, kind, where)
+        self.fields[name] = Typed(kind, default)
+
+    def _implied_defaultdict(self, name: str, item: Any) -> defaultdict[Any, Any]:
+        factory = get_origin(item) or item
+        if _begins_empty(factory):
+            self.factories[name] = factory
+            return defaultdict(factory)
+        warnings.warn(
+            f"{self._place(name)} is a defaultdict without a factory, so a missing key raises"
+            f" KeyError. Give it a default: `{name}: ... = defaultdict(FACTORY)`",
+            stacklevel=2,
+        )
+        return defaultdict()
+
+    def _add_methods(self, prefix: str, kind: str, defaults: list[Any]) -> Table:
+        signatures = [
+            MethodSignature(self.name, function, self.types)
+            for _, function in inspect.getmembers(self.machine, inspect.isfunction)
+            if vars(function).get(KIND) == kind
+        ]
+        table = self.types.table(defaults + [one for some in signatures for one in some.defaults()])
+        for signature in signatures:
+            method = Method(signature, prefix, table, is_query=kind == QUERY)
+            self.methods[method.name] = method
+        return table
+
+    def commands(self) -> dict[str, Method]:
+        """Return the methods that are no queries."""
+        return {name: one for name, one in self.methods.items() if not one.is_query}
+
+    def initial_values(self) -> dict[str, Any]:
+        """Return new values for all fields."""
+        return {name: make() for name, make in self._copiers.items()}
+
+    def initial_value(self, name: str) -> Any:
+        """Return a new value for one field."""
+        return self._copiers[name]()
+
+    def describe(self, version: int, table: Table) -> Description:
+        """Return what a program with this class and version knows, with the names of a table."""
+        whole = Table(self.types.layouts, table.names, self.table)  # nothing in it counts as new
+        return Description(
+            version,
+            describe_fields(self.fields, whole),
+            {name: describe_fields(one.typed(), whole) for name, one in self.commands().items()},
+            describe_classes(self.types, whole.names, whole),
+        )
+
+    @cached_property
+    def old_fields(self) -> OldFields:
+        """The fields in format 1."""
+        fields = {name: (self._annotations[name], one.default) for name, one in self.fields.items()}
+        return OldFields(self.name, fields)
+
+    def old_schema(self, version: int) -> Schema:
+        """Return what format 1 can describe of a program with this class and version."""
+        olds = {name: one.old() for name, one in self.commands().items()}
+        commands = {name: old.shape for name, old in olds.items() if old is not None}
+        return Schema(version, self.old_fields.shape, commands)
+
+    def why_hidden(self, base: type, name: str) -> str | None:
+        """Say why a call of a base class's method would run an unrelated one, or return None."""
+        runs = next(one for one in self.machine.__mro__ if name in vars(one))
+        if issubclass(runs, base) or vars(runs)[name] is vars(base)[name]:
+            return None
+        return (
+            f"{base.__name__}.{name}() cannot be called: {self.name} also inherits"
+            f" {runs.__name__}.{name}(), which would run in its place. Rename one of them"
+        )
+
+
+def _is_dict_subclass(origin: object) -> bool:
+    # `typing.is_typeddict` does not know the `TypedDict` of typing_extensions.
+    return dict in getattr(origin, "__bases__", ()) and not hasattr(origin, "__required_keys__")
+
+
+def _begins_empty(kind: Any) -> bool:
+    decimal: Callable[[], Any] | None = getattr(sys.modules.get("decimal"), "Decimal", None)
+    return kind is not None and any(kind is one for one in (*_EMPTY, decimal))
+
+
+def _empty(annotation: Any, kind: Kind, where: str) -> Any:
+    """Return the value with which a field without a default begins."""
+    if NoneType in get_args(annotation) and get_origin(annotation) not in (dict, list, tuple):
+        return None
+    plain: Any = get_origin(annotation) or annotation
+    if _begins_empty(plain) or (plain is tuple and kind.accepts(())):
+        return plain()
+    if annotation is not Any and kind.accepts(None):
+        return None
+    raise TypeError(f"{where} needs a default")

@@ -1,0 +1,384 @@
+"""One command or query of a state machine: its arguments as bytes, and back.
+
+A command is in the log as `MAGIC`, then msgpack `[name, [needs_walk, {argument: tree}]]` with all
+arguments, also those that the caller left out. So the copies do not depend on the defaults of their
+own program. If `needs_walk` is false, the trees are the values. Format 1 has a map in the place of
+the inner array.
+"""
+
+from __future__ import annotations
+
+import copy
+import inspect
+import logging
+import warnings
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final, NoReturn, get_type_hints
+
+import msgspec
+from msgspec.structs import asdict, astuple
+
+from rafthttp.raft.errors import VersionError
+from rafthttp.state.format1.methods import OldMethod
+from rafthttp.state.format1.values import ENCODER
+from rafthttp.state.values.annotations.declared import NO_DEFAULT
+from rafthttp.state.values.annotations.descriptions import Typed
+from rafthttp.state.values.annotations.kinds import Check, Kind, MisfitError
+from rafthttp.state.values.annotations.nested_kinds import conform_fields
+from rafthttp.state.values.annotations.types import Types
+from rafthttp.state.values.checksums import Checksums
+from rafthttp.state.values.packing import (
+    ARGUMENT_DEPTH_MAX,
+    SCALARS,
+    RefusedError,
+    TooDeepError,
+    UnreadableError,
+    pack,
+    unescape,
+    unpack,
+)
+from rafthttp.state.values.reader import Reader, load
+from rafthttp.state.values.table import NotActiveError, Table, UnkeptError
+from rafthttp.state.values.writer import Writer, dump
+
+_log = logging.getLogger("rafthttp.node")
+
+MAGIC: Final = b"\xf7RHCAL\x01"
+"""Begins each command of a `StateMachine` in the log, in both formats. A release that only has
+format 1 would skip an entry with another beginning."""
+
+decode_call: Final = msgspec.msgpack.Decoder(tuple[str, msgspec.Raw]).decode
+"""Decodes a command without its `MAGIC`: its name, and its encoded arguments."""
+
+PLAIN: Final = b"\x92\xc2"
+WALKED: Final = b"\x92\xc3"
+"""These begin the arguments in format 2, without and with `needs_walk`."""
+
+NAME_AT: Final = len(MAGIC) + 1
+HEAD_SIZES: Final = [NAME_AT + 1 + (byte & 0x1F) + len(PLAIN) for byte in range(256)]
+"""The size of all that is before the map of arguments if the name is short, by its first byte."""
+
+RETURN: Final = "return"
+"""Stands for the result among the arguments in a description."""
+
+_ARRAY_OF_TWO: Final = b"\x92"
+_encode_scalars: Final = msgspec.msgpack.Encoder().encode
+
+
+def head_of(name: str) -> bytes:
+    """Return what each call of the command with this name in the log begins with."""
+    return MAGIC + _ARRAY_OF_TWO + pack(name)
+
+
+class MethodSignature:
+    """The annotations of a command or a query.
+
+    Args:
+        owner: name of the class, for errors.
+        function: as the class has it.
+        types: learns the classes that the annotations name.
+
+    Raises:
+        TypeError: an argument or the result cannot be sent.
+    """
+
+    def __init__(self, owner: str, function: Callable[..., Any], types: Types) -> None:
+        self.decorated = _decorated(function)
+        self.function = function = inspect.unwrap(function)
+        self.label = label = f"{owner}.{function.__name__}()"
+        self.python = inspect.signature(function)
+        self.hints = get_type_hints(function, include_extras=True)
+        self.arguments: dict[str, Typed] = {}
+        self.keywords: list[str] = []
+        for parameter in list(self.python.parameters.values())[1:]:
+            name = parameter.name
+            if parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD):
+                raise TypeError(f"{label} has {parameter}: name each argument instead")
+            if parameter.kind is parameter.KEYWORD_ONLY:
+                self.keywords.append(name)
+            self.arguments[name] = Typed(
+                types.add(self.hints.get(name, Any), f"the argument {name} of {label}"),
+                NO_DEFAULT if parameter.default is parameter.empty else parameter.default,
+            )
+        self.result = types.add(self.hints.get(RETURN, Any), f"the result of {label}")
+
+    def defaults(self) -> list[Any]:
+        """Return the defaults of the arguments."""
+        return [one.default for one in self.arguments.values() if one.default is not NO_DEFAULT]
+
+
+def _decorated(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Return a function with the application's decorators, as a plain call runs it.
+
+    Left out are `@command` itself, and pydantic's `@validate_call`: the caller has checked.
+    """
+
+    def is_of_application(wrapper: Any) -> bool:
+        module = getattr(wrapper, "__globals__", {}).get("__name__", "")
+        is_of_library = module.partition(".")[0] in ("rafthttp", "pydantic")
+        return not is_of_library and not inspect.iscoroutinefunction(wrapper)
+
+    found: Callable[..., Any] = inspect.unwrap(function, stop=is_of_application)
+    return found
+
+
+class Method:
+    """One command or query.
+
+    Args:
+        signature: its annotations.
+        prefix: begins the name in the log.
+        table: the classes that its values may have, under their own names.
+        is_query: whether it only reads.
+
+    Attributes:
+        name: its name in the log.
+        head: what each of its calls begins with in the log.
+        arguments: their types and defaults.
+        result: the type of the result.
+        bind: takes the same arguments as the function, adds the defaults, and returns a struct.
+        read_plain: returns that struct for the arguments behind `PLAIN`.
+        with_values: the function, with all arguments by position.
+        with_old_values: the same without the application's decorators, as format 1 runs it.
+    """
+
+    def __init__(
+        self, signature: MethodSignature, prefix: str, table: Table, *, is_query: bool
+    ) -> None:
+        self.function = signature.function
+        self.prefix = prefix
+        self.name = prefix + self.function.__name__
+        self.label = signature.label
+        self.is_query = is_query
+        self.table = table
+        self.result: Kind = signature.result
+        self.arguments = {
+            name: Typed(one.kind, _conformed_default(one, table))
+            for name, one in signature.arguments.items()
+        }
+        self._signature = signature
+        self._kinds = {name: one.kind for name, one in self.arguments.items()}
+        self._keywords = tuple(signature.keywords)
+        first = len(self.arguments) - len(self._keywords)
+        self._positional = tuple(self.arguments)[:first]
+        fields = [(name, Any, _default(one.default, table)) for name, one in self.arguments.items()]
+        base = msgspec.defstruct("Positional", fields[:first], forbid_unknown_fields=True)
+        self.bind: Any = msgspec.defstruct("Arguments", fields[first:], bases=(base,), kw_only=True)
+        self.read_plain: Callable[[bytes], Any] = msgspec.msgpack.Decoder(
+            self.bind, ext_hook=unescape
+        ).decode
+        self.with_values = self._by_position(signature.decorated)
+        self.with_old_values = self._by_position(self.function)
+        self.head = head_of(self.name)
+        self._plain_head = self.head + PLAIN
+        self._free = [kind.free for kind in self._kinds.values()]
+        """For each argument, the types that need neither a check nor the writer."""
+        self._reported: set[str] = set()
+        self._old: list[OldMethod | None] = []
+
+    def typed(self) -> dict[str, Typed]:
+        """Return the arguments, and the result as `RETURN`."""
+        return {**self.arguments, RETURN: Typed(self.result)}
+
+    def old(self) -> OldMethod | None:
+        """Return the method in format 1, or None if that cannot describe it."""
+        if not self._old:
+            hints = self._signature.hints
+            arguments = {
+                name: (hints.get(name, Any), one.default)
+                for name, one in self._signature.arguments.items()
+            }
+            try:
+                self._old.append(OldMethod(arguments, hints.get(RETURN, Any)))
+            except TypeError:
+                self._old.append(None)
+        return self._old[0]
+
+    def encode(self, args: Sequence[Any], kwargs: Mapping[str, Any], table: Table) -> bytes:
+        """Return a call of this method as it is written to the log.
+
+        Raises:
+            TypeError: the arguments do not fit the function, or cannot be kept.
+        """
+        try:
+            bound = self.bind(*args, **kwargs)
+        except TypeError as error:
+            self._raise_for(args, kwargs, error)
+        at = 0
+        for value in astuple(bound):
+            if type(value) not in self._free[at]:
+                break
+            at += 1  # noqa: SIM113 - `enumerate` is slower, and each call comes here
+        else:
+            try:
+                return self._plain_head + _encode_scalars(bound)
+            except (OverflowError, UnicodeEncodeError):
+                pass
+        return self.head + self.write(asdict(bound), table)
+
+    def bound(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
+        """Return all arguments of a call by name, or raise `TypeError`."""
+        try:
+            return asdict(self.bind(*args, **kwargs))
+        except TypeError as error:
+            self._raise_for(args, kwargs, error)
+
+    def given(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the arguments of a correct call by name, without the defaults."""
+        return {**dict(zip(self._positional, args, strict=False)), **kwargs}
+
+    def write(self, values: dict[str, Any], table: Table) -> bytes:
+        """Check arguments, replace those that must be converted, and return them as bytes.
+
+        Raises:
+            NotActiveError: a value has a part that is new in `table`.
+            TypeError: the arguments do not fit their annotations, or cannot be kept.
+        """
+        try:
+            losses = self._conform(values, Check(table, is_argument=True))
+            data = self._written(values, table, losses)
+        except NotActiveError:
+            raise
+        except MisfitError as misfit:
+            raise TypeError(f"{self.label}: {misfit} - at `${misfit.path}`") from misfit.__cause__
+        except TooDeepError as deep:
+            raise TypeError(f"{self.label}: {deep}") from None
+        except (RefusedError, UnreadableError) as error:
+            raise UnkeptError(f"{self.label}: {error}") from error.__cause__
+        except RecursionError:
+            text = f"{self.label}: a value is nested more than {ARGUMENT_DEPTH_MAX} levels deep"
+            raise TypeError(text) from None
+        self.warn(losses)
+        return data
+
+    def _written(self, values: dict[str, Any], table: Table, losses: list[str]) -> bytes:
+        """Write arguments. Only if that fails, look for objects whose class nothing names."""
+        try:
+            return _written(values, table)
+        except (NotActiveError, TooDeepError):
+            raise
+        except RefusedError as refusal:
+            try:
+                losses += self._conform(values, Check(table, is_argument=True, is_deep=True))
+            except RecursionError:
+                raise refusal from None
+        return _written(values, table)
+
+    def _conform(self, values: dict[str, Any], check: Check) -> list[str]:
+        kinds = {
+            name: kind
+            for name, kind in self._kinds.items()
+            if name in values and values[name] is not self.arguments[name].default
+        }
+        conform_fields(self._kinds if check.is_deep else kinds, values, check)
+        return check.losses
+
+    def warn(self, losses: Sequence[str]) -> None:
+        """Warn of objects that have lost their class."""
+        code = self.function.__code__
+        registry = self.function.__globals__.setdefault("__warningregistry__", {})
+        for loss in dict.fromkeys(losses):
+            text = f"{self.label}: {loss}"
+            warnings.warn_explicit(
+                text, UserWarning, code.co_filename, code.co_firstlineno, registry=registry
+            )
+
+    def read_walked(self, table: Table, data: bytes) -> Any:
+        """Return the struct of `bind` for the arguments behind `WALKED`."""
+        values = unpack(data)
+        Reader(table).values(values)
+        return self.bind(**values)
+
+    def read(self, table: Table, data: bytes) -> Any:
+        """Return the struct of `bind` for what `write` returned."""
+        if data.startswith(PLAIN):
+            return self.read_plain(data[len(PLAIN) :])
+        if data.startswith(WALKED):
+            return self.read_walked(table, data[len(WALKED) :])
+        raise UnreadableError("the arguments have an unknown form")
+
+    def encode_given(self, given: Mapping[str, Any]) -> bytes:
+        """Return the name and the given arguments, to compare the call with a repetition.
+
+        Defaults are left out: a later release may have more of them. The bytes are those of format
+        1 wherever that has any, so that a repetition also matches across the change of format.
+        """
+        arguments = sorted(given.items())
+        try:
+            return ENCODER.encode((self.name, arguments))
+        except Exception:  # noqa: BLE001 - also of the application's serializers
+            checksums = [[name, Checksums(self.table).of(one)] for name, one in arguments]
+            return pack([self.name, checksums])
+
+    def report_changes(
+        self, values: Mapping[str, Any], arriving: Mapping[str, Any], is_refused: bool
+    ) -> None:
+        """Log, once for each, the arguments that format 1 changes; or raise `VersionError`."""
+        checksums = Checksums(self.table)
+        for name, value in values.items():
+            if checksums.of(value) == checksums.of(arriving[name]):
+                continue
+            text = f"{self.label}.{name} is not kept exactly until all members run this release"
+            if is_refused:
+                raise VersionError(text)
+            if name not in self._reported:
+                self._reported.add(name)
+                _log.warning(
+                    "%s of raft-http: it may lose a time zone, a secret, or which fields of a model"
+                    " were set. Upgrade all members",
+                    text,
+                )
+
+    def _by_position(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        return partial(self._with_keywords, function) if self._keywords else function
+
+    def _with_keywords(self, function: Callable[..., Any], machine: object, *values: object) -> Any:
+        first = len(self._positional)
+        keywords = dict(zip(self._keywords, values[first:], strict=True))
+        return function(machine, *values[:first], **keywords)
+
+    def _raise_for(
+        self, args: Sequence[Any], kwargs: Mapping[str, Any], error: Exception
+    ) -> NoReturn:
+        """Raise the same error as Python for a wrong call."""
+        try:
+            self._signature.python.bind(None, *args, **kwargs)
+        except TypeError as wrong_call:
+            raise TypeError(f"{self.label}: {wrong_call}") from None
+        raise TypeError(f"{self.label}: {error}") from error
+
+
+def _written(values: Mapping[str, Any], table: Table) -> bytes:
+    writer = Writer(table, ARGUMENT_DEPTH_MAX)
+    writer.is_strict = True
+    data = pack({name: writer.tree(value) for name, value in values.items()})
+    if writer.is_plain:
+        return PLAIN + data
+    Reader(table).values(unpack(data))  # an entry that cannot be read would stop every replica
+    return WALKED + data
+
+
+def _conformed_default(argument: Typed, table: Table) -> Any:
+    if argument.default is not NO_DEFAULT:
+        check = Check(table, is_argument=True)
+        check.has_limits = False
+        with suppress(TypeError):  # such as None for an `int`, which a plain call accepts
+            return argument.kind.conform(argument.default, check)
+    return argument.default
+
+
+def _default(value: Any, table: Table) -> Any:
+    """Return a default for a struct, which gets its own copy of a value that can change."""
+    if value is NO_DEFAULT or type(value) in SCALARS:
+        return value
+    return msgspec.field(default_factory=copier(value, table))
+
+
+def copier(value: Any, table: Table) -> Callable[[], Any]:
+    """Return what makes copies of a default; if possible, without code of the application."""
+    try:
+        return partial(load, table, dump(table, value))
+    except RefusedError:
+        return partial(copy.deepcopy, value)

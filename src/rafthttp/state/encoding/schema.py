@@ -1,0 +1,164 @@
+"""What the program of one member knows of its state machines, as it stands in the log.
+
+A change of commands or rules takes effect when every member runs a program that knows it. Then the
+schemas of these programs are written to the log, and are the active ones from there on. That entry,
+the activation, is always in format 1, so that every release can tell whether it may go on.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Final, TypeAlias
+
+import msgspec
+
+from rafthttp.state.format1.shapes import Shape, aligned, decode_plain, first_difference
+from rafthttp.state.values.annotations.descriptions import Classes, Fields
+
+FORMAT_2: Final = "format 2"
+"""The key of the `Schema` that holds the descriptions of format 2. Its `version` counts their
+activations, and its `fields` have each `Description` under the prefix of its state machine."""
+
+_WAS_FORMAT_1: Final = "format 1"
+"""Is among the `commands` of that `Schema` if the cluster did not begin with format 2."""
+_REMOVED: Final = "removed"
+"""Is among them with the names of the commands that were once active."""
+
+
+@dataclass
+class Schema:
+    """The rules, fields and commands of a state machine in one program, in format 1.
+
+    Attributes:
+        version: Of the rules (`StateMachine.version`).
+        fields: The types of the fields, as one object.
+        commands: By the name in the log: the types of the arguments, as an object that also has the
+            type of the result, under the name `return`.
+    """
+
+    version: int
+    fields: Shape
+    commands: dict[str, Shape]
+
+    def why_unfit(self, active: Schema, name: str) -> str | None:
+        """Say why a program with this schema cannot run while another is active, or return None.
+
+        Args:
+            active: The schema that is active in the cluster.
+            name: The name of the state machine, for the text.
+        """
+        if self.version < active.version:
+            return f"version {active.version} of {name} is active, and it has {self.version}"
+        found = first_difference(self.fields, active.fields, name)
+        for command, shape in active.commands.items():
+            if command in self.commands:
+                own = self.commands[command]
+                found = found or first_difference(own, shape, f"{name}.{command}()")
+            elif self.version == active.version:
+                found = found or f"{name}.{command}() is missing"
+        return found
+
+    def aligned(self, active: Schema) -> Schema:
+        """Return this schema with the active one's descriptions wherever these are not stable."""
+        commands = {
+            name: aligned(shape, active.commands.get(name, shape))
+            for name, shape in self.commands.items()
+        }
+        return Schema(self.version, aligned(self.fields, active.fields), commands)
+
+
+Schemas: TypeAlias = dict[str, Schema]
+"""The schemas of a program's state machines by the prefix of their commands, and `FORMAT_2`."""
+
+
+class Description(msgspec.Struct):
+    """The rules, fields, commands and classes of a state machine in one program, in format 2.
+
+    Attributes:
+        version: Of the rules (`StateMachine.version`).
+        fields: By name.
+        commands: By the name in the log: the arguments, and the result under the name `return`.
+        classes: By their stored names.
+    """
+
+    version: int
+    fields: Fields
+    commands: dict[str, Fields]
+    classes: Classes
+
+
+class _Activation(msgspec.Struct):
+    schemas: dict[str, Schema]
+
+
+_decode_activation: Final = msgspec.msgpack.Decoder(_Activation).decode
+
+
+def schemas_in(arguments: bytes) -> Schemas:
+    """Return the schemas in the encoded arguments of an activation."""
+    return _decode_activation(arguments).schemas
+
+
+def descriptions_in(schemas: Schemas) -> dict[str, Description]:
+    """Return the descriptions of format 2, or raise `msgspec.ValidationError`."""
+    return msgspec.convert(schemas[FORMAT_2].fields, dict[str, Description])
+
+
+def with_descriptions(
+    active: Schemas, descriptions: Mapping[str, Description], commands: Iterable[str]
+) -> Schemas:
+    """Return the schemas that make descriptions of format 2 active.
+
+    A release that only has format 1 must accept the first of them, and then find that it cannot go
+    on. So they have its shapes unchanged, and higher versions. With other shapes it would ignore
+    the activation, and skip all later commands.
+
+    Args:
+        active: the active schemas.
+        descriptions: of this program.
+        commands: the names of the active commands.
+    """
+    is_switch = bool(active) and FORMAT_2 not in active
+    schemas = {
+        prefix: Schema(one.version, active[prefix].fields, active[prefix].commands)
+        if is_switch
+        else Schema(one.version, {"object": {}}, {})
+        for prefix, one in descriptions.items()
+    }
+    plain = decode_plain(msgspec.msgpack.encode(descriptions))
+    marks: dict[str, Shape] = {_WAS_FORMAT_1: {}} if was_format_1(active) else {}
+    kept = {name for one in descriptions.values() for name in one.commands}
+    if removed := {*removed_commands(active), *commands} - kept:
+        marks[_REMOVED] = dict.fromkeys(sorted(removed))
+    return {**schemas, FORMAT_2: Schema(_count(active) + 1, plain, marks)}
+
+
+def removed_commands(active: Schemas) -> Iterable[str]:
+    """Return the names of the commands that an activation in format 2 has removed."""
+    return active[FORMAT_2].commands.get(_REMOVED, ()) if FORMAT_2 in active else ()
+
+
+def was_format_1(active: Schemas) -> bool:
+    """Return whether a snapshot in format 1 may have had a part in the state of some copy."""
+    return _WAS_FORMAT_1 in active[FORMAT_2].commands if FORMAT_2 in active else bool(active)
+
+
+def may_follow(schemas: Schemas, active: Schemas) -> bool:
+    """Return whether an activation takes effect: it does not if another one has overtaken it."""
+    if FORMAT_2 in active:
+        return _count(schemas) == _count(active) + 1
+    return _count(schemas) <= 1 and all(
+        prefix in schemas and not schemas[prefix].why_unfit(one, "")
+        for prefix, one in active.items()
+    )
+
+
+def _count(schemas: Schemas) -> int:
+    return schemas[FORMAT_2].version if FORMAT_2 in schemas else 0
+
+
+def digest(descriptions: Mapping[str, Description]) -> bytes:
+    """Return 16 bytes that are equal if the descriptions are."""
+    return hashlib.sha256(msgspec.msgpack.encode(descriptions, order="deterministic")).digest()[:16]

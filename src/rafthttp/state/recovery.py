@@ -1,0 +1,64 @@
+"""`recover_cluster` for servers whose log may have commands in envelopes."""
+
+from __future__ import annotations
+
+from rafthttp.public_names import accepts_first_release
+from rafthttp.raft.config import Config
+from rafthttp.raft.fsm import FSM
+from rafthttp.raft.offline import recover
+from rafthttp.raft.offline.recover import Recovered
+from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
+from rafthttp.raft.types import Configuration
+from rafthttp.state.machine import StateMachine
+from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.sessions.first_log import convert_first_log
+from rafthttp.state.sessions.fsm import SessionFSM
+
+
+@accepts_first_release
+async def recover_cluster(
+    config: Config,
+    fsm: type[StateMachine] | FSM,
+    log_store: LogStore,
+    snapshot_store: SnapshotStore,
+    configuration: Configuration,
+) -> Recovered:
+    """Give a stopped server new members (hashicorp/raft's `RecoverCluster`).
+
+    Use this if most members are lost for good. Stop all servers that are left, call this for each
+    of them with the same configuration, and start them again. Never start a server again that is
+    not in the new configuration.
+
+    This can lose acknowledged writes: those that none of these servers has. And it can bring back
+    writes that failed, because it treats every entry in the log as committed.
+
+    The state machine is restored from the newest intact snapshot, and the whole log is applied to
+    it. Its state becomes a new snapshot with the new configuration, and the log is emptied. This
+    runs on a thread. If the call is cancelled, it first waits until the thread has finished.
+
+    The cluster gets a new id, so that its former members cannot send their log to the recovered
+    ones. Servers form one cluster only if their logs ended at the same entry, and
+    `Recovered.cluster_id` is the same. Delete the data of the others, and let them join.
+
+    Args:
+        config: the server's settings.
+        fsm: the class of the server's `StateMachine`; or a new `FSM` like the server's own, which
+            is used for this call only.
+        log_store: as for `Raft.start`. The caller closes all stores.
+        snapshot_store: as for `Raft.start`.
+        configuration: the members from now on.
+
+    Raises:
+        CantRecoverError: there is nothing to recover.
+        ConfigError: the configuration has no voter, lacks this server, or has an address without a
+            host.
+        ReplicaFailedError: the data belong to another `StateMachine`. Nothing was changed.
+        StorageError: the disk failed, no snapshot is intact, or entries are missing. Nothing was
+            changed, unless the message says otherwise.
+    """
+    if isinstance(fsm, type):
+        fsm = TypedFSM(fsm)
+    # If the log has no envelopes, the snapshot is that of the state machine alone.
+    whole = fsm if isinstance(fsm, SessionFSM) else SessionFSM(fsm)
+    await convert_first_log(whole, log_store, snapshot_store)
+    return await recover.recover_cluster(config, whole, log_store, snapshot_store, configuration)

@@ -1,0 +1,127 @@
+"""`ActiveRules`: what of this program is active in the cluster, for all its state machines.
+
+All members apply the same entries by the same rules: those of the schemas that were written to the
+log last.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from types import MethodType
+from typing import Any, Final, TypeAlias
+
+import msgspec
+
+from rafthttp.state.encoding.methods import PLAIN, WALKED, Method, head_of
+from rafthttp.state.encoding.schema import (
+    FORMAT_2,
+    Schemas,
+    descriptions_in,
+    removed_commands,
+    was_format_1,
+    with_descriptions,
+)
+from rafthttp.state.format1.values import ENCODER
+from rafthttp.state.machine import StateMachine
+from rafthttp.state.replica.rules import ExactRules, OldRules, Rules
+
+ACTIVATE: Final = "raft.activate"
+"""The only command that is always active."""
+ACTIVATION_HEAD: Final = head_of(ACTIVATE)
+
+Runnable: TypeAlias = tuple[Rules, Method, Callable[..., Any], Callable[[bytes], Any]]
+"""A command with its rules, its bound function, and what reads its arguments."""
+
+
+class ActiveRules:
+    """What a program may do while certain schemas are active.
+
+    Args:
+        machines: the state machines, the application's first.
+        active: the schemas that are active.
+
+    Attributes:
+        active: the active schemas.
+        is_format_2: whether values are written in format 2.
+        is_format_1: whether they are written in format 1. Before the first activation, none are.
+        of: the rules for each state machine, by its prefix.
+        by_head: commands that may be applied now, by all that is before the map of their arguments.
+        refusal: why this program must not apply entries now, or None.
+        differ: whether the program knows more than what is active.
+    """
+
+    def __init__(self, machines: Sequence[StateMachine], active: Schemas) -> None:
+        self.active = active
+        self.is_format_2 = FORMAT_2 in active
+        self.is_format_1 = bool(active) and not self.is_format_2
+        self.of: dict[str, Rules] = {one._prefix: Rules(one) for one in machines}
+        found: str | None = None
+        if self.is_format_2:
+            try:
+                descriptions = descriptions_in(active)
+                self.of = {
+                    one._prefix: ExactRules(one, descriptions[one._prefix], was_format_1(active))
+                    for one in machines
+                }
+            except (msgspec.ValidationError, LookupError):
+                found = "it is of another program, or of a later release of raft-http"
+        else:
+            for machine in machines:
+                if machine._prefix in active:
+                    self.of[machine._prefix] = OldRules(machine, active[machine._prefix])
+        for rules in self.of.values():
+            found = found or rules.why_unfit
+        self.refusal = (
+            None
+            if found is None
+            else f"this program cannot go on with the state of its cluster: {found}"
+        )
+        self.differ = any(rules.differ for rules in self.of.values())
+        self.by_head: dict[bytes, Runnable] = {}
+        if self.is_format_2 and self.refusal is None:
+            for rules in self.of.values():
+                self._add_commands(rules)
+
+    def _add_commands(self, rules: Rules) -> None:
+        for name, method in rules.machine._definition.commands().items():
+            if name in rules.commands:
+                function = MethodType(method.with_values, rules.machine)
+                read_walked = partial(method.read_walked, rules.table)
+                self.by_head[method.head + PLAIN] = (rules, method, function, method.read_plain)
+                self.by_head[method.head + WALKED] = (rules, method, function, read_walked)
+
+    def find(self, name: str) -> tuple[Rules, Method] | None:
+        """Return the command or query of this program with a name, whether it is active or not."""
+        for rules in self.of.values():
+            method = rules.machine._definition.methods.get(name)
+            if method is not None:
+                return rules, method
+        return None
+
+    def is_active(self, name: str) -> bool:
+        """Return whether a command is active, also if this program does not have it."""
+        return any(name in rules.commands for rules in self.of.values())
+
+    def may_have_had(self, name: str) -> bool:
+        """Return whether a command may have been active earlier. Format 1 has no record of that."""
+        return not self.is_format_2 or name in removed_commands(self.active)
+
+    def activation(self) -> bytes:
+        """Return the log entry after which all members use what this program knows."""
+        descriptions = {prefix: rules.description() for prefix, rules in self.of.items()}
+        return _encode(with_descriptions(self.active, descriptions, self._commands()))
+
+    def _commands(self) -> list[str]:
+        return [name for rules in self.of.values() for name in rules.commands]
+
+    def old_activation(self) -> bytes | None:
+        """Return the same for a state that must stay in format 1, or None if nothing is new."""
+        prefix, rules = next(iter(self.of.items()))
+        if not isinstance(rules, OldRules) or rules.program == self.active[prefix]:
+            return None
+        return _encode({**self.active, prefix: rules.program})
+
+
+def _encode(schemas: Schemas) -> bytes:
+    return ACTIVATION_HEAD + ENCODER.encode({"schemas": schemas})

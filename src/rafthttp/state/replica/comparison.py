@@ -1,0 +1,306 @@
+"""Compare the whole state of all copies, part by part, without a long pause.
+
+Members take their snapshots at different log indexes, so they cannot compare those. Instead the
+leader writes entries that each name some parts of the state. Every copy adds the checksum of these
+parts to its `History`, where `Agreement` finds a difference.
+
+A part is `[state machine, start, stop, *path]`: the items from `start` to `stop` in the value that
+the path leads to. Each number is a position; the first of a path is that of a field. In a path,
+`~position` leads to a key instead of its item.
+
+A copy reads each item as a tree, up to a fixed number of values. An object that does not fit is
+cut off: it counts only by its label and length. So the checksum and the work depend on the values
+alone, and never on which objects are shared. Only the leader's `StateDivider` uses the ids of objects: it
+names a further part for each object that was cut off and was not read elsewhere.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections import defaultdict, deque
+from collections.abc import Collection, Sequence
+from itertools import islice
+from typing import Any, Final, TypeAlias
+
+from rafthttp.state.replica.active_rules import ActiveRules
+from rafthttp.state.replica.rules import Rules
+from rafthttp.state.values.checksums import Checksums, as_compared, opened
+from rafthttp.state.values.packing import DEPTH_MAX, SCALARS, pack
+from rafthttp.state.values.table import Table
+
+COMPARE: Final = "raft.compare"
+
+Part: TypeAlias = list[int]
+_Path: TypeAlias = tuple[int, ...]
+_Opened: TypeAlias = tuple[Any, Collection[Any] | None, Collection[Any]]
+
+WORK_MAX = 4000
+"""Work for one entry, where a scalar counts as 1. Not `Final`, so that tests can lower it."""
+_OBJECT_WORK: Final = 8
+"""The work to open an object."""
+_SKIPS_PER_WORK: Final = 100
+"""To skip so many items of a dictionary is as much work as one scalar."""
+_ITEM_VALUES_MAX: Final = 24
+"""A copy reads so many values in an item, and cuts off the rest."""
+_TEXT_PIECE: Final = 256
+"""Longer text is a sequence of pieces of this length."""
+_WINDOW_MIN: Final = 2048
+"""A copy takes at least so many items from a dictionary after it has skipped to a position."""
+_PATH_MAX: Final = 4 * DEPTH_MAX
+"""The sweep names no longer path. A snapshot cannot keep an object that only such paths reach."""
+
+
+def checksum_of(rules: ActiveRules, parts: Sequence[Part]) -> bytes:
+    """Return the checksum of parts of this copy of the state. They need not exist."""
+    reader = _PartReader(rules)
+    for number, start, stop, *path in parts:
+        container = reader.follow(number, path, stop)
+        for position in reversed(range(start, min(stop, container.size))):
+            reader.read(container, position)
+            # Commands may have enlarged the parts since the leader measured them.
+            if reader.work > 2 * reader.work_max:
+                break
+        if reader.work > 2 * reader.work_max:
+            break
+    return pack(reader.found)
+
+
+def whole_checksum(rules: Rules) -> int:
+    """Return the checksum of all fields of a state machine, however long that takes."""
+    values = vars(rules.machine)
+    return Checksums(rules.compared).of([values[name] for name in sorted(values)])
+
+
+class _Pieces(Sequence[Any]):
+    """Long text or bytes, as a sequence of short pieces."""
+
+    def __init__(self, text: str | bytes | bytearray) -> None:
+        self._text = text
+
+    def __len__(self) -> int:
+        return (len(self._text) + _TEXT_PIECE - 1) // _TEXT_PIECE
+
+    def __getitem__(self, position: Any) -> Any:
+        piece = self._text[position * _TEXT_PIECE : (position + 1) * _TEXT_PIECE]
+        if not piece:
+            raise IndexError(position)
+        return bytes(piece) if isinstance(piece, bytearray) else piece
+
+
+def _open(table: Table, value: Any) -> _Opened:
+    """Do the same as `opened`, but divide text and bytes into pieces."""
+    kind = type(value)
+    if kind is str or kind is bytes or kind is bytearray:
+        return kind.__name__, None, _Pieces(value)
+    return opened(table, value)
+
+
+class _Container:
+    """A value on the path of a part.
+
+    Attributes:
+        inner: the containers in it that paths of this entry have led to, by position.
+        window: the position, keys and items that were last taken from it.
+    """
+
+    def __init__(self, table: Table, path: _Path, content: _Opened) -> None:
+        self.table, self.path = table, path
+        self.label, self.keys, self.items = content
+        self.size = len(self.items)
+        self.inner: dict[int, _Container] = {}
+        self.window: tuple[int, list[Any], list[Any]] = (0, [], [])
+
+
+class _PartReader:
+    """Reads the parts of one entry. Equal copies get the same `found`, `work` and `work_max`.
+
+    Args:
+        rules: of the copy to read.
+        covered: on the leader, the objects whose keys and items were all read or cut off. The
+            reader adds to them. They have no effect on `found` or `work`.
+
+    Attributes:
+        found: the labels, lengths and scalars that were read.
+        work: so far.
+        work_max: the leader ends the entry here. An entry that begins far into a large dictionary
+            reads as much as it skips, so that the whole comparison grows only as the state does.
+        cut_off: on the leader, the new objects that did not fit, with their paths.
+    """
+
+    def __init__(self, rules: ActiveRules, covered: _Objects | None = None) -> None:
+        self.found: list[Any] = []
+        self.work = 0
+        self.work_max = sys.maxsize
+        self.cut_off: list[tuple[Any, _Path]] = []
+        self._covered = covered
+        self._skip_work = 0
+        self._opened: dict[tuple[int, int], tuple[Any, _Opened]] = {}
+        """Saves time only: an object counts as the same work each time."""
+        self._machines: list[_Container] = []
+        for number, one in enumerate(rules.of.values()):
+            fields = [vars(one.machine).get(name) for name in one.fields]
+            self._machines.append(_Container(one.compared, (number,), (None, None, fields)))
+
+    def follow(self, number: int, path: Sequence[int], stop: int) -> _Container:
+        """Return the value at the end of a path, ready to read the items before `stop`."""
+        container = self._machines[number]
+        table = container.table
+        self.work += 1 + len(path)
+        for step in path:
+            if step not in container.inner:
+                pair = self._at(container, max(step, ~step))
+                value = as_compared(table, pair[step >= 0])
+                self.work += 2 * _OBJECT_WORK
+                container.inner[step] = _Container(
+                    table, (*container.path, step), _open(table, value)
+                )
+            container = container.inner[step]
+        self.found += (container.label, container.size)
+        self._at(container, min(stop, container.size) - 1)
+        if self.work_max == sys.maxsize:
+            self.work_max = self.work + max(WORK_MAX, self._skip_work)
+        return container
+
+    def read(self, container: _Container, position: int) -> None:
+        """Read an item of a container, and its key."""
+        key, item = self._at(container, position)
+        if container.keys is not None:
+            self._read_tree(container, ~position, key)
+        self._read_tree(container, position, item)
+
+    def _at(self, container: _Container, position: int) -> tuple[Any, Any]:
+        """Return the key and the item at a position, or None for each that does not exist."""
+        if not 0 <= position < container.size:
+            return None, None
+        first, keys, items = container.window
+        if not first <= position < first + len(items):
+            if container.keys is None and not isinstance(container.items, deque):
+                sequence: Any = container.items
+                return None, sequence[position]
+            count = max(_WINDOW_MIN, container.size // _SKIPS_PER_WORK)
+            stop = max(position + 1, min(count, container.size))
+            first = max(stop - count, 0)
+            keys = list(islice(container.keys or (), first, stop))
+            items = list(islice(container.items, first, stop))
+            container.window = first, keys, items
+            work = 2 * stop // _SKIPS_PER_WORK
+            self.work += work
+            self._skip_work += work
+        return keys[position - first] if keys else None, items[position - first]
+
+    def _content(self, table: Table, value: Any) -> _Opened:
+        """Open an object. A large one is opened once for each entry, as that may copy its items."""
+        key = id(table), id(value)
+        if key in self._opened:
+            return self._opened[key][1]
+        content = _open(table, value)
+        if len(content[2]) > _ITEM_VALUES_MAX:
+            self._opened[key] = value, content
+        return content
+
+    def _read_tree(self, container: _Container, step: int, root: Any) -> None:
+        """Read a value breadth first, up to `_ITEM_VALUES_MAX` values in it."""
+        if type(root) is int or (type(root) is str and len(root) <= _TEXT_PIECE):  # saves time only
+            self.work += 1
+            self.found.append(root)
+            return
+        table, found, left = container.table, self.found, _ITEM_VALUES_MAX
+        covered = self._covered
+        # A row has no path if the leader has already dealt with everything below it.
+        rows: list[tuple[_Path | None, bool, int, Collection[Any]]] = [
+            (container.path, False, step, [root])
+        ]
+        for path, are_keys, first, row in rows:
+            self.work += len(row)
+            values = [as_compared(table, one) for one in row] if table.is_tolerant else row
+            for position, value in enumerate(values, first):
+                kind = type(value)
+                is_text = kind is str or kind is bytes
+                if len(value) <= _TEXT_PIECE if is_text else kind in SCALARS:
+                    found.append(value)
+                    continue
+                self.work += _OBJECT_WORK
+                label, keys, items = self._content(table, value)
+                # Packed at once: lists that pile up would start the garbage collector.
+                found.append(pack((label, len(items))))
+                count = len(items) if keys is None else 2 * len(items)
+                if not count:
+                    continue
+                inner = None
+                if covered is not None and path is not None and value not in covered:
+                    inner = (*path, ~position if are_keys else position)
+                    if count > left:
+                        self.cut_off.append((value, inner))
+                    else:
+                        covered.add(value)
+                if count > left:
+                    continue
+                left -= count
+                if keys is not None:
+                    rows.append((inner, True, 0, keys))
+                rows.append((inner, False, 0, items))
+
+
+class _Objects:
+    """A set of objects by identity. It has many small tables: a large one pauses when it grows."""
+
+    def __init__(self) -> None:
+        self._tables = defaultdict[int, dict[int, Any]](dict)
+
+    def add(self, value: Any) -> None:
+        """Add an object, and keep it alive so that no other object gets its id."""
+        self._tables[id(value) >> 18][id(value)] = value
+
+    def __contains__(self, value: Any) -> bool:
+        return id(value) in self._tables[id(value) >> 18]
+
+
+class StateDivider:
+    """Divides the state into parts, on the leader. Commands go on between two calls.
+
+    It goes through a container from the last item to the first, so that no deletion moves an item
+    past it. It takes the objects that were cut off in the order in which it met them, which keeps
+    the paths short. If a command moves such an object meanwhile, this sweep may miss the object.
+    """
+
+    def __init__(self, rules: ActiveRules) -> None:
+        self._waiting: deque[tuple[Any, _Path, int]] = deque(
+            (None, (number,), sys.maxsize) for number in range(len(rules.of))
+        )
+        """What is not done: the object unless it was begun, its path, the end of what is left."""
+        self._met = _Objects()
+        """Objects that are or were in `_waiting`."""
+        self._covered = _Objects()
+
+    def next_parts(self, rules: ActiveRules) -> list[Part]:
+        """Return the parts for the next entry, or none at the end."""
+        parts: list[Part] = []
+        reader, waiting, skipped = _PartReader(rules, self._covered), self._waiting, 0
+        while waiting and reader.work < reader.work_max:
+            value, (number, *path), stop = waiting[0]
+            if value in self._covered:
+                waiting.popleft()
+                skipped += 1
+                if skipped > WORK_MAX:
+                    return parts or [[number, 0, 0]]
+                continue
+            container = reader.follow(number, path, stop)
+            if reader.work >= reader.work_max:
+                break
+            waiting.popleft()
+            start = stop = min(stop, container.size)
+            while start and reader.work < reader.work_max:
+                start -= 1
+                reader.read(container, start)
+            parts.append([number, start, stop, *path])
+            if start:
+                waiting.appendleft((None, container.path, start))
+            self._queue(reader.cut_off)
+            reader.cut_off.clear()
+        return parts
+
+    def _queue(self, cut_off: list[tuple[Any, _Path]]) -> None:
+        for value, path in cut_off:
+            if value not in self._met and len(path) <= _PATH_MAX:
+                self._met.add(value)
+                self._waiting.append((value, path, sys.maxsize))

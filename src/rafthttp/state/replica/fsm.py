@@ -1,0 +1,376 @@
+"""`TypedFSM`: runs the commands of state machines that are written as classes."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, BinaryIO, Final, Generic, TypeVar
+
+import msgspec
+from msgspec.structs import astuple
+
+from rafthttp.raft.errors import ReplicaFailedError, VersionError, describe_error
+from rafthttp.raft.fsm import FSM, FSMSnapshot
+from rafthttp.raft.runtime.commands.fsm_calls import answer_of
+from rafthttp.raft.types import Log, LogType
+from rafthttp.state.builtin.state import ClusterState
+from rafthttp.state.encoding import results
+from rafthttp.state.encoding.methods import (
+    HEAD_SIZES,
+    MAGIC,
+    NAME_AT,
+    PLAIN,
+    WALKED,
+    Method,
+    decode_call,
+)
+from rafthttp.state.encoding.schema import digest, schemas_in
+from rafthttp.state.format1.methods import encode_text
+from rafthttp.state.machine import StateMachine
+from rafthttp.state.replica import inspection
+from rafthttp.state.replica.active_rules import ACTIVATE, ActiveRules
+from rafthttp.state.replica.comparison import COMPARE, checksum_of
+from rafthttp.state.replica.history import History
+from rafthttp.state.replica.inspection import Inspector
+from rafthttp.state.replica.rules import OldRules, Rules
+from rafthttp.state.replica.snapshots import Snapshot, read_snapshot
+from rafthttp.state.replica.waiters import Waiters
+from rafthttp.state.sessions import answers
+from rafthttp.state.values.table import Table
+
+_S = TypeVar("_S", bound=StateMachine)
+
+
+class TypedFSM(FSM, Generic[_S]):
+    """Runs two state machines on one log: the application's, and the library's own.
+
+    The answer of `apply` is always bytes (`results`), also for an exception, so that every caller
+    gets the same, wherever it is.
+
+    Args:
+        application: the class of the application's state machine.
+
+    Attributes:
+        application: this process's copy of the application's state.
+        cluster: this process's copy of the library's state.
+        waiters: tasks that wait for a change of either.
+        cluster_waiters: tasks that wait for a change of `cluster`.
+        digest: of what this program knows, to compare it with that of other members.
+        rules: by which entries are applied now.
+        history: the last commands.
+        changed_index: the last log index at which a command may have changed a state.
+        snapshot_index: the last command in the last snapshot that was taken or restored.
+        needs_format_1: whether a restart would read a snapshot or commands in format 1.
+        inspector: checks each command and query, in tests.
+
+    Raises:
+        TypeError: the class cannot be used; the text says why, and what to write.
+    """
+
+    def __init__(self, application: type[_S]) -> None:
+        self.application = application()
+        self.cluster = ClusterState()
+        self.waiters = Waiters()
+        self.cluster_waiters = Waiters()
+        self._has_cluster_changed = False
+        self.machines: tuple[StateMachine, StateMachine] = (self.application, self.cluster)
+        self._functions: dict[Callable[..., Any], Method] = {}
+        """By the functions that callers pass."""
+        for machine in self.machines:
+            machine._is_copy = True
+            machine._last_command = self._last_command
+        self.rules = ActiveRules(self.machines, {})
+        self.digest: Final = digest(
+            {name: one.description() for name, one in self.rules.of.items()}
+        )
+        self.history = History()
+        self.changed_index = 0
+        self.snapshot_index = 0
+        self.needs_format_1 = False
+        self._encoder = answers.Encoder()
+        self.inspector: Inspector | None = None
+        if inspection.reporter is not None:
+            self.inspect(inspection.reporter, is_paced=True)
+
+    def inspect(self, report: Callable[[str], None], *, is_paced: bool) -> None:
+        """Check each command and query from now on. The arguments are those of `Inspector`."""
+        self.inspector = Inspector(lambda: self.rules, report, is_paced=is_paced)
+        self.application._around_query = self.inspector.around_query
+
+    def _last_command(self) -> tuple[int, int]:
+        return self.history.index, self.history.time_ns
+
+    # -- for callers
+
+    def encode(
+        self,
+        function: Callable[..., Any],
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        is_exact: bool = False,
+    ) -> tuple[Method, bytes]:
+        """Return what `function` stands for, and the log entry that calls it (`Rules.encode`).
+
+        Raises:
+            TypeError: it is no command of these state machines, or its arguments do not fit.
+            VersionError: not all members know the command or an argument yet.
+        """
+        method = self._functions.get(function) or self.method(function)
+        if method.is_query:
+            return method, method.encode(args, kwargs, method.table)
+        active = self.rules
+        rules = active.of[method.prefix]
+        if active.refusal is not None:
+            raise VersionError(f"{active.refusal}. Nothing was done")
+        if rules.differ:
+            return method, rules.encode(method, args, kwargs, is_exact)
+        return method, method.encode(args, kwargs, rules.table)
+
+    def check_readable(self, data: bytes) -> None:
+        """Raise `TypeError` for bytes that would stop every replica if they were committed."""
+        with suppress(ReplicaFailedError):
+            if not isinstance(self._read_entry(Log(0, 0, LogType.COMMAND, data)), str):
+                return
+        name = self.application._definition.name
+        raise TypeError(f"these bytes are no command of {name}: use node.call")
+
+    def table_of(self, method: Method) -> Table:
+        """Return the table with which the calls and answers of a method are written."""
+        return method.table if method.is_query else self.rules.of[method.prefix].table
+
+    def result(self, method: Method, answer: bytes) -> Any:
+        """Return the result in an answer, or raise its exception."""
+        if answer == results.NONE:
+            return None
+        return results.decode_result(method, self.table_of(method), answer)
+
+    def activation(self) -> bytes:
+        """Return the log entry after which all members use what this program knows."""
+        return self.rules.activation()
+
+    def method(self, function: Callable[..., Any]) -> Method:
+        """Return the command or query that `function` stands for.
+
+        It may also be the function of a base class, which the state machine overrides.
+
+        Raises:
+            TypeError: it is neither a command nor a query of these state machines.
+        """
+        name: str = getattr(function, "__name__", "")
+        for machine in self.machines:
+            definition = machine._definition
+            bases = [base for base in type(machine).__mro__ if vars(base).get(name) is function]
+            if not bases:
+                continue
+            method = definition.methods.get(machine._prefix + name)
+            if method is None:
+                raise TypeError(f"{function.__qualname__} needs @command or @query")
+            hidden = definition.why_hidden(bases[0], name)
+            if hidden is not None:
+                raise TypeError(hidden)
+            self._functions[function] = method
+            return method
+        raise TypeError(
+            f"{getattr(function, '__qualname__', function)} is no method of"
+            f" {type(self.application).__name__}, which this node runs"
+        )
+
+    def answer_query(self, method: Method, data: bytes) -> bytes:
+        """Run a query on this process's copy. It is encoded as a command, and so is its answer."""
+        machine = self.rules.of[method.prefix].machine
+        values = astuple(method.read(method.table, data[len(method.head) :]))
+        try:
+            result = machine._ask(
+                method.function.__name__, partial(method.with_values, machine, *values)
+            )
+        except Exception as error:  # noqa: BLE001 - the caller's
+            return results.encode_error(method.table, error)
+        return results.encode_result(method, method.table, result)
+
+    # -- for the consensus server
+
+    def apply(self, log: Log) -> bytes:
+        """Run one command (`FSM.apply`).
+
+        Raises:
+            ReplicaFailedError: the entry cannot be read. It is never skipped.
+        """
+        data = log.data
+        size = HEAD_SIZES[data[NAME_AT]] if len(data) > NAME_AT else 0
+        found = self.rules.by_head.get(data[:size])
+        if found is None:  # a long name, format 1, or no active command
+            return self._apply_other(log)
+        rules, method, function, read = found
+        try:
+            values = astuple(read(data[size:]))
+        except Exception as error:
+            raise _unreadable(log, describe_error(error)) from error
+        return self._run(log, rules, method, function, values, False)
+
+    def _apply_other(self, log: Log) -> bytes:
+        read = self._read_entry(log)
+        if isinstance(read, str):
+            return encode_text(read)
+        rules, method, values, is_old = read
+        function = partial(method.with_old_values if is_old else method.with_values, rules.machine)
+        return self._run(log, rules, method, function, values, is_old)
+
+    def _read_entry(self, log: Log) -> tuple[Rules, Method, tuple[Any, ...], bool] | str:
+        """Return an entry's rules, its command, its arguments, and whether it has format 1.
+
+        Returns:
+            Or why every copy refuses the entry, which its caller is told.
+
+        Raises:
+            ReplicaFailedError: this program cannot read the entry, or must not apply it.
+        """
+        active, data = self.rules, log.data
+        if not data.startswith(MAGIC):
+            if not active.active:
+                raise ReplicaFailedError(
+                    "the log begins with a command of another program, which is no StateMachine."
+                    " Check the data directory and the members"
+                )
+            if active.is_format_2 or data.startswith(MAGIC[:-1]):
+                raise _unreadable(log, "it is no command of a StateMachine of this release")
+            return "the entry is no command of a StateMachine"
+        try:
+            name, raw = decode_call(memoryview(data)[len(MAGIC) :])
+        except (msgspec.MsgspecError, ValueError, RecursionError) as damaged:
+            raise _unreadable(log, describe_error(damaged)) from damaged
+        arguments = bytes(raw)
+        is_old = not arguments.startswith((PLAIN, WALKED))
+        found = active.find(name)
+        if name != ACTIVATE:
+            if active.refusal is not None:
+                raise ReplicaFailedError(f"{active.refusal} (at log index {log.index})")
+            is_lacking = found is None or found[1].is_query
+            if is_lacking and (active.is_active(name) or not active.may_have_had(name)):
+                raise _unreadable(log, f"the log has the command {name}, which this program lacks")
+            # A call can be under way while its command is removed, or an older backup is restored.
+            if not active.is_active(name) or not (is_old or active.is_format_2):
+                return f"there is no command {name}, and nothing was done"
+        assert found is not None, "the program has every active command"
+        rules, method = found
+        try:
+            return rules, method, _arguments(rules, method, arguments, is_old), is_old
+        except Exception as error:
+            raise _unreadable(log, describe_error(error)) from error
+
+    def _run(
+        self,
+        log: Log,
+        rules: Rules,
+        method: Method,
+        function: Callable[..., Any],
+        values: tuple[Any, ...],
+        is_old: bool,
+    ) -> bytes:
+        machine, data = rules.machine, log.data
+        try:
+            result = machine._run(log, function, values)
+        except BaseException as error:  # noqa: BLE001 - a result, or raised again
+            raised = answer_of(error)
+            answer = results.encode_error(None if is_old else rules.table, raised)
+            seen, data = type(raised).__name__.encode(), b""
+        else:
+            if result is None:
+                answer = seen = results.NONE
+            elif is_old:
+                answer = _old_answer(rules, method, result)
+                seen = b"" if self.rules.is_format_2 else answer
+            else:
+                answer = results.encode_result(method, rules.table, result)
+                seen = results.comparable(result, answer, rules.compared.is_tolerant)
+        history = self.history
+        if machine is self.application:
+            self.changed_index = log.index
+            if self.inspector is not None:
+                self.inspector.after_command(method.label, log.index)
+        else:
+            self._has_cluster_changed = True
+            data = b""
+            if method.name == COMPARE:
+                history.cover(checksum_of(self.rules, values[0]))
+            else:
+                self.changed_index = log.index
+            if self.cluster.schemas is not self.rules.active:
+                self._adopt_rules(was_format_1=self.rules.is_format_1)
+        history.time_ns = time_ns = log.appended_at_ns or 0
+        if time_ns >= history.next_sample_ns:
+            history.add_sample(self.rules.of[self.application._prefix].newest_items(), time_ns)
+        history.add(log.index, data, seen)
+        return answer
+
+    def to_remember(self, answer: Any) -> bytes:
+        """Return what the table of sessions keeps of an answer (`Remembering`)."""
+        if answer != results.NONE and self.rules.is_format_2:
+            return results.to_remember(answer)
+        return self._encoder.encode(answer)
+
+    def end_batch(self) -> None:
+        """Wake up those who wait for what was applied (`FSM.end_batch`)."""
+        self.waiters.wake()
+        if self._has_cluster_changed:
+            self._has_cluster_changed = False
+            self.cluster_waiters.wake()
+
+    def snapshot(self) -> FSMSnapshot:
+        """Capture both states (`FSM.snapshot`)."""
+        self.snapshot_index = self.history.index
+        return Snapshot(self.rules, self.history)
+
+    def restore(self, source: BinaryIO) -> None:
+        """Replace both states (`FSM.restore`).
+
+        Raises:
+            ReplicaFailedError: the snapshot has a state that this program does not know.
+            ValueError: the snapshot is incomplete or damaged. The states are unchanged.
+        """
+        restored = read_snapshot(source, self.machines)
+        for machine, values in zip(self.machines, restored.values, strict=True):
+            vars(machine).update(values)
+        self.history = restored.history
+        self.changed_index = self.snapshot_index = self.history.index
+        self.needs_format_1 = False
+        self._adopt_rules(was_format_1=False)
+        self.waiters.wake()
+        self.cluster_waiters.wake()
+        self.cluster.turns.wake_all()
+
+    def _adopt_rules(self, *, was_format_1: bool) -> None:
+        """Apply later entries by the schemas that are active now."""
+        self.rules = ActiveRules(self.machines, self.cluster.schemas)
+        for rules in self.rules.of.values():
+            rules.machine._active_version = rules.version
+        is_format_1 = self.rules.is_format_1
+        self.needs_format_1 = self.needs_format_1 or is_format_1
+        if is_format_1 != was_format_1:  # in format 1, these fields have no factory
+            for name, factory in self.application._definition.factories.items():
+                field = getattr(self.application, name)
+                if type(field) is defaultdict and (is_format_1 or field.default_factory is None):
+                    field.default_factory = None if is_format_1 else factory
+
+
+def _arguments(rules: Rules, method: Method, data: bytes, is_old: bool) -> tuple[Any, ...]:
+    if not is_old:
+        return astuple(method.read(rules.table, data))
+    if method.name == ACTIVATE:
+        return (schemas_in(data),)
+    old = method.old()
+    if old is None:
+        raise TypeError(f"{method.label} has a type that format 1 does not know")
+    return astuple(method.bind(**old.decode_committed(data)))
+
+
+def _old_answer(rules: Rules, method: Method, result: Any) -> bytes:
+    old = method.old()
+    assert old is not None, "it has read the arguments"
+    answer = old.encode_result(result)
+    return rules.reduce_answer(method, answer) if isinstance(rules, OldRules) else answer
+
+
+def _unreadable(log: Log, cause: str) -> ReplicaFailedError:
+    return ReplicaFailedError(f"the entry at log index {log.index} cannot be read: {cause}")

@@ -1,0 +1,213 @@
+"""The snapshot of the state machines of a node, in either format.
+
+It is a magic number, the head of `History`, and pieces of fields. The library's state comes first,
+as its schemas say how to read the application's.
+"""
+
+from __future__ import annotations
+
+import itertools
+import struct
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from operator import itemgetter
+from typing import Any, BinaryIO, Final, NamedTuple
+
+from rafthttp.raft.errors import ReplicaFailedError, describe_error
+from rafthttp.state.encoding.definition import Definition
+from rafthttp.state.format1.unusual_values import encode_piece
+from rafthttp.state.machine import StateMachine
+from rafthttp.state.replica.active_rules import ActiveRules
+from rafthttp.state.replica.history import History
+from rafthttp.state.replica.rules import Rules
+from rafthttp.state.sessions.snapshot import read_up_to
+from rafthttp.state.values.checksums import Checksums
+from rafthttp.state.values.fields import FieldReader, FieldWriter
+from rafthttp.state.values.packing import RefusedError, pack
+from rafthttp.state.values.table import Table
+
+_OLD_MAGIC: Final = b"\xf7RHSTA\x01"
+_MAGIC: Final = b"\xf7RHSTA\x02"
+_TIME_SIZE_BYTES: Final = 8
+_PIECE: Final = struct.Struct(">BHQ")
+"""Number of the state machine, and the sizes of a field's name and of its content."""
+_END: Final = _PIECE.pack(0xFF, 0, 0)
+
+
+class _Captured(NamedTuple):
+    """The pieces of one state machine, with their fields' names, and what makes their encoder."""
+
+    number: int
+    pieces: list[tuple[str, Any]]
+    encoder: Callable[[], Callable[[str, Any], bytes]]
+
+
+class Snapshot:
+    """An `FSMSnapshot` of fields in pieces.
+
+    Args:
+        rules: the active ones.
+        history: the last commands.
+
+    Raises:
+        TypeError: a field has a value that cannot be kept. The text names the field.
+    """
+
+    def __init__(self, rules: ActiveRules, history: History) -> None:
+        is_format_2 = rules.is_format_2
+        self._head = (_MAGIC if is_format_2 else _OLD_MAGIC) + history.head()
+        if is_format_2:
+            self._head += history.time_ns.to_bytes(_TIME_SIZE_BYTES, signed=True)
+        capture = _capture if is_format_2 else _capture_old
+        # Before the first activation no command has run, and every release can read "no pieces".
+        numbered = list(enumerate(rules.of.values())) if rules.active else []
+        self._captured = [capture(number, one) for number, one in reversed(numbered)]
+
+    def persist(self, sink: BinaryIO) -> None:
+        """Write the pieces (`FSMSnapshot`)."""
+        sink.write(self._head)
+        for number, pieces, encoder in self._captured:
+            encode = encoder()  # it reads each piece back, because the snapshot replaces the log
+            for name, piece in pieces:
+                field, data = name.encode(), encode(name, piece)
+                sink.write(_PIECE.pack(number, len(field), len(data)) + field)
+                sink.write(data)
+        sink.write(_END)
+
+    def release(self) -> None:
+        """Free the pieces (`FSMSnapshot`)."""
+        self._captured = []
+
+
+def trial(rules: Rules) -> Callable[[], None]:
+    """Capture one state machine in format 2, and return what writes it to nowhere.
+
+    Both steps raise `TypeError` if a snapshot could not keep a field.
+    """
+    _, pieces, encoder = _capture(0, rules)
+
+    def write() -> None:
+        encode = encoder()
+        for name, piece in pieces:
+            encode(name, piece)
+
+    return write
+
+
+def _capture(number: int, rules: Rules) -> _Captured:
+    definition, values = rules.machine._definition, vars(rules.machine)
+    writer = FieldWriter(rules.compared)
+    pieces: list[tuple[str, Any]] = []
+    # A program that lacks the new fields leaves them out, so no other field may refer to them.
+    for name in sorted(definition.fields, key=lambda name: name not in rules.fields):
+        try:
+            captured = writer.capture(values[name], definition.fields[name].default)
+            pieces += zip(itertools.repeat(name), captured)
+        except Exception as error:
+            raise _field_error(definition, name, error) from error
+    reader = partial(FieldReader, rules.table, writer.referred)
+    return _Captured(number, pieces, lambda: partial(_encode, definition, reader()))
+
+
+def _encode(definition: Definition, reader: FieldReader, name: str, piece: Any) -> bytes:
+    try:
+        data = pack(piece)
+        reader.read(data, partial(definition.initial_value, name))
+    except Exception as error:
+        raise _field_error(definition, name, error) from error
+    return data
+
+
+def _field_error(definition: Definition, name: str, error: Exception) -> TypeError:
+    text = str(error) if isinstance(error, RefusedError) else describe_error(error)
+    return TypeError(f"the field {name} of {definition.name}: {text}")
+
+
+def _capture_old(number: int, rules: Rules) -> _Captured:
+    definition, values = rules.machine._definition, vars(rules.machine)
+    fields, checksums = definition.old_fields, Checksums(rules.table)
+    for name, field in definition.fields.items():
+        if name not in fields.types and checksums.of(values[name]) != checksums.of(field.default):
+            raise TypeError(
+                f"the field {name} of {definition.name} can only be stored once all members run"
+                " this release of raft-http"
+            )
+
+    def encode(name: str, piece: Any) -> bytes:
+        data = encode_piece(piece)
+        fields.decode_piece(name, data)
+        return data
+
+    return _Captured(number, list(fields.capture(values)), lambda: encode)
+
+
+class SnapshotContents(NamedTuple):
+    """What a snapshot has: the history, and the fields of each state machine."""
+
+    history: History
+    values: list[dict[str, Any]]
+
+
+def read_snapshot(source: BinaryIO, machines: Sequence[StateMachine]) -> SnapshotContents:
+    """Read a snapshot. The state machines, of which the library's is the last, stay as they are.
+
+    Raises:
+        ReplicaFailedError: the snapshot has a state that this program does not know.
+        ValueError: the snapshot is incomplete or damaged.
+    """
+    magic = read_up_to(source, len(_MAGIC))
+    if magic not in (_MAGIC, _OLD_MAGIC):
+        raise ValueError("the snapshot is not of a StateMachine, or of a newer release")
+    history = History.read(source)
+    if magic == _MAGIC:  # if it is cut off here, so are the pieces
+        history.time_ns = int.from_bytes(read_up_to(source, _TIME_SIZE_BYTES), signed=True)
+    values = [machine._definition.initial_values() for machine in machines]
+    tables = [machine._definition.table for machine in machines]
+    for number, group in itertools.groupby(_read_pieces(source), itemgetter(0)):
+        pieces = map(itemgetter(1, 2), group)
+        try:
+            definition = machines[number]._definition
+            if magic == _MAGIC:
+                _read_fields(definition, tables[number], pieces, values[number])
+            else:
+                definition.old_fields.decode(pieces, values[number])
+        except (LookupError, TypeError, AttributeError) as error:
+            raise ValueError(f"the snapshot cannot be read: {error}") from error
+        if number == len(machines) - 1:
+            rules = ActiveRules(machines, values[number]["schemas"])
+            if rules.refusal is not None:
+                raise ReplicaFailedError(rules.refusal)
+            tables = [one.table for one in rules.of.values()]
+    if source.read(1):
+        raise ValueError("the snapshot has data behind its end")
+    return SnapshotContents(history, values)
+
+
+def _read_fields(
+    definition: Definition,
+    table: Table,
+    pieces: Iterator[tuple[str, bytes]],
+    values: dict[str, Any],
+) -> None:
+    """Replace initial values by those in a snapshot, which may have fewer or more fields."""
+    reader = FieldReader(table)
+    for name, data in pieces:
+        if name in values:
+            try:
+                values[name] = reader.read(data, partial(definition.initial_value, name))
+            except MemoryError:
+                raise
+            except Exception as error:
+                raise _field_error(definition, name, error) from error
+
+
+def _read_pieces(source: BinaryIO) -> Iterator[tuple[int, str, bytes]]:
+    while (head := read_up_to(source, _PIECE.size)) != _END:
+        if len(head) < _PIECE.size:
+            raise ValueError("the snapshot is incomplete")
+        number, name_size, data_size = _PIECE.unpack(head)
+        name = read_up_to(source, name_size)
+        data = read_up_to(source, data_size)
+        if len(name) < name_size or len(data) < data_size:
+            raise ValueError("the snapshot is incomplete")
+        yield number, name.decode(), data

@@ -1,0 +1,138 @@
+"""Find out at a start whether this program can apply the log that is on its disk.
+
+The log is applied while the node already serves. Without this check, a release with other types
+would start, and stop a moment later.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from rafthttp.raft.errors import DataDirectoryError, ProtocolError, ReplicaFailedError, StorageError
+from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
+from rafthttp.raft.storage.snapshot_state import STATE_FILE
+from rafthttp.raft.types import Index, LogType
+from rafthttp.raft.wire.entries import decode_log
+from rafthttp.state.encoding.methods import MAGIC, NAME_AT
+from rafthttp.state.encoding.schema import Schemas, may_follow, schemas_in
+from rafthttp.state.replica.active_rules import ACTIVATION_HEAD, ActiveRules
+from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.sessions import envelope
+
+_READ_BYTES: Final = 4 << 20
+
+
+class LogLandmark(NamedTuple):
+    """An activation with its schemas; or the last call of a command before the next activation."""
+
+    log_index: Index
+    schemas: Schemas | None
+    name: str = ""
+
+
+def refuse_format_0(log: LogStore, snapshots: SnapshotStore, snapshot_dir: Path) -> None:
+    """Raise `DataDirectoryError` if the first key-value service wrote a data directory.
+
+    Call it on a thread, before anything is added to the stores: a leader would append to that log.
+    """
+    try:
+        if newest := snapshots.list():
+            with (snapshot_dir / newest[0].id / STATE_FILE).open("rb") as file:
+                file.seek(-1, os.SEEK_END)
+                is_typed = file.read() == b"\0"  # a snapshot in format 0 ends with nil
+        else:
+            is_typed = (first_command(log) or MAGIC).startswith(MAGIC)
+        if is_typed:
+            return
+        from rafthttp.compat.migrate import is_format_0, refusal
+
+        if not is_format_0(log, snapshots):
+            return
+    except (OSError, ProtocolError, StorageError):  # the server reports it
+        return
+    raise DataDirectoryError(refusal(snapshot_dir.parent))
+
+
+def first_command(store: LogStore) -> bytes:
+    """Return the first command in a log without its envelope, or no bytes if there is none."""
+    for index in range(store.first_index(), store.last_index() + 1):
+        log = decode_log(store.get_records(index, index, 1)[0])
+        start = envelope.ENVELOPE_SIZE_BYTES if log.data.startswith(envelope.MAGIC) else 0
+        if log.type is LogType.COMMAND and len(log.data) > start:
+            return log.data[start:]
+    return b""
+
+
+def find_marks(store: LogStore, after: Index) -> list[LogLandmark]:
+    """Read the log behind an index. Call it on a thread, before the server uses the store."""
+    marks: list[LogLandmark] = []
+    index, last = max(store.first_index(), after + 1), store.last_index()
+    calls: dict[bytes, Index] = {}
+    while index <= last:
+        for record in store.get_records(index, last, _READ_BYTES):
+            if ACTIVATION_HEAD in record and (schemas := _schemas(record)) is not None:
+                marks += [*_calls(calls), LogLandmark(index, schemas)]
+                calls = {}
+            elif (at := record.find(MAGIC) + NAME_AT) >= NAME_AT:
+                calls[record[at : at + _name_size(record[at : at + 2])]] = index
+            index += 1
+    return [*marks, *_calls(calls)]
+
+
+def _name_size(head: bytes) -> int:
+    """Return the size of a name in msgpack that has up to 255 bytes."""
+    return 2 + head[-1] if head.startswith(b"\xd9") else 1 + (sum(head[:1]) & 0x1F)
+
+
+def _calls(calls: Mapping[bytes, Index]) -> list[LogLandmark]:
+    return [
+        LogLandmark(index, None, name[1 + name.startswith(b"\xd9") :].decode(errors="replace"))
+        for name, index in calls.items()
+    ]
+
+
+def _schemas(record: bytes) -> Schemas | None:
+    log = decode_log(record)
+    if log.type is not LogType.COMMAND or not log.data.startswith(ACTIVATION_HEAD):
+        return None
+    try:
+        return schemas_in(log.data[len(ACTIVATION_HEAD) :])
+    except msgspec.MsgspecError:  # it stops the replica when it is applied
+        return None
+
+
+def check_marks(fsm: TypedFSM[Any], marks: Sequence[LogLandmark], commit_index: Index) -> None:
+    """Raise `ReplicaFailedError` if the state machine would stop in the log.
+
+    Args:
+        fsm: it has the state of the newest snapshot.
+        marks: of the log.
+        commit_index: as far as it is known. An activation behind it counts if a command follows.
+    """
+    rules = fsm.rules
+    for log_index, schemas, name in marks:
+        if log_index <= fsm.history.index:
+            continue
+        if schemas is None:
+            if rules.refusal is not None:
+                raise ReplicaFailedError(_refusal(rules))
+            if rules.is_active(name) and rules.find(name) is None:
+                raise ReplicaFailedError(
+                    f"the log has the command {name} at index {log_index}, which this program"
+                    " lacks. Start a release that has it, and take a snapshot"
+                )
+        elif may_follow(schemas, rules.active):
+            if log_index > commit_index and log_index == max(one.log_index for one in marks):
+                break
+            rules = ActiveRules(fsm.machines, schemas)
+    if rules.refusal is not None:
+        raise ReplicaFailedError(_refusal(rules))
+
+
+def _refusal(rules: ActiveRules) -> str:
+    return f"{rules.refusal}. Start a release that has it as before; the data are unchanged"

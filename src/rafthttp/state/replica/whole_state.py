@@ -1,0 +1,51 @@
+"""Compare whole states, as `TestCluster` does at the end of a test."""
+
+from __future__ import annotations
+
+import io
+from dataclasses import dataclass
+
+from rafthttp.state.machine import StateMachine
+from rafthttp.state.replica.comparison import whole_checksum
+from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.replica.snapshots import Snapshot
+
+
+@dataclass(frozen=True, slots=True)
+class WholeState:
+    """Checksums of all fields of a copy of the state.
+
+    Attributes:
+        index: of the last command that it has.
+        checksum: of the state as it is.
+        restored_checksum: of the state after a restart from a snapshot.
+        failure: why no snapshot can keep the state, or None.
+        findings: the first mistakes that the copy's `Inspector` has reported.
+    """
+
+    index: int
+    checksum: int
+    restored_checksum: int
+    failure: str | None = None
+    findings: tuple[str, ...] = ()
+
+    @classmethod
+    def of(cls, fsm: TypedFSM[StateMachine]) -> WholeState:
+        """Take the checksums. It takes as long as a snapshot and a restart, so only tests ask."""
+        findings: tuple[str, ...] = ()
+        if fsm.inspector is not None:
+            fsm.inspector.check_commands()
+            findings = tuple(fsm.inspector.findings)
+        written, restored = io.BytesIO(), TypedFSM(type(fsm.application))
+        try:
+            Snapshot(fsm.rules, fsm.history).persist(written)
+        except TypeError as error:
+            return cls(fsm.history.index, 0, 0, str(error), findings)
+        written.seek(0)
+        restored.restore(written)
+        return cls(fsm.history.index, _checksum(fsm), _checksum(restored), None, findings)
+
+
+def _checksum(fsm: TypedFSM[StateMachine]) -> int:
+    application, cluster = map(whole_checksum, fsm.rules.of.values())
+    return application ^ cluster

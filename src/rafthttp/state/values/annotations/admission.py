@@ -1,0 +1,90 @@
+"""Tell whether a value has a described type.
+
+While members run different releases, a union or a `Literal` may have grown on some of them. The
+others could read the new alternatives, but their commands do not expect them.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from enum import Enum
+from typing import Any
+
+from rafthttp.state.values import library
+from rafthttp.state.values.annotations.descriptions import Classes
+from rafthttp.state.values.annotations.kinds import ANY, CLASS, ITEMS, LITERAL, Shape, literal_key
+from rafthttp.state.values.packing import SCALARS
+from rafthttp.state.values.table import Table
+
+
+class Admission:
+    """Compares the values of one call with the shapes of one description.
+
+    Args:
+        table: has the stored names.
+        classes: of the description.
+    """
+
+    def __init__(self, table: Table, classes: Classes) -> None:
+        self._table, self._classes = table, classes
+        self._seen: dict[tuple[int, str], bool] = {}
+
+    def admits(self, shape: Shape, value: Any) -> bool:
+        """Return whether a value, which the writer has accepted, has one of the alternatives."""
+        return any(self._is(tag, parts, value) for tag, *parts in shape)
+
+    def _is(self, tag: str, parts: list[Any], value: Any) -> bool:
+        if tag == ANY:
+            return True
+        if tag == LITERAL:
+            is_simple = type(value) in SCALARS or isinstance(value, Enum)
+            return is_simple and literal_key(value) == parts[1] and self.admits(parts[0], value)
+        if tag == CLASS:
+            key = (id(value), parts[0])
+            if key not in self._seen:
+                self._seen[key] = True  # for a cycle
+                self._seen[key] = self._is_instance(parts[0], value)
+            return self._seen[key]
+        if tag == ITEMS:
+            is_tuple = isinstance(value, tuple) and len(value) == len(parts)
+            return is_tuple and all(map(self.admits, parts, value))
+        if len(parts) == 2:
+            return isinstance(value, dict) and all(
+                self.admits(parts[0], key) and self.admits(parts[1], item)
+                for key, item in value.items()
+            )
+        if parts:
+            is_list = isinstance(value, list | tuple | deque)
+            return is_list and all(self.admits(parts[0], item) for item in value)
+        return tag in _tags(type(value))
+
+    def _is_instance(self, name: str, value: Any) -> bool:
+        description, table = self._classes[name], self._table
+        if description.form == "dict":
+            if not isinstance(value, dict) or not value.keys() <= description.fields.keys():
+                return False
+            fields = value
+        elif not isinstance(value, table.classes.get(name, ())):
+            return False
+        elif type(value) in table.records:
+            description = self._classes.get(table.names[type(value)], description)
+            fields = table.records[type(value)].attributes(value)
+        else:
+            fields = getattr(value, "_asdict", dict)()
+        return all(
+            self.admits(field.shape, fields[one])
+            for one, field in description.fields.items()
+            if one in fields
+        )
+
+
+def _tags(kind: type) -> set[str | None]:
+    """Return the tags of all annotations that accept a value of this class."""
+    tags = {library.name_of(base) for base in kind.__mro__}
+    if ".int" in tags:
+        tags.add(".float")
+    if not tags.isdisjoint(library.URL_NAMES):
+        tags.add(".url")
+    if kind.__module__.partition(".")[0] == "pathlib":
+        tags.add(".path")
+    return tags

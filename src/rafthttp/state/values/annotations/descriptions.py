@@ -1,0 +1,123 @@
+"""What a program knows of its types, as data, so that two releases can compare theirs.
+
+A description has no `repr` of a type, no aliases and no limits. It names classes by their stored
+names, which stay when a class is renamed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any, Final, NamedTuple, TypeAlias
+
+from msgspec import Struct
+
+from rafthttp.state.values.annotations.declared import NO_DEFAULT
+from rafthttp.state.values.annotations.kinds import Kind, Shape
+from rafthttp.state.values.annotations.types import Types
+from rafthttp.state.values.checksums import Checksums
+from rafthttp.state.values.table import Table, enum_key
+
+OPTIONAL: Final = -1
+"""Takes the place of a default for a key that a typed dictionary may lack."""
+
+
+class Typed(NamedTuple):
+    """A field, an argument or a result in this program."""
+
+    kind: Kind
+    default: Any = NO_DEFAULT
+
+
+class Field(Struct, array_like=True):
+    """The description of a field, an argument or a result.
+
+    Attributes:
+        shape: its type.
+        default: the checksum of its default, or None.
+    """
+
+    shape: Shape
+    default: int | None
+
+
+Fields: TypeAlias = dict[str, Field]
+
+
+class ClassDescription(Struct, array_like=True):
+    """The description of a class.
+
+    Attributes:
+        form: of its objects.
+        name: what the program calls it.
+        fields: by name.
+        values: those of an enum, sorted; or the names of a named tuple's fields, in their order.
+        members: the value of each name of an enum.
+    """
+
+    form: str
+    name: str
+    fields: Fields
+    values: list[str]
+    members: dict[str, str]
+
+
+Classes: TypeAlias = dict[str, ClassDescription]
+"""By their stored names."""
+
+
+def describe_fields(fields: Mapping[str, Typed], table: Table) -> Fields:
+    """Describe fields with the names of a table."""
+    return {
+        name: Field(one.kind.shape(table.names), default_checksum(one.default, table))
+        for name, one in fields.items()
+    }
+
+
+def default_checksum(default: Any, table: Table) -> int | None:
+    """Return what a description has of a default."""
+    return None if default is NO_DEFAULT else Checksums(table).of(default)
+
+
+def typed_fields(types: Types, kind: type, table: Table) -> dict[str, Typed]:
+    """Return the fields of a class, with those defaults that can be kept."""
+    known = types.classes[kind]
+    return {
+        name: Typed(one, known.defaults[name] if name in table.defaults[kind] else NO_DEFAULT)
+        for name, one in known.kind.fields.items()
+    }
+
+
+def describe_classes(types: Types, kinds: Iterable[Any], table: Table) -> Classes:
+    """Describe classes with the names of a table."""
+    classes: Classes = {}
+    for kind in kinds:
+        known = types.classes[kind]
+        fields = describe_fields(typed_fields(types, kind, table), table)
+        for name in optional_keys(kind):
+            fields[name].default = OPTIONAL
+        classes[table.names[kind]] = ClassDescription(
+            known.form,
+            known.name,
+            fields,
+            listed_values(kind, known.form),
+            enum_members(kind, known.form),
+        )
+    return classes
+
+
+def optional_keys(kind: Any) -> frozenset[str]:
+    """Return the keys that a typed dictionary may lack; none for any other class."""
+    return frozenset(getattr(kind, "__optional_keys__", ()))
+
+
+def enum_members(kind: Any, form: str) -> dict[str, str]:
+    """Return `ClassDescription.members`."""
+    members = kind.__members__ if form == "enum" else {}
+    return {name: enum_key(member) for name, member in members.items()}
+
+
+def listed_values(kind: Any, form: str) -> list[str]:
+    """Return `ClassDescription.values`."""
+    if form == "enum":
+        return sorted(set(map(enum_key, kind.__members__.values())))
+    return list(kind._fields) if form == "tuple" else []

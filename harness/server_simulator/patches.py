@@ -26,7 +26,8 @@ from rafthttp.http.membership import ChangeRequest
 from rafthttp.http.outgoing.connection import ClientConnection
 from rafthttp.http.security.secret_files import write_secret
 from rafthttp.http.servers.descriptors import accepting
-from rafthttp.node import find_cluster, membership
+from rafthttp.node.membership import discovery as find_cluster
+from rafthttp.node.membership import member as membership
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime import threads
 from rafthttp.raft.runtime.commands import applier

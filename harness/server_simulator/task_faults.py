@@ -16,7 +16,7 @@ from harness.invariants import InvariantError
 from harness.server_simulator.loop import VirtualFuture, VirtualLoop
 from harness.server_simulator.member import NodeMember
 from rafthttp.http.probes import HEALTH
-from rafthttp.node.readiness import answer_probe
+from rafthttp.node.web.probes import answer_probe
 
 _OF_THE_SERVER: Final = ("Acceptor.run", "Snapshots._run")
 """The tasks of the consensus server that run as long as it does."""

@@ -1,9 +1,9 @@
 from rafthttp.client.client import AsyncClient as AsyncClient
 from rafthttp.client.client import Client as Client
-from rafthttp.node.autopilot import AutopilotConfig as AutopilotConfig
-from rafthttp.node.form_cluster import form_cluster as form_cluster
-from rafthttp.node.health import ClusterHealth as ClusterHealth
-from rafthttp.node.health import ServerHealth as ServerHealth
+from rafthttp.node.membership.autopilot import AutopilotConfig as AutopilotConfig
+from rafthttp.node.membership.form_cluster import form_cluster as form_cluster
+from rafthttp.node.membership.health import ClusterHealth as ClusterHealth
+from rafthttp.node.membership.health import ServerHealth as ServerHealth
 from rafthttp.node.node import Node as Node
 from rafthttp.raft.config import Config as Config
 from rafthttp.raft.errors import CommandError as CommandError

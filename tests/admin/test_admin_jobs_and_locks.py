@@ -19,7 +19,7 @@ from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import Node
 from rafthttp.admin import admin_app
 from rafthttp.cli.commands.status import describe
-from rafthttp.node import collector
+from rafthttp.node.web import metrics as collector
 from rafthttp.state.jobs.status import JobStatus
 
 REFERENCE = Path(__file__).parents[2] / "docs/reference/metrics-and-logs.md"

@@ -40,8 +40,8 @@ from rafthttp.http import Role, dial_tcp, new_secret, read_secrets, role_key, wr
 from rafthttp.http.outgoing.requests import MemberClient
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.secret_files import shared_secret_file
-from rafthttp.node.client_messages import Acquire
-from rafthttp.node.forward_messages import decode_answers
+from rafthttp.node.forwarding.format import decode_answers
+from rafthttp.node.operations.client_format import Acquire
 from rafthttp.state.builtin.state import ClusterState
 
 

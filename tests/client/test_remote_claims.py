@@ -11,9 +11,9 @@ from harness.servers.typed_nodes import Empty, TypedNodes
 from harness.waiting import until
 from rafthttp import AsyncClient, Node, Outcome, OverloadedError, RaftError, ShutdownError
 from rafthttp.client import remote_claims
-from rafthttp.node import client_locks
-from rafthttp.node.client_locks import ClientLocks
-from rafthttp.node.client_messages import Wait
+from rafthttp.node.operations import client_locks
+from rafthttp.node.operations.client_format import Wait
+from rafthttp.node.operations.client_locks import ClientLocks
 from rafthttp.state.locks import claims
 
 

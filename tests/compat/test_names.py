@@ -130,7 +130,7 @@ def test_a_program_of_today_does_not_load_the_package():
 import asyncio, sys
 from rafthttp import *
 from rafthttp import http, raft, testing
-from rafthttp.node import runner
+from rafthttp.node import parts as runner
 
 class Empty(FSM):
     def apply(self, log): pass

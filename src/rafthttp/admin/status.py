@@ -11,7 +11,7 @@ from starlette.responses import Response
 
 from rafthttp import ClusterHealth, Node
 from rafthttp.admin.access import JSONLine
-from rafthttp.node.report import installed_version
+from rafthttp.node.monitoring.own_report import installed_version
 from rafthttp.raft import Raft
 from rafthttp.raft.runtime.reporting.notifier import event
 

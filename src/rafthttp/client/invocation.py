@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from rafthttp.node.client_messages import Call, Invoke
+from rafthttp.node.operations.client_format import Call, Invoke
 from rafthttp.raft.errors import VersionError, describe_error
 from rafthttp.state.encoding import results
 from rafthttp.state.encoding.callers import caller_id, describe_caller

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from rafthttp.client.sender import Sender, UnknownRequestError
 from rafthttp.http.outgoing.requests import CONNECTIONS_MAX
-from rafthttp.node import client_messages as messages
+from rafthttp.node.operations import client_format as messages
 from rafthttp.raft.errors import OverloadedError, RaftError
 from rafthttp.state.locks.claims import Asking, Leaving, Place, Queue, read_clock
 from rafthttp.state.locks.leases import Lease

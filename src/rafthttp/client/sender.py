@@ -23,8 +23,19 @@ from rafthttp.http.outgoing.requests import MemberClient
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.secret_files import follow, read_lines
 from rafthttp.http.streams.handshake import printable
-from rafthttp.node.client_messages import CALL, SECONDS_MAX, Acquire, ClientRequest, Open, Wait
-from rafthttp.node.forward_messages import ANSWER_SIZE_BYTES_MAX, ForwardFormatError, decode_answers
+from rafthttp.node.forwarding.format import (
+    ANSWER_SIZE_BYTES_MAX,
+    ForwardFormatError,
+    decode_answers,
+)
+from rafthttp.node.operations.client_format import (
+    CALL,
+    SECONDS_MAX,
+    Acquire,
+    ClientRequest,
+    Open,
+    Wait,
+)
 from rafthttp.raft.errors import (
     EntryTooLargeError,
     ForwardError,

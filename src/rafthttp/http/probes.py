@@ -1,6 +1,6 @@
 """The paths at which a node tells whether it works and whether it can serve.
 
-The node answers them (`rafthttp.node.readiness`); adapters to web servers add them beside the
+The node answers them (`rafthttp.node.web.probes`); adapters to web servers add them beside the
 endpoint.
 """
 

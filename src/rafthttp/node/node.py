@@ -20,21 +20,20 @@ from rafthttp.http.probes import probe_paths
 from rafthttp.http.security.access import Authorize, HeadersFactory
 from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.http.validation import parse_path
-from rafthttp.node.autopilot import AutopilotConfig
 from rafthttp.node.connections import Connections
-from rafthttp.node.endpoint import Endpoint
-from rafthttp.node.first_request import FirstRequest
 from rafthttp.node.given_state import GivenState, TypedState
-from rafthttp.node.health import ClusterHealth
-from rafthttp.node.lifespan import Lifespan
-from rafthttp.node.mount import Mount, mount
-from rafthttp.node.overview import Overview
-from rafthttp.node.readiness import answer_probe
-from rafthttp.node.runner import ID_ALONE, Arguments, Runner
-from rafthttp.node.running import HAND_OVER_SECONDS, RunningNode
+from rafthttp.node.membership.autopilot import AutopilotConfig
+from rafthttp.node.membership.health import ClusterHealth
+from rafthttp.node.monitoring.overview import Overview
+from rafthttp.node.parts import HAND_OVER_SECONDS, ID_ALONE, Arguments, Runner, RunningNode
 from rafthttp.node.settings import NodeSettings
-from rafthttp.node.start_up import StartUp
 from rafthttp.node.stores import own_stores
+from rafthttp.node.web.asgi import Endpoint
+from rafthttp.node.web.first_request import FirstRequest
+from rafthttp.node.web.lifespan import Lifespan
+from rafthttp.node.web.mount import Mount, mount
+from rafthttp.node.web.probes import answer_probe
+from rafthttp.node.web.start_up import StartUp
 from rafthttp.public_names import accepts_first_release
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ConfigError, RaftError, ShutdownError
@@ -615,7 +614,7 @@ class Node(Generic[M]):
     @cached_property
     def collector(self) -> Collector:
         """The metrics of this node, for `prometheus_client.REGISTRY.register`."""
-        from rafthttp.node.collector import NodeCollector
+        from rafthttp.node.web.metrics import NodeCollector
 
         return NodeCollector(lambda: self._runner.running)
 

@@ -31,7 +31,7 @@ from rafthttp.http.security.roles import Role, role_key
 from rafthttp.http.security.secret_files import read_lines, write_secret
 from rafthttp.http.validation import parse_address
 from rafthttp.node.agreement import STATE, WHOLE
-from rafthttp.node.form_cluster import form_cluster
+from rafthttp.node.membership.form_cluster import form_cluster
 from rafthttp.raft.errors import RaftHttpError
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.support.tasks import start_task

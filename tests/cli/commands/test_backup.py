@@ -208,7 +208,7 @@ async def test_a_backup_replaces_no_newer_one_and_none_of_another_cluster(
 async def test_a_backup_that_the_member_gives_up_leaves_no_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr("rafthttp.node.backups.IDLE_SECONDS", 0)
+    monkeypatch.setattr("rafthttp.node.operations.backups.IDLE_SECONDS", 0)
     async with TypedNodes(tmp_path, Ledger, 1) as nodes:
         assert await run("backup", tmp_path / "backup", *at(nodes.running[0], tmp_path)) == 1
     assert "has given the backup up: try again. No backup was written" in capsys.readouterr().err

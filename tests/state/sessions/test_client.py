@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from rafthttp import Outcome, SessionExpiredError, TimedOutError
-from rafthttp.node.retries import Retries
+from rafthttp.node.forwarding.retries import Retries
 from rafthttp.raft import ForwardError
 from rafthttp.raft.errors import UnknownLeaderError
 from rafthttp.state.sessions.client import ClientSession, OnceClient

@@ -7,7 +7,7 @@ Then the sides take turns: one call, one answer. So an answer needs no id. Each 
 
 A ping with a body of 16 bytes names the stream, and requests a `Receipt` at its end (ADR 27).
 
-`node/call_client.py` sends the calls, and `http/incoming/calls.py` answers them.
+`node/forwarding/streams.py` sends the calls, and `http/incoming/calls.py` answers them.
 """
 
 from __future__ import annotations

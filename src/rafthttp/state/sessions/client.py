@@ -34,7 +34,7 @@ Attempt: TypeAlias = Callable[[bytes, float], Awaitable[Any]]
 
 
 class Retry(Protocol):
-    """Repeats a call until it succeeds; see `rafthttp.node.retries.Retries`."""
+    """Repeats a call until it succeeds; see `rafthttp.node.forwarding.retries.Retries`."""
 
     def run(
         self,

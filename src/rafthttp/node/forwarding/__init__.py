@@ -1,0 +1,1 @@
+"""How the commands and reads of an application reach the leader."""

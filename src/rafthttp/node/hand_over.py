@@ -1,0 +1,125 @@
+"""Hands over leadership as soon as the web server of the application begins to stop.
+
+Knows the web server's listening socket. How leadership is handed over is up to `Raft`. While the
+socket is open, a `DescriptorGuard` keeps its connections from taking all file descriptors.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from contextlib import closing, suppress
+from typing import Final
+
+from rafthttp.http.incoming.calls import CallServer
+from rafthttp.http.servers.descriptors.guard import DescriptorGuard
+from rafthttp.http.servers.descriptors.listening_socket import Listening
+from rafthttp.http.streams.call_frames import SETTLE_SECONDS
+from rafthttp.node.forwarding.leader import LeaderClient
+from rafthttp.raft.raft import Raft
+from rafthttp.raft.types import ServerID, State
+
+_log = logging.getLogger("rafthttp.node")
+
+_CHECK_SECONDS: Final = 0.1
+"""Between two checks of a listening socket that was found. One check takes 30 µs."""
+
+_STOPPED_CHECK_SECONDS: Final = 0.5
+"""Between two checks once the socket is gone. Each check then searches for it, as the server may
+have been replaced."""
+
+_FIRST_SEARCH_SECONDS: Final = 0.01
+"""Between the first two searches for the socket; every later pause is twice as long. The first ones
+are short because a stop goes unnoticed if the socket was never found before."""
+
+_SEARCH_SECONDS_MAX: Final = 5.0
+"""Longest pause between two searches. Each search looks at all open files, and may never find a
+socket: behind a Unix socket, or if another process serves the endpoint."""
+
+
+async def hand_over_when_web_server_stops(
+    raft: Raft,
+    leader_client: LeaderClient,
+    call_streams: CallServer,
+    port: Callable[[], int | None],
+    seconds: float,
+    end_streams: Callable[[], None],
+    *,
+    hands_over: bool = True,
+) -> None:
+    """Watch the web server, and hand over leadership when it stops accepting connections.
+
+    A web server that stops first waits for open responses, such as an event stream or a long
+    download, and only then tells the application that it stops. Meanwhile the other members could
+    not reach a leader in this process, and all their writes would fail.
+
+    The next leader cannot reach this server either. So this server asks who leads, because its open
+    responses may still write.
+
+    Args:
+        raft: the consensus server.
+        leader_client: finds the next leader.
+        call_streams: serves the followers' call streams, which the web server may cut.
+        port: returns the port at which the web server listens, as far as is known now. Without one,
+            any listening socket of this process counts.
+        seconds: for one attempt to hand over. It is repeated as long as this server leads.
+        end_streams: ends the responses that the web server would wait for.
+        hands_over: if false, a leader leads on until it is shut down.
+    """
+    listening = Listening()
+
+    def is_listening(*, if_unknown: bool) -> bool:
+        try:
+            return listening.find(port())
+        except OSError:  # there is no free file descriptor to look with
+            return if_unknown
+
+    pause = _FIRST_SEARCH_SECONDS
+    while not is_listening(if_unknown=False):
+        await asyncio.sleep(pause)
+        pause = min(2 * pause, _SEARCH_SECONDS_MAX)
+    while True:
+        # An OSError means that no descriptor is free, or that the socket has just been closed.
+        with suppress(OSError):
+            await _guard_while_open(listening, port)
+        if is_listening(if_unknown=True):
+            await asyncio.sleep(_CHECK_SECONDS)
+            continue
+        end_streams()
+        if hands_over and raft.state is State.LEADER:
+            if not await settle_and_hand_over(raft, call_streams, seconds):
+                await asyncio.sleep(seconds)  # there is no other voter, or none answers
+                continue
+            _log.info(
+                "%s handed over leadership, because its web server accepts no more connections",
+                raft.id,
+            )
+        if raft.leader_with_id() is None:
+            await leader_client.find_leader(raft, seconds)
+        await asyncio.sleep(_STOPPED_CHECK_SECONDS)
+
+
+async def settle_and_hand_over(raft: Raft, call_streams: CallServer, seconds: float) -> bool:
+    """Finish the calls of the members that still answer heartbeats, then `Raft.hand_over`."""
+    loop = asyncio.get_running_loop()
+
+    def is_silent(member: ServerID) -> bool:
+        progress = raft.peer_progress(member)
+        if progress is None:
+            return False
+        return loop.time() - progress.contact > raft.reloadable_config().heartbeat_timeout / 2
+
+    await call_streams.settle(SETTLE_SECONDS, is_silent)
+    return await raft.hand_over(timeout=seconds)
+
+
+async def _guard_while_open(listening: Listening, port: Callable[[], int | None]) -> None:
+    """Keep descriptors free until the socket that was found last, if any, is closed."""
+    descriptor = listening.descriptor
+    if descriptor < 0:
+        return
+    with closing(DescriptorGuard(descriptor)) as guard:
+        while listening.find(port()) and listening.descriptor == descriptor:
+            guard.check()
+            await asyncio.sleep(_CHECK_SECONDS)

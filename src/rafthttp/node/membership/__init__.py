@@ -1,0 +1,1 @@
+"""Who is a member: forming, joining, moving and leaving, and the autopilot."""

@@ -1,0 +1,1 @@
+"""What operators are shown: the report of each member, and the overview of all."""

@@ -1,0 +1,1 @@
+"""What a node does for the requests of members, clients and administrators."""

@@ -1,0 +1,113 @@
+"""Answer the requests of administrators: leave the cluster, or let another member lead.
+
+`rafthttp.http.administrator` sends them. A request to remove another server is a membership change
+(`rafthttp.http.membership`).
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Final, Protocol
+
+import msgspec
+
+from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
+from rafthttp.node.monitoring.overview import Overview
+from rafthttp.node.operations.members import answer_forward
+from rafthttp.raft.errors import MembershipError, NotLeaderError, Outcome, RaftError, RaftHttpError
+from rafthttp.raft.raft import Raft
+from rafthttp.raft.types import Leader, ServerID
+
+_log: Final = logging.getLogger("rafthttp.node")
+
+
+class AdministeredNode(Protocol):
+    """What the requests need of a `Node`."""
+
+    @property
+    def id(self) -> ServerID:
+        """The node's id."""
+        ...
+
+    @property
+    def path(self) -> str:
+        """The endpoint's path."""
+        ...
+
+    @property
+    def raft(self) -> Raft:
+        """The consensus server."""
+        ...
+
+    @property
+    def cluster_id(self) -> str | None:
+        """The id of the cluster."""
+        ...
+
+    async def linearizable(self) -> None:
+        """Wait until this node has every acknowledged change."""
+        ...
+
+    async def overview(self) -> Overview:
+        """Ask all members how they are."""
+        ...
+
+    async def leave(self) -> None:
+        """Leave the cluster."""
+        ...
+
+    async def leadership_transfer(self, to: str | None = None) -> Leader:
+        """Let another member lead."""
+        ...
+
+
+async def answer_request(node: AdministeredNode, request: ForwardRequest) -> ForwardResponse:
+    """Answer an administrator's request, and pass every other one to `answer_forward`."""
+    answer = _ANSWERS.get(request.op)
+    if answer is None:
+        return await answer_forward(lambda: node.raft, request)
+    if answer is not _overview:
+        _log.info("%s: asked to %s by %s", node.id, request.op, request.client or "a member")
+    try:
+        return await answer(node, request.body.decode("utf-8", "replace"))
+    except NotLeaderError as error:
+        if error.leader is None:
+            return ForwardResponse(503, str(error).encode())
+        location = f"http://{error.leader.address}{node.path}"
+        return ForwardResponse(308, str(error).encode(), (("Location", location),))
+    except RaftHttpError as error:
+        is_unknown = isinstance(error, RaftError) and error.outcome is Outcome.UNKNOWN
+        if isinstance(error, MembershipError) and error.address is not None:  # a member was asked
+            is_unknown = error.status is None or not 400 <= error.status < 500
+        return ForwardResponse(504 if is_unknown else 503, str(error).encode())
+
+
+async def _overview(node: AdministeredNode, body: str) -> ForwardResponse:
+    del body
+    return ForwardResponse(200, msgspec.json.encode(await node.overview()))
+
+
+async def _leave(node: AdministeredNode, body: str) -> ForwardResponse:
+    del body
+    voters = node.raft.get_configuration().configuration.voters
+    if [server.id for server in voters] == [node.id]:
+        text = f"{node.id} is the last voter of its cluster; stop it instead"
+        return ForwardResponse(409, text.encode())
+    await node.leave()
+    return ForwardResponse(200, node.id.encode())
+
+
+async def _transfer(node: AdministeredNode, to: str) -> ForwardResponse:
+    voters = node.raft.get_configuration().configuration.voters
+    if to and to not in {server.id for server in voters}:
+        return ForwardResponse(400, b"the next leader must be a voter of this cluster")
+    leader = await node.leadership_transfer(to or None)
+    return ForwardResponse(200, leader.id.encode())
+
+
+_ANSWERS: Final[Mapping[str, Callable[[AdministeredNode, str], Awaitable[ForwardResponse]]]] = {
+    "leave": _leave,
+    "overview": _overview,
+    "transfer": _transfer,
+}

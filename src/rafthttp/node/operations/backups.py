@@ -1,0 +1,152 @@
+"""Answer an administrator who asks for a snapshot or a backup.
+
+A backup is a snapshot that the administrator fetches in pieces, each with a signed request. So it
+passes every web server and proxy that other calls pass, and needs the memory of one piece.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import BinaryIO, Final
+
+import msgspec
+
+from rafthttp.http.administrator import PIECE_BYTES
+from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
+from rafthttp.node.operations.administrators import AdministeredNode
+from rafthttp.raft.errors import NothingNewToSnapshotError, RaftError, RaftHttpError, SnapshotError
+from rafthttp.raft.offline.backup_file import BackupInfo, BackupMembers, BackupServer
+from rafthttp.raft.storage.protocols import SnapshotMeta, SnapshotStore
+
+_log: Final = logging.getLogger("rafthttp.node")
+
+# An open snapshot keeps its disk space, also after newer ones have replaced it.
+_OPEN_MAX: Final = 4
+IDLE_SECONDS: Final = 60.0
+
+
+def describe(meta: SnapshotMeta, cluster_id: str | None) -> BackupInfo:
+    """Describe a backup of this snapshot that is taken now."""
+    servers = [BackupServer(int(one.suffrage), one.id, one.address) for one in meta.configuration]
+    return BackupInfo(
+        id=meta.id,
+        index=meta.index,
+        term=meta.term,
+        configuration=BackupMembers(servers),
+        configuration_index=meta.configuration_index,
+        size=meta.size,
+        cluster_id=cluster_id,
+        taken_at=datetime.now(UTC),
+    )
+
+
+@dataclass(slots=True)
+class _OpenBackup:
+    file: BinaryIO
+    left_bytes: int
+    expiry: asyncio.TimerHandle
+
+
+class Backups:
+    """The backups that are being fetched from one node.
+
+    Args:
+        node: the node.
+        store: its snapshots.
+        others: answers all other requests.
+    """
+
+    def __init__(
+        self,
+        node: AdministeredNode,
+        store: SnapshotStore | None,
+        others: Callable[[ForwardRequest], Awaitable[ForwardResponse]],
+    ) -> None:
+        self._node = node
+        self._store = store
+        self._others = others
+        self._open: dict[str, _OpenBackup] = {}
+
+    def answer(self, request: ForwardRequest) -> Awaitable[ForwardResponse]:
+        """Answer any forwarded call."""
+        if request.op in {"snapshot", "backup", "backup.read"}:
+            return self._answer(request)
+        return self._others(request)
+
+    def close(self) -> None:
+        """Close all open snapshots."""
+        for key in list(self._open):
+            self._close(key)
+
+    async def _answer(self, request: ForwardRequest) -> ForwardResponse:
+        node, store = self._node, self._store
+        try:
+            if store is None:
+                raise SnapshotError(f"{node.id} has no snapshot store")
+            if request.op == "backup.read":
+                return ForwardResponse(200, await self._read(request.body.decode("latin-1")))
+            _log.info("%s: asked for a %s by %s", node.id, request.op, request.client or "a member")
+            if request.op == "backup":
+                return await self._begin(store, stale=request.body == b"stale")
+            meta = await self._snapshot(store)
+            return ForwardResponse(200, msgspec.json.encode((node.id, meta.index, meta.size)))
+        except (RaftHttpError, OSError) as error:
+            return ForwardResponse(500, str(error).encode())
+
+    async def _snapshot(self, store: SnapshotStore) -> SnapshotMeta:
+        """Return a snapshot with everything that is applied now."""
+        raft = self._node.raft
+        applied = raft.applied_index
+        with suppress(NothingNewToSnapshotError):
+            return await raft.snapshot()
+        newest = next(iter(await asyncio.to_thread(store.list)), None)
+        if newest is None or newest.index < applied:
+            raise SnapshotError(f"{raft.id} has no usable snapshot: ask another member")
+        return newest
+
+    async def _begin(self, store: SnapshotStore, *, stale: bool) -> ForwardResponse:
+        if not stale:
+            try:
+                await self._node.linearizable()
+            except RaftError as error:
+                return ForwardResponse(503, str(error).encode())
+        cluster_id = self._node.cluster_id
+        meta, file = await asyncio.to_thread(store.open, (await self._snapshot(store)).id)
+        if len(self._open) >= _OPEN_MAX:
+            self._close(next(iter(self._open)))  # the one that was not read for longest
+        key = secrets.token_hex(16)
+        self._keep(key, file, meta.size)
+        return ForwardResponse(200, msgspec.json.encode((key, describe(meta, cluster_id))))
+
+    async def _read(self, key: str) -> bytes:
+        opened = self._open.pop(key, None)  # nothing closes it while a thread reads
+        if opened is None:
+            raise SnapshotError("this member has restarted, or has given the backup up: try again")
+        opened.expiry.cancel()
+        left_bytes = 0
+        try:
+            piece = await asyncio.to_thread(opened.file.read, PIECE_BYTES)
+            if not piece:
+                raise SnapshotError("the snapshot is cut short: ask another member")
+            left_bytes = opened.left_bytes - len(piece)
+        finally:
+            self._keep(key, opened.file, left_bytes)
+        return piece
+
+    def _keep(self, key: str, file: BinaryIO, left_bytes: int) -> None:
+        if left_bytes <= 0:
+            file.close()
+            return
+        expiry = asyncio.get_running_loop().call_later(IDLE_SECONDS, self._close, key)
+        self._open[key] = _OpenBackup(file, left_bytes, expiry)
+
+    def _close(self, key: str) -> None:
+        opened = self._open.pop(key)
+        opened.expiry.cancel()
+        opened.file.close()

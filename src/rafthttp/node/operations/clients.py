@@ -1,0 +1,156 @@
+"""The member's side of a `Client`: checks its requests, and carries them out.
+
+A client never supplies a log entry. The member writes the entry itself, and only for a method of
+the application, or to take, renew or release a lock.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final, Protocol
+
+import msgspec
+
+from rafthttp.http.incoming.handler import ForwardHandler, ForwardRequest, ForwardResponse
+from rafthttp.node.forwarding.format import encode_answers
+from rafthttp.node.operations import client_format as messages
+from rafthttp.node.operations.client_locks import ClientLocks
+from rafthttp.raft.errors import CommandError, ConfigError, RaftError, VersionError, describe_error
+from rafthttp.state.builtin_client import ClusterClient
+from rafthttp.state.calls import Calls
+from rafthttp.state.encoding.callers import Caller, answer_in_format_1, caller_id
+from rafthttp.state.encoding.methods import Method
+from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.sessions.client import ClientSession
+from rafthttp.state.sessions.envelope import Hashed, Payload
+
+_CALLERS_MAX: Final = 256
+"""Descriptions of clients' classes that a member keeps. A client sends its own again if needed."""
+
+
+class CalledNode(Protocol):
+    """What clients need of a `Node`."""
+
+    async def open_session(self, *, timeout: float) -> ClientSession:
+        """Open a session."""
+        ...
+
+    async def read_index(self, *, timeout: float) -> int:
+        """Wait until local reads are linearizable."""
+        ...
+
+
+class ClientEndpoint:
+    """Answers the requests of clients, and passes all other requests to `answer_other`."""
+
+    def __init__(
+        self, node: CalledNode, fsm: TypedFSM[Any], calls: Calls, answer_other: ForwardHandler
+    ) -> None:
+        self._node = node
+        self._fsm = fsm
+        self._calls = calls
+        self._locks = ClientLocks(ClusterClient(fsm, calls))
+        self._answer_other = answer_other
+        self._callers: dict[bytes, Caller] = {}
+
+    async def __call__(self, request: ForwardRequest) -> ForwardResponse:
+        """Answer one request."""
+        if request.op != messages.CALL:
+            return await self._answer_other(request)
+        try:
+            seconds, asked = messages.decode_request(request.body)
+        except (msgspec.MsgspecError, ValueError, RecursionError) as error:
+            return ForwardResponse(400, f"the request cannot be read: {error}".encode())
+        try:
+            answer = await self._answer(asked, seconds, request.client or "a client")
+        except (RaftError, CommandError) as error:
+            answer = error
+        except ConfigError as error:  # the request id is malformed
+            return ForwardResponse(400, str(error).encode())
+        return ForwardResponse(200, encode_answers([answer]))
+
+    async def _answer(self, asked: messages.ClientRequest, seconds: float, client: str) -> object:
+        match asked:
+            case messages.Open():
+                return (await self._node.open_session(timeout=seconds)).key
+            case messages.Invoke():
+                return await self._invoke(asked, seconds)
+            case messages.Call():
+                return await self._call(asked, seconds)
+            case _:
+                return await self._locks.answer(asked, seconds, client)
+
+    def _method(self, call: messages.Call | messages.Invoke) -> Method:
+        machine = self._fsm.application
+        method: Method | None = machine._definition.methods.get(machine._prefix + call.name)
+        if method is None or method.is_query is not (call.request_id is None):
+            kind = "query" if call.request_id is None else "command"
+            raise _other_release(f"{machine._definition.name} has no {kind} {call.name[:100]!r}")
+        return method
+
+    async def _invoke(self, call: messages.Invoke, seconds: float) -> bytes | None:
+        try:
+            caller = self._caller(call)
+        except Exception as error:  # noqa: BLE001 - whatever a damaged description causes
+            raise _other_release(f"its class cannot be read: {describe_error(error)}") from None
+        if caller is None:
+            return None
+        refusal = caller.refusal or caller.why_hidden(call.base, call.name)
+        if refusal is not None:
+            raise VersionError(refusal)
+        method = self._method(call)
+        try:
+            values = caller.arguments(call.arguments)
+        except Exception as error:  # noqa: BLE001 - whatever damaged arguments cause
+            raise _other_release(f"{method.label}: {error}") from None
+        payload = Hashed(call.fingerprint) if call.fingerprint else None
+        answer = await self._run(call, values, payload, seconds)
+        return caller.answer(method, self._fsm.table_of(method), answer)
+
+    def _caller(self, call: messages.Invoke) -> Caller | None:
+        if not call.description:
+            return self._callers.get(call.caller)
+        if len(self._callers) >= _CALLERS_MAX:
+            del self._callers[next(iter(self._callers))]
+        caller = Caller(self._fsm.application._definition, call.description)
+        self._callers[caller_id(call.description)] = caller
+        return caller
+
+    async def _call(self, call: messages.Call, seconds: float) -> bytes:
+        method = self._method(call)
+        old = method.old()
+        if old is None:
+            raise VersionError(f"{method.label} has types that need a later release of the client")
+        try:
+            values = old.decode(msgspec.msgpack.encode(call.arguments))
+        except Exception as error:  # noqa: BLE001 - also of the application's validators
+            raise _other_release(f"{method.label}: {error}") from None
+        payload = method.encode_given(call.arguments) if isinstance(call.request_id, str) else None
+        given = {name: values[name] for name in call.arguments}
+        answer = await self._run(call, given, payload, seconds)
+        return answer_in_format_1(method, self._fsm.table_of(method), answer)
+
+    async def _run(
+        self,
+        call: messages.Call | messages.Invoke,
+        given: dict[str, Any],
+        payload: Payload,
+        seconds: float,
+    ) -> bytes:
+        """Check the arguments again, add the defaults, and write the entry anew."""
+        function = getattr(type(self._fsm.application), call.name)
+        try:
+            method, entry = await self._calls.encode(function, (), given, seconds)
+        except TypeError as error:
+            raise _other_release(str(error)) from None
+        if call.request_id is None:
+            await self._node.read_index(timeout=seconds)
+            return self._fsm.answer_query(method, entry)
+        answer: bytes = await self._calls.replicate(entry, seconds, call.request_id, payload)
+        return answer
+
+
+def _other_release(text: str) -> VersionError:
+    return VersionError(
+        f"the member runs another release than this client, and refused the call: {text}."
+        " Upgrade the members before their clients"
+    )

@@ -1,0 +1,101 @@
+"""The endpoint of a `Node` as an ASGI application, whether or not the node runs.
+
+Knows ASGI through `http.incoming.asgi`. `Handler` decides what a request means.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable, MutableMapping
+from typing import Any, Protocol
+
+from rafthttp.http.incoming.asgi import serve, serve_lifespan
+from rafthttp.http.incoming.handler import Handler
+from rafthttp.http.messages import NOTHING_DONE, Request, Response, text_response
+from rafthttp.http.probes import is_probe, probe_paths
+from rafthttp.node.web.first_request import FirstRequest
+
+_log = logging.getLogger("rafthttp.node")
+
+
+class _EndpointNode(Protocol):
+    """What the endpoint needs of a `Node`."""
+
+    path: str
+    paths: tuple[str, ...]
+
+    @property
+    def handler(self) -> Handler | None: ...
+
+    async def probe(self, request: Request) -> Response: ...
+
+    async def start(self) -> None: ...
+
+    async def stop(self) -> None: ...
+
+
+class Endpoint:
+    """Serves the requests of members and clients, and probes; answers 503 while no node runs.
+
+    A server that sends ASGI `lifespan` events to it starts and stops the node. Otherwise the first
+    request to one of its paths starts the node.
+
+    This is an object, not a function or a method: uvicorn takes a bound method for ASGI 2, and
+    Starlette passes requests of every method to an object.
+
+    Args:
+        node: the node.
+        why_not_running: returns a sentence for clients and the log while the node has no handler.
+        first_request: starts the node.
+    """
+
+    def __init__(
+        self, node: _EndpointNode, why_not_running: Callable[[], str], first_request: FirstRequest
+    ) -> None:
+        self._node = node
+        self._first_request = first_request
+        self._own_paths = (node.path, *probe_paths(node.path))
+        self._why_not_running = why_not_running
+        self._is_silent = False
+        """Set by the first request: later refusals are not worth a warning. Either the node did run
+        and is stopping, or the warning was logged."""
+
+    async def __call__(
+        self,
+        scope: MutableMapping[str, Any],
+        receive: Callable[[], Awaitable[MutableMapping[str, Any]]],
+        send: Callable[[MutableMapping[str, Any]], Awaitable[None]],
+    ) -> None:
+        """Serve one ASGI connection."""
+        if scope["type"] == "lifespan":
+            if root := _root_path(receive):
+                self._node.paths = (*self._own_paths, *(root + path for path in self._own_paths))
+            await serve_lifespan(self._node.start, self._node.stop, receive, send)
+            return
+        # The probes of `admin_app` have other paths, and only report.
+        if self._first_request.is_due and scope["path"].endswith(self._own_paths):
+            await self._first_request.start()
+        handler = self._node.handler
+        if is_probe(scope["path"]):
+            await serve(self._node.probe, scope, receive, send)
+        elif handler is None:
+            await serve(self._refuse, scope, receive, send)
+        else:
+            self._is_silent = True
+            await serve(handler.handle, scope, receive, send)
+
+    async def _refuse(self, request: Request) -> Response:
+        text = self._why_not_running()
+        if not self._is_silent:
+            self._is_silent = True
+            _log.warning("refused a request from %s: %s", request.client, text)
+        return text_response(503, text, NOTHING_DONE)
+
+
+def _root_path(receive: object) -> str:
+    """Return uvicorn's `--root-path`, which it puts in front of the path of every request.
+
+    The scope of a lifespan does not have it, but the object behind its `receive` does.
+    """
+    config = getattr(getattr(receive, "__self__", None), "config", None)
+    return str(getattr(config, "root_path", ""))

@@ -1,0 +1,129 @@
+"""Start a node at the first request, if nothing else has started it.
+
+Daphne sends no lifespan events, and Starlette sends none to an application that is mounted in
+another one. Such a node also gets no call of `stop`: it ends with its event loop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import sys
+import weakref
+from collections.abc import Awaitable, Callable
+from contextlib import ExitStack
+from contextvars import Context
+from time import monotonic
+from typing import Final
+
+from rafthttp.node.parts import Runner
+from rafthttp.node.web.access_log import without_routine_requests
+from rafthttp.raft.errors import RaftHttpError
+from rafthttp.raft.support.tasks import start_task
+
+_log: Final = logging.getLogger("rafthttp.node")
+
+_RETRY_SECONDS: Final = 1.0
+"""After a start that failed. The process before this one may still have had the data directory."""
+
+
+class FirstRequest:
+    """Starts a node for requests, until the program starts or stops that node itself.
+
+    Args:
+        runner: of the node.
+        path: of its endpoint.
+        stop: stops the node.
+    """
+
+    def __init__(self, runner: Runner, path: str, stop: Callable[[], Awaitable[None]]) -> None:
+        self._runner = runner
+        self._path = path
+        self._stop = stop
+        self._is_in_charge = True
+        self._ended_loop: Callable[[], object] | None = None
+        self._task: asyncio.Task[None] | None = None
+        self._retry_at = 0.0
+        self._has_started = False
+        self._has_warned = False
+        self._quiet_access_log = ExitStack()
+
+    @property
+    def is_due(self) -> bool:
+        """Whether a request must await `start`."""
+        if self._runner.running is not None:
+            return False
+        if self._ended_loop is not None and self._ended_loop() is not asyncio.get_running_loop():
+            self._is_in_charge, self._ended_loop, self._has_started = True, None, False
+        return self._is_in_charge
+
+    def resume_on_other_loops(self) -> None:
+        """After a lifespan, let a request of another web server, as in the next test, start it."""
+        self._ended_loop = weakref.ref(asyncio.get_running_loop())
+
+    async def start(self) -> None:
+        """Start the node, or wait for the start that is under way. A failure is logged."""
+        if self._task is None or self._task.done():
+            if monotonic() < self._retry_at:
+                return
+            # The node's tasks must neither end with the request nor inherit its context variables.
+            self._task = Context().run(start_task, self._start(), name="starts the node")
+        await self._wait()
+
+    def give_up(self) -> None:
+        """Leave the node to the program from now on."""
+        self._is_in_charge, self._ended_loop = False, None
+        self._quiet_access_log.close()
+
+    async def take_over(self) -> bool:
+        """Do the same, and return whether the node runs because a request has started it."""
+        was_in_charge, self._is_in_charge, self._ended_loop = self._is_in_charge, False, None
+        await self._wait()
+        self.give_up()
+        self._runner.start_error = None
+        running = self._runner.running
+        return was_in_charge and running is not None and running.loop is asyncio.get_running_loop()
+
+    async def _wait(self) -> None:
+        task = self._task
+        if task is not None and not task.done() and task.get_loop() is asyncio.get_running_loop():
+            await asyncio.wait({task})
+
+    async def _start(self) -> None:
+        runner = self._runner
+        if not self._is_in_charge:
+            return
+        try:
+            await runner.lifetime.start()
+        except Exception as error:  # noqa: BLE001 - the application's other routes go on
+            self._retry_at = monotonic() + _RETRY_SECONDS
+            if str(error) != runner.start_error:
+                text = "the node could not start, and tries again at later requests: %s"
+                _log.error(text, error, exc_info=not isinstance(error, RaftHttpError))
+            runner.start_error = str(error)
+            return
+        runner.start_error = None
+        self._quiet_access_log.close()
+        self._quiet_access_log.enter_context(without_routine_requests(self._path))
+        if not self._has_started:
+            _stop_with_twisted(self._stop)
+        elif runner.settings.data_dir is None and not self._has_warned:
+            self._has_warned = True
+            _log.warning(
+                "%s has started again with an empty state, because the event loop of an earlier"
+                " request has ended. In a test, write `with TestClient(app) as client:`",
+                runner.settings.id,
+            )
+        self._has_started = True
+
+
+def _stop_with_twisted(stop: Callable[[], Awaitable[None]]) -> None:
+    """Under Daphne, stop the node before the event loop, whose tasks Twisted would just drop."""
+    reactor = sys.modules.get("twisted.internet.reactor")
+    if reactor is None or not reactor.running:
+        return
+    deferred = sys.modules["twisted.internet.defer"].Deferred
+    loop = asyncio.get_running_loop()
+    reactor.addSystemEventTrigger(
+        "before", "shutdown", lambda: deferred.fromFuture(asyncio.ensure_future(stop(), loop=loop))
+    )

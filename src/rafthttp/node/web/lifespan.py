@@ -1,0 +1,133 @@
+"""Run a node around the lifespan of an ASGI application.
+
+The node starts before the application's own start-up, and stops after its shutdown. Jobs run in
+between, as they may need what the application opens.
+"""
+
+from __future__ import annotations
+
+import logging
+import traceback
+from collections.abc import AsyncGenerator, Callable, MutableMapping
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext
+from typing import Any, Protocol, TypeAlias
+
+from rafthttp.http.incoming.asgi import Application, Receive, Scope, Send
+from rafthttp.node.parts import Runner
+from rafthttp.node.web.access_log import without_routine_requests
+from rafthttp.node.web.first_request import FirstRequest
+
+_log = logging.getLogger("rafthttp.node")
+
+_Context: TypeAlias = AbstractAsyncContextManager[Any]
+_Message: TypeAlias = MutableMapping[str, Any]
+
+
+class _LifespanNode(Protocol):
+    """What the lifespan needs of a `Node`."""
+
+    path: str
+
+    @property
+    def job(self) -> _Context: ...
+
+    async def start(self) -> None: ...
+
+    async def stop(self) -> None: ...
+
+    def _begin_start_up(self, is_over: Callable[[], bool]) -> None: ...
+
+
+class Lifespan:
+    """Runs one node. Of nested lifespans, the outermost one does that."""
+
+    def __init__(self, node: _LifespanNode, runner: Runner, first_request: FirstRequest) -> None:
+        self._first_request = first_request
+        self._node = node
+        self._runner = runner
+
+    @asynccontextmanager
+    async def around(self, inner: Callable[[Any], _Context], app: Any) -> AsyncGenerator[Any]:
+        """Enter the lifespan function of a Starlette router, and yield its state."""
+        async with self._running() as jobs, inner(app) as state, jobs:
+            yield state
+
+    async def serve(self, app: Application, scope: Scope, receive: Receive, send: Send) -> None:
+        """Serve a connection of the type `lifespan`, also if `app` refuses it, as Django does."""
+        unread = [await receive()]
+        sent: list[str] = []
+        is_ending = False
+        serving = AsyncExitStack()
+
+        async def receive_next() -> _Message:
+            nonlocal is_ending
+            if unread:
+                return unread.pop()
+            message = await receive()
+            is_ending = True
+            await serving.aclose()
+            return message
+
+        async def send_next(message: _Message) -> None:
+            if not message["type"].startswith("lifespan."):
+                raise RuntimeError(f"{message['type']!r} is no message of a lifespan")
+            if message["type"] == "lifespan.startup.complete":
+                await serving.enter_async_context(jobs)
+            else:
+                await running.aclose()  # the server may end the process after this message
+            sent.append(message["type"])
+            await send(message)
+
+        try:
+            async with AsyncExitStack() as running:
+                jobs = await running.enter_async_context(self._running())
+                await running.enter_async_context(serving)
+                try:
+                    await app(scope, receive_next, send_next)
+                except Exception as error:
+                    if sent:
+                        raise
+                    # By the rules of ASGI, such an application has no lifespan.
+                    if not unread:
+                        _log.warning("the application goes on without its lifespan: %r", error)
+                unread.clear()
+                if not sent:
+                    await send_next({"type": "lifespan.startup.complete"})
+                if sent == ["lifespan.startup.complete"]:
+                    if not is_ending:
+                        await receive_next()
+                    await send_next({"type": "lifespan.shutdown.complete"})
+        except Exception:
+            if sent in ([], ["lifespan.startup.complete"]):
+                failed = "lifespan.shutdown.failed" if sent else "lifespan.startup.failed"
+                await send({"type": failed, "message": traceback.format_exc()})
+            raise
+
+    @asynccontextmanager
+    async def _running(self) -> AsyncGenerator[_Context]:
+        """Run the node, and yield what the caller enters once the application has started."""
+        node, runner = self._node, self._runner
+        if runner.is_mounted:
+            yield nullcontext()
+            return
+        is_over = False
+
+        @asynccontextmanager
+        async def jobs() -> AsyncGenerator[None]:
+            nonlocal is_over
+            is_over = True
+            async with node.job:
+                yield
+
+        async with AsyncExitStack() as stack:
+            runner.is_mounted = True
+            stack.callback(setattr, runner, "is_mounted", False)
+            stack.enter_context(without_routine_requests(node.path))
+            await node.start()
+            stack.callback(self._first_request.resume_on_other_loops)
+            stack.push_async_callback(node.stop)
+            node._begin_start_up(lambda: is_over)
+            try:
+                yield jobs()
+            finally:
+                is_over = True

@@ -1,0 +1,195 @@
+"""The metrics of a node for prometheus-client (docs/reference/metrics-and-logs.md).
+
+They are computed when they are scraped. Names are hashicorp/raft's where it has them, in snake
+case and base units.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import accumulate
+from typing import Final
+
+from prometheus_client.metrics_core import (
+    CounterMetricFamily,
+    GaugeMetricFamily,
+    HistogramMetricFamily,
+    Metric,
+)
+from prometheus_client.registry import Collector
+
+from rafthttp.node.monitoring.jobs_and_locks import JobSummary, LockSummary, summarize
+from rafthttp.node.parts import RunningNode
+from rafthttp.raft.core.reasons import RoleCause
+from rafthttp.raft.errors import Outcome, one_line
+from rafthttp.raft.runtime.reporting.metrics import BOUNDS, Histogram
+from rafthttp.raft.types import State
+
+_BOUNDS: Final = (*map(str, BOUNDS), "+Inf")
+# These exist from the start: Prometheus does not take the first value of a series for an increase.
+_ELECTIONS: Final = {
+    (State.LEADER, cause): 0
+    for cause in (RoleCause.NO_LEADER, RoleCause.LEADER_GONE, RoleCause.TOLD_TO_CAMPAIGN)
+}
+# Half of Prometheus's timeout, so that the application's other metrics still arrive.
+_LOOP_SECONDS: Final = 5.0
+# Each name is a new series for Prometheus, so the short waits of a busy application get none.
+_NAMED_WAIT_SECONDS: Final = 1.0
+
+
+class NodeCollector(Collector):
+    """Collects the metrics of a node, on any thread. A node that does not run has none."""
+
+    def __init__(self, running: Callable[[], RunningNode | None]) -> None:
+        self._running = running
+
+    def collect(self) -> list[Metric]:
+        """Return the metrics. They are read on the node's event loop, so they fit together."""
+        running = self._running()
+        if running is None or not running.loop.is_running():
+            return []
+        if _is_current(running.loop):
+            parts = _gauges, _leader_gauges, _counters, _jobs_and_locks
+            return [metric for part in parts for metric in part(running)]
+
+        async def on_loop() -> list[Metric]:
+            return self.collect()
+
+        try:
+            return asyncio.run_coroutine_threadsafe(on_loop(), running.loop).result(_LOOP_SECONDS)
+        except TimeoutError:
+            return []
+
+
+def _is_current(loop: asyncio.AbstractEventLoop) -> bool:
+    try:
+        return asyncio.get_running_loop() is loop
+    except RuntimeError:
+        return False
+
+
+def _gauges(running: RunningNode) -> Iterator[Metric]:
+    raft, reporter = running.raft, running.monitor.reporter
+    metrics, servers = raft.metrics(), list(raft.get_configuration().configuration)
+    threshold = raft.reloadable_config().snapshot_threshold
+    for name, text, value in (
+        ("is_leader", "1 on the leader, otherwise 0.", int(raft.state is State.LEADER)),
+        ("term", "The current term.", raft.current_term),
+        ("peers", "Servers in the configuration, this one included.", len(servers)),
+        ("last_index", "The last entry in the log.", raft.last_index),
+        ("commit_index", "The last entry known to be committed.", raft.commit_index),
+        ("applied_index", "The last entry that the state machine applied.", raft.applied_index),
+        ("snapshot_index", "The last entry in the newest snapshot.", metrics.snapshot_index),
+        ("snapshot_threshold_entries", "New entries after which a snapshot is due.", threshold),
+        ("disk_free_bytes", "Free space for the data directory.", reporter.disk_free_bytes()),
+        ("event_loop_delay_seconds", "Longest delay in the last minute.", metrics.event_loop_delay),
+    ):
+        if value is not None:
+            yield GaugeMetricFamily(f"raft_{name}", text, value)
+    yield _gauge("build_info", "The release of raft-http.", "version", {reporter.version: 1})
+
+
+def _leader_gauges(running: RunningNode) -> Iterator[Metric]:
+    raft, health = running.raft, running.autopilot.health()
+    if health is None:
+        return
+    yield GaugeMetricFamily(
+        "raft_autopilot_failure_tolerance", "Voters that may still fail.", health.failure_tolerance
+    )
+    lag: dict[str, float] = {}
+    silence: dict[str, float] = {}
+    for server in health.servers:
+        if server.id != raft.id and (progress := raft.peer_progress(server.id)):
+            lag[server.id] = server.lag
+            silence[server.id] = max(0.0, running.loop.time() - progress.contact)
+    yield _gauge("peer_lag_entries", "Entries that a member is behind.", "peer", lag)
+    yield _gauge("leader_last_contact_seconds", "Time since a member replied.", "peer", silence)
+
+
+def _counters(running: RunningNode) -> Iterator[Metric]:
+    metrics, requests = running.raft.metrics(), running.requests
+    for name, text, value in (
+        ("apply", "Commands that were called on this node.", requests.commands),
+        ("snapshot_failures", "Snapshots that failed or hung.", metrics.snapshot_failures),
+        ("install_snapshot", "Snapshots that a leader sent here.", metrics.snapshots_received),
+    ):
+        yield CounterMetricFamily(f"raft_{name}", text, value)
+    errors = [([outcome.value], requests.failures[outcome]) for outcome in Outcome]
+    yield _counter("apply_errors", "Commands that raised a RaftError.", ["outcome"], errors)
+    counts = {**_ELECTIONS, **metrics.roles}
+    roles = [([state.value, cause.value], count) for (state, cause), count in counts.items()]
+    yield _counter("state", "Changes of this server's role.", ["state", "reason"], roles)
+    yield _histogram("commit_time", "From the leader's log to the result.", metrics.commit_time)
+    yield _histogram("store_logs", "One flush of the log to disk.", metrics.store_logs)
+    yield _histogram("fsm_apply_batch", "Applying one batch of entries.", metrics.fsm_apply_batch)
+
+
+def _jobs_and_locks(running: RunningNode) -> Iterator[Metric]:
+    if (coordination := running.coordination) is not None:
+        jobs, locks = summarize(coordination.cluster.state, coordination.jobs.status(), time.time())
+        yield from (one for one in (*_job_gauges(jobs), *_lock_gauges(locks)) if one.samples)
+
+
+def _job_gauges(jobs: JobSummary) -> Iterator[Metric]:
+    """Yield no text of an error: an application's own page of metrics may be open to all."""
+    for name, text, total in (
+        ("jobs", "Jobs that this node has declared.", jobs.total),
+        ("jobs_failing", "Jobs that have failed since their last success.", jobs.failing),
+        ("jobs_overdue", "Jobs that still run although their next run is due.", jobs.overdue),
+    ):
+        yield GaugeMetricFamily(f"raft_{name}", text, total)
+    labels = ["name", "schedule", "runs_on", "outcome"]  # the label `job` is Prometheus's own
+    info = GaugeMetricFamily("raft_job_info", "Where a job runs, and its outcome.", labels=labels)
+    for job in jobs.listed:
+        texts = job.name, job.schedule, job.runs_on, job.outcome
+        info.add_metric([_label(one or "") for one in texts], 1)
+    yield info
+    for name, text, field in (
+        ("failures", "Attempts in a row that failed or timed out.", "failures"),
+        ("overdue", "1 while a run goes on although the next is due.", "is_overdue"),
+        ("last_run_timestamp_seconds", "When the latest attempt began.", "last_run"),
+        ("next_run_timestamp_seconds", "When the next run or attempt is due.", "next_run"),
+    ):
+        values = {job.name: getattr(job, field) for job in jobs.listed}
+        known = {key: float(value) for key, value in values.items() if value is not None}
+        yield _gauge(f"job_{name}", text, "name", known)
+
+
+def _lock_gauges(locks: LockSummary) -> Iterator[Metric]:
+    waits = {lock.name: lock.longest_wait or 0.0 for lock in locks.listed}
+    for name, text, value in (
+        ("locks_held", "Locks that are held, without those of jobs.", locks.held),
+        ("lock_waiters", "Requests that wait for these locks.", locks.waiters),
+        ("lock_longest_wait_seconds", "The longest such wait.", max(waits.values(), default=0)),
+    ):
+        yield GaugeMetricFamily(f"raft_{name}", text, value)
+    long = {name: seconds for name, seconds in waits.items() if seconds >= _NAMED_WAIT_SECONDS}
+    yield _gauge("lock_wait_seconds", "How long the first waiter has waited.", "name", long)
+
+
+def _label(text: str) -> str:
+    """Escape control characters, and backslashes too, so that different texts stay different."""
+    return one_line(text.replace("\\", "\\\\"))
+
+
+def _gauge(name: str, text: str, label: str, values: Mapping[str, float]) -> Metric:
+    family = GaugeMetricFamily(f"raft_{name}", text, labels=[label])
+    for key, value in values.items():
+        family.add_metric([_label(key)], value)
+    return family
+
+
+def _counter(
+    name: str, text: str, labels: Sequence[str], values: Sequence[tuple[Sequence[str], int]]
+) -> Metric:
+    family = CounterMetricFamily(f"raft_{name}", text, labels=labels)
+    for keys, value in values:
+        family.add_metric(keys, value)
+    return family
+
+
+def _histogram(name: str, text: str, histogram: Histogram) -> Metric:
+    buckets = list(zip(_BOUNDS, accumulate(histogram.counts), strict=True))
+    return HistogramMetricFamily(f"raft_{name}_seconds", text, buckets, histogram.seconds)

@@ -110,7 +110,7 @@ def parser_of(name: str) -> Parser:
 
 def _run(name: str, arguments: list[str]) -> int:
     if _is_old(name, arguments):
-        from rafthttp.compat import commands
+        from rafthttp.compat.commands import dispatch as commands
 
         return commands.run(name, arguments)
     parser = parser_of(name)

@@ -28,7 +28,7 @@ class KeyInfo:
 
     def __getitem__(self, position: int) -> str | int:
         """Index or unpack this as a tuple, which is deprecated."""
-        from rafthttp.compat.kv_client import as_tuple
+        from rafthttp.compat.kv.client import as_tuple
 
         return as_tuple(self)[position]
 

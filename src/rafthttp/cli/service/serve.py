@@ -121,7 +121,7 @@ def _add_network_options(parser: Parser) -> None:
 def serve(options: Namespace) -> int:
     """Run the node, and return the exit code."""
     if options.data_dir is not None and os.path.exists(options.data_dir / WITHOUT_LIST):
-        from rafthttp.compat.commands_serve import serve_again
+        from rafthttp.compat.commands.serve import serve_again
 
         return serve_again(options)
     return run_node(options)

@@ -49,7 +49,7 @@ def refuse_format_0(log: LogStore, snapshots: SnapshotStore, snapshot_dir: Path)
             is_typed = (first_command(log) or MAGIC).startswith(MAGIC)
         if is_typed:
             return
-        from rafthttp.compat.migrate import is_format_0, refusal
+        from rafthttp.compat.kv.migrate import is_format_0, refusal
 
         if not is_format_0(log, snapshots):
             return

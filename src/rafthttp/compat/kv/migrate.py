@@ -17,7 +17,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from rafthttp.compat.migrate_format import OldState, decode_command, read_snapshot_head
+from rafthttp.compat.kv.format0 import OldState, decode_command, read_snapshot_head
 from rafthttp.disk_flush import flush
 from rafthttp.kv.state import KeyValues
 from rafthttp.node.stores import SNAPSHOTS

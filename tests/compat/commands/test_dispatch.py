@@ -18,7 +18,7 @@ from harness.servers.processes import command, run_cli, serve_cluster
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import cli
 from rafthttp.cli.service.serve import WITHOUT_LIST
-from rafthttp.compat import commands
+from rafthttp.compat.commands import dispatch as commands
 
 # Prints a command line for each option of each command, and what the old parser makes of it.
 WALK = """

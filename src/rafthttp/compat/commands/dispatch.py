@@ -10,8 +10,10 @@ from typing import Final
 from rafthttp.cli.options import number, seconds
 from rafthttp.cli.output import CommandFailedError, ExitCode
 from rafthttp.cli.parser import Parser
-from rafthttp.compat import commands_kv, commands_nodes, commands_serve
-from rafthttp.compat.commands_warning import warn
+from rafthttp.compat.commands import kv as commands_kv
+from rafthttp.compat.commands import nodes as commands_nodes
+from rafthttp.compat.commands import serve as commands_serve
+from rafthttp.compat.commands.warning import warn
 
 
 def _simulate_options() -> Parser:

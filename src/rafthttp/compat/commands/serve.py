@@ -20,7 +20,7 @@ from rafthttp.cli import parser_of
 from rafthttp.cli.output import CommandFailedError, out
 from rafthttp.cli.parser import Parser
 from rafthttp.cli.service.serve import WITHOUT_LIST, run_node
-from rafthttp.compat.commands_warning import warn
+from rafthttp.compat.commands.warning import warn
 from rafthttp.disk_flush import flush
 from rafthttp.http import Authorize, allow_everybody, bearer_token
 from rafthttp.http.address_lists import split_list

@@ -12,11 +12,11 @@ from rafthttp.cli.options import file_path, number_between
 from rafthttp.cli.output import CommandFailedError, note, out, progress_bar, size_text
 from rafthttp.cli.parser import Parser
 from rafthttp.cli.service import kv
-from rafthttp.compat.commands_warning import warn
+from rafthttp.compat.commands.warning import warn
 from rafthttp.kv.consistency import Consistency
 
 if TYPE_CHECKING:
-    from rafthttp.compat.commands_files import Transfer
+    from rafthttp.compat.commands.files import Transfer
 
 _NAMED_MAX: Final = 5
 """Failed files that are named; the others are counted."""
@@ -68,7 +68,7 @@ def import_files(options: Namespace) -> None:
         "`rafthttp kv import`",
         "write `rafthttp kv put KEY --file FILE` for each file, or `rafthttp restore` for a backup",
     )
-    from rafthttp.compat.commands_files import import_tree
+    from rafthttp.compat.commands.files import import_tree
 
     with _progress("Storing") as show:
         done = kv.with_client(options, lambda client: import_tree(client, options, show))
@@ -81,7 +81,7 @@ def export_files(options: Namespace) -> None:
         "`rafthttp kv export`",
         "write `rafthttp backup FILE` for all keys, or `rafthttp kv get KEY` for one",
     )
-    from rafthttp.compat.commands_files import export_tree
+    from rafthttp.compat.commands.files import export_tree
 
     with _progress("Writing") as show:
         done = kv.with_client(

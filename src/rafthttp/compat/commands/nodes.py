@@ -28,7 +28,7 @@ from rafthttp.cli.options import (
 from rafthttp.cli.output import out, table
 from rafthttp.cli.parser import Parser
 from rafthttp.cli.service.kv import with_client
-from rafthttp.compat.commands_warning import warn
+from rafthttp.compat.commands.warning import warn
 from rafthttp.http import Administrator, Dial, token_headers
 from rafthttp.http.outgoing.requests import MemberClient
 from rafthttp.http.validation import parse_path

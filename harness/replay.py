@@ -13,8 +13,8 @@ from rafthttp.raft.storage.sqlite import SqliteStore
 from rafthttp.raft.types import Log, LogType, ServerID
 from rafthttp.raft.wire.entries import decode_log
 from rafthttp.state.encoding.methods import MAGIC
-from rafthttp.state.format1.shapes import decode_plain
 from rafthttp.state.sessions.fsm import SessionFSM
+from rafthttp.state.values.format1.shapes import decode_plain
 from rafthttp.testing.replicas import results_of
 
 _READ_BYTES: Final = 1 << 20

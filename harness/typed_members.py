@@ -8,9 +8,9 @@ from typing import Any
 
 from rafthttp import Log, StateMachine
 from rafthttp.raft.types import LogType
-from rafthttp.state.format1.values import ENCODER
 from rafthttp.state.replica.active_rules import ACTIVATION_HEAD
 from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.values.format1.values import ENCODER
 
 _EPOCH_NS = 1_700_000_000_000_000_000
 

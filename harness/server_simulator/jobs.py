@@ -1,4 +1,4 @@
-"""Replace the runtime's threads (`rafthttp.raft.runtime.threads.JobThread`) by jobs in virtual time.
+"""Replace the runtime's threads (`JobThread`) by jobs in virtual time.
 
 A job is done at one instant, some time after it was submitted. The simulated disk decides when.
 """

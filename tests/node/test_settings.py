@@ -8,7 +8,7 @@ import pytest
 
 from harness.memory_cluster import Recorder
 from rafthttp import ConfigError, Node, StateMachine
-from rafthttp.client.settings import ClientSettings as ClientSettings
+from rafthttp.client.settings import ClientSettings
 from rafthttp.node.settings import NodeSettings
 
 

@@ -17,9 +17,9 @@ from rafthttp.state.encoding import results
 from rafthttp.state.encoding.callers import caller_id, describe_caller
 from rafthttp.state.encoding.definition import KIND, OWNER, Definition
 from rafthttp.state.encoding.methods import PLAIN, Method
-from rafthttp.state.format1.values import ENCODER
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.sessions.envelope import SessionRequest
+from rafthttp.state.values.format1.values import ENCODER
 from rafthttp.state.values.packing import unpack
 from rafthttp.state.values.reader import Reader
 from rafthttp.state.values.table import Table

@@ -3,12 +3,10 @@
 It is the counterpart of Go's `raft-http`. Of `rafthttp.raft` it uses only the stream protocols, the
 types and the errors. `__init__.pyi` lists the public names. Where to find what:
 
-- `http/outgoing/requests.py` sends every request to other members (`MemberClient`), for `layer.py` and
-  `http/outgoing/changes.py`.
-- `http/incoming/handler.py` receives and answers every request (`Handler.handle`), and `servers/` connects it to
-  web servers. `http/security/access.py` decides who may send requests.
-- `http/streams/carriers.py`, `http/streams/handshake.py` and `http/streams/websocket_frames.py` turn a request into a stream, raw or over
-  WebSocket.
+- `outgoing/` sends every request to other members, for `layer.py`.
+- `incoming/` answers every request (`Handler.handle`), and `servers/` connects it to web servers.
+- `security/` decides who may send requests.
+- `streams/` turns a request into a stream, raw or over WebSocket.
 - `membership.py` makes the changes that joins and leaves request, on the leader.
 """
 

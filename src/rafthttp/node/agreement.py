@@ -5,8 +5,8 @@ not what is active, it writes an entry from which on all members use it.
 
 It also compares the checksums of the same log entry (`History`). The checksums of two members are
 equal up to one entry, and differ from there on, so a binary search finds it. After a member
-has taken a snapshot, it lets the checksums cover the whole state (`state.replica.comparison`). A leader
-whose own copy differs from that of a quorum lets one of them lead.
+has taken a snapshot, it lets the checksums cover the whole state (`state.replica.comparison`). A
+leader whose own copy differs from that of a quorum lets one of them lead.
 """
 
 from __future__ import annotations
@@ -38,8 +38,8 @@ from rafthttp.state.sessions.envelope import plain
 _log = logging.getLogger("rafthttp.node")
 
 STATE: Final = "state"
-"""The operation that asks a member for its `StateReport`. The body is a log index in decimal digits,
-`WHOLE` or `CHECK`."""
+"""The operation that asks a member for its `StateReport`. The body is a log index in decimal
+digits, `WHOLE` or `CHECK`."""
 
 WHOLE: Final = b"whole"
 """Asks for a `WholeState` instead."""

@@ -10,8 +10,8 @@ from typing import Any
 
 from rafthttp.raft.errors import ConfigError
 from rafthttp.state.encoding.methods import MAGIC, PLAIN, WALKED, decode_call
-from rafthttp.state.format1.shapes import decode_plain
 from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.values.format1.shapes import decode_plain
 from rafthttp.state.values.packing import unpack
 from rafthttp.state.values.plain import as_plain
 from rafthttp.state.values.reader import Reader

@@ -87,7 +87,7 @@ def test_with_the_first_flags_every_answer_has_all_that_it_had(tmp_path):
 
 
 def run_program(library, home, *arguments):
-    environment = library.environment(home, Path(__file__).parent)
+    environment = library.environment(home, Path(__file__).parents[1])
     return library.run(environment, "first_kv_program", *arguments)
 
 

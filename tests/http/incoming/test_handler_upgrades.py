@@ -25,7 +25,7 @@ from rafthttp.http.security.access import PeerInfo, Principal, Refusal
 from rafthttp.raft.errors import HandshakeError, PeerUnreachableError
 from rafthttp.raft.types import ServerAddress
 
-TESTDATA = Path(__file__).parent / "testdata"
+TESTDATA = Path(__file__).parents[1] / "testdata"
 GO_REQUEST = bytes.fromhex((TESTDATA / "http_upgrade.req.hex").read_text())
 UPGRADE = b"GET /raft HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: raft\r\n\r\n"
 

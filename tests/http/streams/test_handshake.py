@@ -22,7 +22,7 @@ from rafthttp.http.streams.handshake import (
 )
 from rafthttp.raft.errors import HandshakeError, RequestRefusedError
 
-TESTDATA = Path(__file__).parent / "testdata"
+TESTDATA = Path(__file__).parents[1] / "testdata"
 GO_REQUEST = bytes.fromhex((TESTDATA / "http_upgrade.req.hex").read_text())
 GO_RESPONSE = bytes.fromhex((TESTDATA / "http_upgrade.resp.hex").read_text())
 

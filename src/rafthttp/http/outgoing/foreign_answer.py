@@ -89,7 +89,7 @@ def _quoted(text: bytes | str) -> str:
 
 def _advice(status: int, location: str, body: bytes, path: str) -> str:
     let_pass = (
-        f"Let requests for {path} pass it. `node.web.mount` bypasses middleware, unless the node has"
+        f"Let requests for {path} pass it. `node.mount` bypasses middleware, unless the node has"
         " `trust=` or the application is wrapped afterwards"
     )
     if status == 403 and body.startswith(b"members only"):
@@ -113,6 +113,6 @@ def _advice(status: int, location: str, body: bytes, path: str) -> str:
         return "the application fails, or a proxy cannot reach it. Start it, or read its log"
     return (
         f"no node is at {path} there. Check that the port is not another application's, that the"
-        " application calls `node.web.mount`, and that `path` (--path) is the same on both sides. In"
+        " application calls `node.mount`, and that `path` (--path) is the same on both sides. In"
         " a sub-application, `path` begins with its prefix. With `trust=`, middleware is in front"
     )

@@ -5,7 +5,8 @@ sender's run id and a count: a signed request is good for one process, once, and
 The nonce of a response is the run id of the process that answers.
 
 Administrators and clients of an application sign, too, with keys that are derived from the members'
-secret (`role_key`). Members recognise these keys, and allow them far less (`http/incoming/admission.py`).
+secret (`role_key`). Members recognise these keys, and allow them far less
+(`http/incoming/admission.py`).
 """
 
 from __future__ import annotations

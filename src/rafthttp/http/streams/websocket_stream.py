@@ -1,8 +1,8 @@
 """A raft stream in WebSocket frames, over a connection that this package reads and writes itself.
 
 `WebSocketStream` is a `StreamReceiver` for the connection below it and a `Stream` for its user.
-`websocket_frames.py` reads and writes the frames. `http/incoming/asgi_websocket.py` is for connections that the
-web server reads and writes.
+`websocket_frames.py` reads and writes the frames. `http/incoming/asgi_websocket.py` is for
+connections that the web server reads and writes.
 """
 
 from __future__ import annotations

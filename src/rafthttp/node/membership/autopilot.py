@@ -54,7 +54,7 @@ from rafthttp.raft.types import (
     Term,
 )
 
-_log = logging.getLogger("rafthttp.node.membership.autopilot")
+_log = logging.getLogger("rafthttp.node.autopilot")
 
 _BOUNDS: Final[dict[str, tuple[float, float]]] = {
     "server_stabilization_time": (0, 86400),

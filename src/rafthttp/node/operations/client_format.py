@@ -53,7 +53,7 @@ class Call(_ClientRequest, frozen=True):
 
 
 class Invoke(_ClientRequest, frozen=True):
-    """Call a command or a query of the application. The answer is encoded (`state.encoding.results`).
+    """Call a command or a query of the application. `state.encoding.results` has the answer.
 
     The answer is nil if the member needs the `description`; nothing was done then. A member of an
     earlier release answers 400, and gets a `Call`.

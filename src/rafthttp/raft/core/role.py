@@ -1,7 +1,7 @@
 """The role of one server: follower, candidate or leader, and every change between them.
 
-`RoleChanges` owns the election timer and what belongs to one role only: the campaign of a candidate and
-the `Leadership` of a leader. It knows when a role changes (Raft Figure 4), not which message or
+`RoleChanges` owns the election timer and what belongs to one role only: the campaign of a candidate
+and the `Leadership` of a leader. It knows when a role changes (Raft Figure 4), not which message or
 timer caused it.
 """
 

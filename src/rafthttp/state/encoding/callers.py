@@ -16,7 +16,6 @@ from rafthttp.raft.errors import CommandError
 from rafthttp.state.encoding import results
 from rafthttp.state.encoding.definition import Definition
 from rafthttp.state.encoding.methods import PLAIN, Method
-from rafthttp.state.format1.methods import encode_text
 from rafthttp.state.values.annotations.binding import Binding
 from rafthttp.state.values.annotations.descriptions import (
     Classes,
@@ -25,6 +24,7 @@ from rafthttp.state.values.annotations.descriptions import (
     describe_fields,
 )
 from rafthttp.state.values.checksums import Checksums
+from rafthttp.state.values.format1.methods import encode_text
 from rafthttp.state.values.packing import unpack
 from rafthttp.state.values.reader import Reader
 from rafthttp.state.values.table import Table

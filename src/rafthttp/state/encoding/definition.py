@@ -13,11 +13,11 @@ from typing import Any, ClassVar, Final, get_args, get_origin, get_type_hints
 
 from rafthttp.state.encoding.methods import Method, MethodSignature, copier
 from rafthttp.state.encoding.schema import Description, Schema
-from rafthttp.state.format1.fields import OldFields
 from rafthttp.state.values import library
 from rafthttp.state.values.annotations.descriptions import Typed, describe_classes, describe_fields
 from rafthttp.state.values.annotations.kinds import Check, Kind, MisfitError
 from rafthttp.state.values.annotations.types import Types
+from rafthttp.state.values.format1.fields import OldFields
 from rafthttp.state.values.table import Table
 
 KIND: Final = "_raft_kind"

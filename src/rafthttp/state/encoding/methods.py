@@ -21,14 +21,14 @@ import msgspec
 from msgspec.structs import asdict, astuple
 
 from rafthttp.raft.errors import VersionError
-from rafthttp.state.format1.methods import OldMethod
-from rafthttp.state.format1.values import ENCODER
 from rafthttp.state.values.annotations.declared import NO_DEFAULT
 from rafthttp.state.values.annotations.descriptions import Typed
 from rafthttp.state.values.annotations.kinds import Check, Kind, MisfitError
 from rafthttp.state.values.annotations.nested_kinds import conform_fields
 from rafthttp.state.values.annotations.types import Types
 from rafthttp.state.values.checksums import Checksums
+from rafthttp.state.values.format1.methods import OldMethod
+from rafthttp.state.values.format1.values import ENCODER
 from rafthttp.state.values.packing import (
     ARGUMENT_DEPTH_MAX,
     SCALARS,

@@ -19,12 +19,12 @@ from typing import Any, Final
 
 from rafthttp.raft.errors import CommandError, ResultUnavailableError, describe_error
 from rafthttp.state.encoding.methods import Method
-from rafthttp.state.format1 import methods as format1
-from rafthttp.state.format1.unusual_values import UNFIT
 from rafthttp.state.sessions import answers
 from rafthttp.state.values import exceptions
 from rafthttp.state.values.annotations.kinds import Check
 from rafthttp.state.values.checksums import whole_as_int
+from rafthttp.state.values.format1 import methods as format1
+from rafthttp.state.values.format1.unusual_values import UNFIT
 from rafthttp.state.values.packing import SCALARS, RefusedError, UnreadableError, pack, unpack
 from rafthttp.state.values.reader import Reader
 from rafthttp.state.values.table import Table

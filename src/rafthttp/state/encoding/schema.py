@@ -14,8 +14,8 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from rafthttp.state.format1.shapes import Shape, aligned, decode_plain, first_difference
 from rafthttp.state.values.annotations.descriptions import Classes, Fields
+from rafthttp.state.values.format1.shapes import Shape, aligned, decode_plain, first_difference
 
 FORMAT_2: Final = "format 2"
 """The key of the `Schema` that holds the descriptions of format 2. Its `version` counts their

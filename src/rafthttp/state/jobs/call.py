@@ -1,4 +1,4 @@
-"""`JobCall`: one call of a job's function, from its start until its code and its threads have ended.
+"""`JobCall`: one call of a job's function, from its start until its code and threads have ended.
 
 The function has a task of its own. So whatever it raises, and whatever it does to its task, is its
 own result, and is never mistaken for a stop, a timeout or a lost lock. Knows nothing of the log.

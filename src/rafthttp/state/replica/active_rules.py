@@ -22,9 +22,9 @@ from rafthttp.state.encoding.schema import (
     was_format_1,
     with_descriptions,
 )
-from rafthttp.state.format1.values import ENCODER
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.rules import ExactRules, OldRules, Rules
+from rafthttp.state.values.format1.values import ENCODER
 
 ACTIVATE: Final = "raft.activate"
 """The only command that is always active."""

@@ -10,8 +10,8 @@ the path leads to. Each number is a position; the first of a path is that of a f
 
 A copy reads each item as a tree, up to a fixed number of values. An object that does not fit is
 cut off: it counts only by its label and length. So the checksum and the work depend on the values
-alone, and never on which objects are shared. Only the leader's `StateDivider` uses the ids of objects: it
-names a further part for each object that was cut off and was not read elsewhere.
+alone, and never on which objects are shared. Only the leader's `StateDivider` uses the ids of
+objects: it names a further part for each object that was cut off and was not read elsewhere.
 """
 
 from __future__ import annotations

@@ -27,7 +27,6 @@ from rafthttp.state.encoding.methods import (
     decode_call,
 )
 from rafthttp.state.encoding.schema import digest, schemas_in
-from rafthttp.state.format1.methods import encode_text
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica import inspection
 from rafthttp.state.replica.active_rules import ACTIVATE, ActiveRules
@@ -38,6 +37,7 @@ from rafthttp.state.replica.rules import OldRules, Rules
 from rafthttp.state.replica.snapshots import Snapshot, read_snapshot
 from rafthttp.state.replica.waiters import Waiters
 from rafthttp.state.sessions import answers
+from rafthttp.state.values.format1.methods import encode_text
 from rafthttp.state.values.table import Table
 
 _S = TypeVar("_S", bound=StateMachine)

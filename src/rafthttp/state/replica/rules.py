@@ -14,13 +14,13 @@ from typing import Any, Final
 from rafthttp.raft.errors import VersionError, describe_error
 from rafthttp.state.encoding.methods import PLAIN, RETURN, Method
 from rafthttp.state.encoding.schema import Description, Schema
-from rafthttp.state.format1.methods import RESULT
-from rafthttp.state.format1.shapes import UnknownPartError, decode_plain, reduced
-from rafthttp.state.format1.values import ENCODER
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.values.annotations.admission import Admission
 from rafthttp.state.values.annotations.binding import Binding
 from rafthttp.state.values.checksums import Checksums, newest_items
+from rafthttp.state.values.format1.methods import RESULT
+from rafthttp.state.values.format1.shapes import UnknownPartError, decode_plain, reduced
+from rafthttp.state.values.format1.values import ENCODER
 from rafthttp.state.values.table import NotActiveError, Table, UnkeptError
 
 _UNTIL: Final = (

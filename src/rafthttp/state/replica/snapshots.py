@@ -15,7 +15,6 @@ from typing import Any, BinaryIO, Final, NamedTuple
 
 from rafthttp.raft.errors import ReplicaFailedError, describe_error
 from rafthttp.state.encoding.definition import Definition
-from rafthttp.state.format1.unusual_values import encode_piece
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.active_rules import ActiveRules
 from rafthttp.state.replica.history import History
@@ -23,6 +22,7 @@ from rafthttp.state.replica.rules import Rules
 from rafthttp.state.sessions.snapshot import read_up_to
 from rafthttp.state.values.checksums import Checksums
 from rafthttp.state.values.fields import FieldReader, FieldWriter
+from rafthttp.state.values.format1.unusual_values import encode_piece
 from rafthttp.state.values.packing import RefusedError, pack
 from rafthttp.state.values.table import Table
 

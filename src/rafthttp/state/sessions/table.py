@@ -166,8 +166,9 @@ class SessionTable:
             appended_at_ns: time of the entry, if it has one.
 
         Returns:
-            A `AnswerSlot` if the command is new and must be applied; the remembered answer, as bytes, if
-            it is a repetition; an exception if it is refused; None if it opened a session.
+            An `AnswerSlot` if the command is new and must be applied; the remembered answer, as
+            bytes, if it is a repetition; an exception if it is refused; None if it opened a
+            session.
         """
         if len(data) < ENVELOPE_SIZE_BYTES:
             return SessionFormatError(f"an envelope of {len(data)} bytes is too short")

@@ -6,8 +6,8 @@ from collections import deque
 from contextlib import suppress
 from typing import Any
 
-from rafthttp.state.format1.shapes import decode_plain
-from rafthttp.state.format1.values import ENCODER
+from rafthttp.state.values.format1.shapes import decode_plain
+from rafthttp.state.values.format1.values import ENCODER
 from rafthttp.state.values.packing import SCALARS
 from rafthttp.state.values.table import Table
 

@@ -8,7 +8,6 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
-from rafthttp.state.format1.values import ENCODER, make_decoder
 from rafthttp.state.values import library
 from rafthttp.state.values.annotations.kinds import (
     ANY,
@@ -22,6 +21,7 @@ from rafthttp.state.values.annotations.kinds import (
     loss,
     with_known_zone,
 )
+from rafthttp.state.values.format1.values import ENCODER, make_decoder
 from rafthttp.state.values.packing import SCALARS
 from rafthttp.state.values.records import ABSENT, GIVEN, is_model, slot_names
 from rafthttp.state.values.table import Table, is_set, set_error

@@ -16,9 +16,9 @@ import msgspec
 from msgspec.structs import asdict
 
 from rafthttp.raft.errors import describe_error
-from rafthttp.state.format1.shapes import NO_DEFAULT, describe, describe_object
-from rafthttp.state.format1.unusual_values import UNFIT, decode_unusual
-from rafthttp.state.format1.values import ENCODER, check_type, make_decoder
+from rafthttp.state.values.format1.shapes import NO_DEFAULT, describe, describe_object
+from rafthttp.state.values.format1.unusual_values import UNFIT, decode_unusual
+from rafthttp.state.values.format1.values import ENCODER, check_type, make_decoder
 
 RESULT: Final = b"\x92\x00"
 """Begins an answer that is no exception."""

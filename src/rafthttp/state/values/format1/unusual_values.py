@@ -20,8 +20,8 @@ import msgspec
 from msgspec import inspect
 from msgspec.msgpack import Ext
 
-from rafthttp.state.format1.shapes import decode_plain, is_dict, is_list
-from rafthttp.state.format1.values import ENCODER, decode_model, encode_model
+from rafthttp.state.values.format1.shapes import decode_plain, is_dict, is_list
+from rafthttp.state.values.format1.values import ENCODER, decode_model, encode_model
 from rafthttp.state.values.limits import type_of_rule
 from rafthttp.state.values.records import is_model
 

@@ -10,11 +10,11 @@ from typing import Any, Final
 from msgspec.inspect import type_info
 
 from rafthttp.raft.errors import describe_error
-from rafthttp.state.format1.methods import can_describe
-from rafthttp.state.format1.pieces import can_split, capture
-from rafthttp.state.format1.shapes import describe_object, is_dict, is_list
-from rafthttp.state.format1.unusual_values import decode_unusual
-from rafthttp.state.format1.values import ENCODER, make_decoder
+from rafthttp.state.values.format1.methods import can_describe
+from rafthttp.state.values.format1.pieces import can_split, capture
+from rafthttp.state.values.format1.shapes import describe_object, is_dict, is_list
+from rafthttp.state.values.format1.unusual_values import decode_unusual
+from rafthttp.state.values.format1.values import ENCODER, make_decoder
 
 _NEWEST_ITEMS: Final = 8
 _ITEM_SIZE_BYTES_MAX: Final = 64 << 10

@@ -15,8 +15,8 @@ from typing import Any, Final
 import msgspec
 from msgspec import inspect
 
-from rafthttp.state.format1.shapes import is_dict, is_list
-from rafthttp.state.format1.unusual_values import encode_piece
+from rafthttp.state.values.format1.shapes import is_dict, is_list
+from rafthttp.state.values.format1.unusual_values import encode_piece
 
 _ITEMS_MAX: Final = 10_000
 """Items of a dictionary or list that are encoded at a time. msgspec holds Python's global lock for

@@ -18,7 +18,7 @@ from typing import Any, Final, TypeAlias, TypeGuard
 import msgspec
 import msgspec.inspect as kinds
 
-from rafthttp.state.format1.values import ENCODER
+from rafthttp.state.values.format1.values import ENCODER
 from rafthttp.state.values.records import is_model
 
 Shape: TypeAlias = dict[str, Any]

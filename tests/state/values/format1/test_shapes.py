@@ -11,14 +11,14 @@ import msgspec
 import pytest
 from pydantic import BaseModel, Field
 
-from rafthttp.state.format1.shapes import (
+from rafthttp.state.values.format1.shapes import (
     UnknownPartError,
     decode_plain,
     describe,
     first_difference,
     reduced,
 )
-from rafthttp.state.format1.values import ENCODER, make_decoder
+from rafthttp.state.values.format1.values import ENCODER, make_decoder
 
 
 class Row(Enum):

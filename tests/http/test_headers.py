@@ -5,8 +5,7 @@ from __future__ import annotations
 import h11
 import pytest
 
-from rafthttp.http.headers import HEAD_SIZE_BYTES_MAX, usual_upgrade
-from rafthttp.http.messages import Headers
+from rafthttp.http.headers import HEAD_SIZE_BYTES_MAX, Headers, usual_upgrade
 from rafthttp.http.streams.handshake import ClientHandshake
 
 UPGRADE = ClientHandshake("/raft", (("Host", "a:1"),)).request()

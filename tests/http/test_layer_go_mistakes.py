@@ -134,8 +134,9 @@ async def test_an_id_cannot_inject_an_address(on_loop: ServerKind) -> None:
 
 async def test_a_redirect_keeps_the_scheme(on_loop: ServerKind) -> None:
     """Go: `http` is hard-coded. The scheme is the request's own."""
+    from rafthttp.http.headers import Headers
     from rafthttp.http.membership import ChangeRequest, refusal_of
-    from rafthttp.http.messages import Headers, Request
+    from rafthttp.http.messages import Request
 
     async def no_body() -> bytes:
         return b""

@@ -1,4 +1,4 @@
-"""Write and read the HTTP heads that members exchange, several times faster than h11.
+"""Header fields, and the HTTP heads that members exchange.
 
 The readers only take a whole head in the plain form that members send. For anything else they
 return None, and h11 decides. So they never refuse a message, and accept none that h11 would refuse.
@@ -7,9 +7,9 @@ return None, and h11 decides. So they never refuse a message, and accept none th
 from __future__ import annotations
 
 import re
-from typing import Final, NamedTuple
-
-from rafthttp.http.messages import HeaderFields, Headers
+from collections.abc import Iterable, Iterator, Mapping
+from functools import lru_cache
+from typing import Any, Final, NamedTuple, TypeAlias
 
 HEAD_SIZE_BYTES_MAX: Final = 16 << 10
 """Largest request or response head. A bearer token and a proxy's cookies fit. The limit is low
@@ -20,6 +20,84 @@ _RESPONSE: Final = re.compile(rb"HTTP/1\.1 (101|200) [ -~]*+\r\n" + _FIELDS)
 _GET: Final = re.compile(rb"GET (/[!-~]*+) HTTP/1\.1\r\n" + _FIELDS)
 
 _TEXT: Final = b"\t" + bytes(range(0x20, 0x7F))
+
+HeaderFields: TypeAlias = tuple[tuple[str, str], ...]
+"""Names and values, in the order in which they are sent."""
+
+SocketAddress: TypeAlias = tuple[str, int]
+"""Host and port of the other end of a socket."""
+
+PeerCertificate: TypeAlias = Mapping[str, Any]
+"""What `ssl.SSLSocket.getpeercert()` returns."""
+
+
+class Headers:
+    """Received header fields; names compare without case (RFC 9110 §5.1). Immutable."""
+
+    __slots__ = ("_first", "_repeated")
+
+    def __init__(self, items: Iterable[tuple[bytes | str, bytes | str]]) -> None:
+        self._first: dict[str, str] = {}
+        self._repeated: list[tuple[str, str]] = []
+        """The further fields of a name in order. Members send none."""
+        for raw_name, raw in items:
+            name = (raw_name if isinstance(raw_name, str) else raw_name.decode("latin-1")).lower()
+            value = raw if isinstance(raw, str) else raw.decode("latin-1")
+            if name in self._first:
+                self._repeated.append((name, value))
+            else:
+                self._first[name] = value
+
+    def get(self, name: str) -> str | None:
+        """Return the first value, or None."""
+        return self._first.get(name.lower())
+
+    def get_all(self, name: str) -> tuple[str, ...]:
+        """Return all values in order."""
+        name = name.lower()
+        if name not in self._first:
+            return ()
+        values: tuple[str, ...] = (self._first[name],)
+        if self._repeated:
+            values += tuple(value for other, value in self._repeated if other == name)
+        return values
+
+    def joined(self, name: str) -> str:
+        """Return a list that may be spread over several fields as one value (RFC 9110 §5.3)."""
+        if self._repeated:
+            return ", ".join(self.get_all(name))
+        return self._first.get(name.lower(), "")
+
+    def tokens(self, name: str) -> tuple[str, ...]:
+        """Return the items of a comma-separated list in lower case, from all fields of a name."""
+        return _tokens(self.joined(name))
+
+    def select(self, names: tuple[str, ...]) -> dict[str, str] | None:
+        """Return the fields with these lower-case names, None unless each occurs exactly once."""
+        fields: dict[str, str] = {}
+        for name in names:
+            if name not in self._first or (self._repeated and len(self.get_all(name)) > 1):
+                return None
+            fields[name] = self._first[name]
+        return fields
+
+    def __contains__(self, name: str) -> bool:
+        return name.lower() in self._first
+
+    def __iter__(self) -> Iterator[tuple[str, str]]:
+        return iter([*self._first.items(), *self._repeated])
+
+    def __len__(self) -> int:
+        return len(self._first) + len(self._repeated)
+
+    def __repr__(self) -> str:
+        # Names only: values may be credentials, and log lines contain this text.
+        return f"Headers({[name for name, _ in self]})"
+
+
+@lru_cache(maxsize=8)  # members send `raft`, `websocket` and `Upgrade`
+def _tokens(value: str) -> tuple[str, ...]:
+    return tuple(token for part in value.lower().split(",") if (token := part.strip(" \t")))
 
 
 class RequestHead(NamedTuple):

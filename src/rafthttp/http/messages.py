@@ -6,19 +6,18 @@ Each adapter in `servers/` turns its server's request into a `Request`, gives it
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Final
 from urllib.parse import parse_qsl
 
+from rafthttp.http.headers import HeaderFields, Headers, PeerCertificate, SocketAddress
+from rafthttp.http.security.access import Principal
+from rafthttp.http.security.signatures import Signature
 from rafthttp.raft.errors import RequestRefusedError
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.transport.socket_stream import TransportStream
-
-if TYPE_CHECKING:
-    from rafthttp.http.security.access import Principal
-    from rafthttp.http.security.signatures import Signature
 
 CLUSTER_ID_HEADER: Final = "Raft-Cluster-Id"
 """The id of the sender's cluster. Missing while the sender does not know it, and from Go."""
@@ -33,9 +32,6 @@ OUTCOME_HEADER: Final = "Raft-Outcome"
 header a 503 may be a proxy's, which may have lost a connection after it had passed the request
 on."""
 
-HeaderFields: TypeAlias = tuple[tuple[str, str], ...]
-"""Names and values, in the order in which they are sent."""
-
 RETRY_AFTER: Final = (("Retry-After", "1"),)
 """Sent with each 503: an election takes one to two seconds with the default timeouts."""
 
@@ -44,81 +40,6 @@ NOTHING_DONE: Final = (*RETRY_AFTER, (OUTCOME_HEADER, "definite"))
 
 QUERY_LENGTH_MAX: Final = 4096
 """Characters of a query. The longest id and address take 1,600 with every character escaped."""
-
-SocketAddress: TypeAlias = tuple[str, int]
-"""Host and port of the other end of a socket."""
-
-PeerCertificate: TypeAlias = Mapping[str, Any]
-"""What `ssl.SSLSocket.getpeercert()` returns."""
-
-
-class Headers:
-    """Received header fields; names compare without case (RFC 9110 §5.1). Immutable."""
-
-    __slots__ = ("_first", "_repeated")
-
-    def __init__(self, items: Iterable[tuple[bytes | str, bytes | str]]) -> None:
-        self._first: dict[str, str] = {}
-        self._repeated: list[tuple[str, str]] = []
-        """The further fields of a name in order. Members send none."""
-        for raw_name, raw in items:
-            name = (raw_name if isinstance(raw_name, str) else raw_name.decode("latin-1")).lower()
-            value = raw if isinstance(raw, str) else raw.decode("latin-1")
-            if name in self._first:
-                self._repeated.append((name, value))
-            else:
-                self._first[name] = value
-
-    def get(self, name: str) -> str | None:
-        """Return the first value, or None."""
-        return self._first.get(name.lower())
-
-    def get_all(self, name: str) -> tuple[str, ...]:
-        """Return all values in order."""
-        name = name.lower()
-        if name not in self._first:
-            return ()
-        values: tuple[str, ...] = (self._first[name],)
-        if self._repeated:
-            values += tuple(value for other, value in self._repeated if other == name)
-        return values
-
-    def joined(self, name: str) -> str:
-        """Return a list that may be spread over several fields as one value (RFC 9110 §5.3)."""
-        if self._repeated:
-            return ", ".join(self.get_all(name))
-        return self._first.get(name.lower(), "")
-
-    def tokens(self, name: str) -> tuple[str, ...]:
-        """Return the items of a comma-separated list in lower case, from all fields of a name."""
-        return _tokens(self.joined(name))
-
-    def select(self, names: tuple[str, ...]) -> dict[str, str] | None:
-        """Return the fields with these lower-case names, None unless each occurs exactly once."""
-        fields: dict[str, str] = {}
-        for name in names:
-            if name not in self._first or (self._repeated and len(self.get_all(name)) > 1):
-                return None
-            fields[name] = self._first[name]
-        return fields
-
-    def __contains__(self, name: str) -> bool:
-        return name.lower() in self._first
-
-    def __iter__(self) -> Iterator[tuple[str, str]]:
-        return iter([*self._first.items(), *self._repeated])
-
-    def __len__(self) -> int:
-        return len(self._first) + len(self._repeated)
-
-    def __repr__(self) -> str:
-        # Names only: values may be credentials, and log lines contain this text.
-        return f"Headers({[name for name, _ in self]})"
-
-
-@lru_cache(maxsize=8)  # members send `raft`, `websocket` and `Upgrade`
-def _tokens(value: str) -> tuple[str, ...]:
-    return tuple(token for part in value.lower().split(",") if (token := part.strip(" \t")))
 
 
 @dataclass(slots=True, eq=False)

@@ -14,8 +14,8 @@ from starlette.responses import HTMLResponse, PlainTextResponse
 from harness.servers.in_process import address_of, loopback_listener, served
 from rafthttp import AsyncClient, StateMachine, query
 from rafthttp.http import Handler, dial_tcp
+from rafthttp.http.headers import Headers
 from rafthttp.http.layer import Layer
-from rafthttp.http.messages import Headers
 from rafthttp.http.outgoing.connection import ClientResponse
 from rafthttp.http.outgoing.foreign_answer import ForeignAnswerLog, describe
 from rafthttp.http.security.identity import Identity

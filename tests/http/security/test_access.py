@@ -7,9 +7,10 @@ import asyncio
 import pytest
 
 from harness.servers.endpoints import ServerKind, raw_connection, uvicorn_server
+from rafthttp.http.headers import Headers
 from rafthttp.http.incoming.handler import ForwardRequest, Handler
 from rafthttp.http.layer import Layer
-from rafthttp.http.messages import ForwardResponse, Headers
+from rafthttp.http.messages import ForwardResponse
 from rafthttp.http.outgoing.dial import dial_tcp
 from rafthttp.http.security.access import (
     Authorize,

@@ -8,7 +8,7 @@ import pytest
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
-from rafthttp.http.messages import Headers
+from rafthttp.http.headers import Headers
 from rafthttp.http.security import identity
 from rafthttp.http.security.identity import NOBODY, Freshness, Identity
 from rafthttp.http.security.roles import Role, role_key

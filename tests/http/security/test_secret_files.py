@@ -186,7 +186,7 @@ def test_an_access_control_list_is_warned_of_if_it_admits_others(
 
 @pytest.mark.parametrize("is_comment_first", [True, False])
 def test_a_member_that_signs_with_the_comment_is_explained_once(is_comment_first, tmp_path, caplog):
-    from rafthttp.http.messages import Headers
+    from rafthttp.http.headers import Headers
     from rafthttp.http.security.identity import Identity
 
     lines = ["# Managed by Ansible. Do not edit by hand.", "s" * 64]

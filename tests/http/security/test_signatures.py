@@ -7,7 +7,7 @@ import hmac
 
 import pytest
 
-from rafthttp.http.messages import Headers
+from rafthttp.http.headers import Headers
 from rafthttp.http.security import signatures
 from rafthttp.http.security.signatures import SigningKey
 

@@ -18,9 +18,8 @@ from harness.servers.served_nodes import ServedNode, served_nodes
 from harness.servers.table import SERVERS, TlsFiles
 from harness.waiting import until
 from rafthttp.http import token_headers
-from rafthttp.http.headers import request_head
+from rafthttp.http.headers import HeaderFields, request_head
 from rafthttp.http.incoming.budgets import LARGEST_BODIES_MAX
-from rafthttp.http.messages import HeaderFields
 from rafthttp.http.security.identity import NOBODY, Identity
 from rafthttp.http.security.roles import Role
 from rafthttp.http.security.signatures import digest

@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rafthttp.http.headers import HEAD_SIZE_BYTES_MAX
-from rafthttp.http.messages import Headers, Request, text_response
+from rafthttp.http.headers import HEAD_SIZE_BYTES_MAX, Headers
+from rafthttp.http.messages import Request, text_response
 from rafthttp.http.servers.listener import ServerConnection
 from rafthttp.http.streams.handshake import (
     RAFT_PROTOCOL,

@@ -11,7 +11,8 @@ from hypothesis import strategies as st
 from websockets.frames import Frame, Opcode
 from websockets.protocol import CLIENT, SERVER, Protocol
 
-from rafthttp.http.messages import Headers, Request
+from rafthttp.http.headers import Headers
+from rafthttp.http.messages import Request
 from rafthttp.http.streams.handshake import ClientHandshake
 from rafthttp.http.streams.websocket_frames import (
     MESSAGE_SIZE_BYTES_MAX,

@@ -8,7 +8,8 @@ import pytest
 
 from rafthttp import CommandError, Leader, Outcome, ServerAddress, ServerID
 from rafthttp.http import ForwardRequest, ForwardResponse, Principal
-from rafthttp.http.messages import NOTHING_DONE, Headers
+from rafthttp.http.headers import Headers
+from rafthttp.http.messages import NOTHING_DONE
 from rafthttp.node.forwarding import format as messages
 from rafthttp.node.operations.members import answer_forward
 from rafthttp.raft import LeadershipLostError

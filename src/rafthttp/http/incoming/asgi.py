@@ -16,17 +16,9 @@ from collections.abc import Awaitable, Callable, MutableMapping
 from typing import Any, Final, Protocol, TypeAlias, TypeVar, cast
 from urllib.parse import quote
 
+from rafthttp.http.headers import HeaderFields, Headers, PeerCertificate, SocketAddress
 from rafthttp.http.incoming.asgi_websocket import AsgiStream
-from rafthttp.http.messages import (
-    HeaderFields,
-    Headers,
-    PeerCertificate,
-    Request,
-    Response,
-    SocketAddress,
-    encoded_headers,
-    text_response,
-)
+from rafthttp.http.messages import Request, Response, encoded_headers, text_response
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.transport.socket_stream import TransportStream

@@ -15,7 +15,8 @@ from collections.abc import Awaitable, Callable, MutableMapping
 from contextlib import suppress
 from typing import Any, Final
 
-from rafthttp.http.messages import HeaderFields, encoded_headers
+from rafthttp.http.headers import HeaderFields
+from rafthttp.http.messages import encoded_headers
 from rafthttp.http.streams.handshake import RAFT_PROTOCOL, printable
 from rafthttp.http.streams.websocket_frames import (
     MESSAGE_SIZE_BYTES_MAX,

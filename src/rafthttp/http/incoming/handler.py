@@ -22,6 +22,7 @@ from weakref import WeakKeyDictionary
 
 from rafthttp.http import validation
 from rafthttp.http.deadlines import Deadlines
+from rafthttp.http.headers import HeaderFields
 from rafthttp.http.incoming import asgi
 from rafthttp.http.incoming.admission import (
     Conflict,
@@ -40,7 +41,6 @@ from rafthttp.http.messages import (
     RETRY_AFTER,
     ForwardRequest,
     ForwardResponse,
-    HeaderFields,
     Request,
     Response,
     text_response,

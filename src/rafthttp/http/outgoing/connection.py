@@ -11,8 +11,7 @@ from dataclasses import dataclass
 
 import h11
 
-from rafthttp.http.headers import request_head, usual_response
-from rafthttp.http.messages import HeaderFields, Headers
+from rafthttp.http.headers import HeaderFields, Headers, request_head, usual_response
 from rafthttp.http.outgoing.dial import early_close_text
 from rafthttp.http.streams.handshake import NOT_HTTP, ClientHandshake, response_parser
 from rafthttp.raft.errors import HandshakeError

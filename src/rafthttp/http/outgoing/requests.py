@@ -14,12 +14,8 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from rafthttp.http.deadlines import Deadlines
-from rafthttp.http.messages import (
-    CLUSTER_ID_HEADER,
-    OUTCOME_HEADER,
-    HeaderFields,
-    Headers,
-)
+from rafthttp.http.headers import HeaderFields, Headers
+from rafthttp.http.messages import CLUSTER_ID_HEADER, OUTCOME_HEADER
 from rafthttp.http.outgoing.connection import ClientConnection, ClientResponse, HandshakeReceiver
 from rafthttp.http.outgoing.dial import Dial, guarded
 from rafthttp.http.outgoing.foreign_answer import MAYBE_TLS, ForeignAnswerLog, describe

@@ -13,7 +13,7 @@ from enum import StrEnum
 from typing import Final, TypeAlias
 
 from rafthttp.http.address_lists import split_list
-from rafthttp.http.messages import Headers, PeerCertificate, SocketAddress
+from rafthttp.http.headers import Headers, PeerCertificate, SocketAddress
 from rafthttp.http.security.tokens import Tokens
 from rafthttp.raft.errors import ConfigError
 

@@ -18,7 +18,7 @@ from enum import Enum, auto
 from itertools import count
 from typing import Final
 
-from rafthttp.http.messages import HeaderFields, Headers
+from rafthttp.http.headers import HeaderFields, Headers
 from rafthttp.http.security import signatures
 from rafthttp.http.security.access import IPAddress, parse_networks
 from rafthttp.http.security.roles import Role, role_key

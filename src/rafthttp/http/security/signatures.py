@@ -17,7 +17,7 @@ from hashlib import sha256
 from hmac import compare_digest
 from typing import Final
 
-from rafthttp.http.messages import HeaderFields, Headers
+from rafthttp.http.headers import HeaderFields, Headers
 from rafthttp.http.security.roles import Role
 
 SIGNATURE_INPUT_HEADER: Final = "Signature-Input"

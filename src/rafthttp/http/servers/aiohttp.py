@@ -22,9 +22,10 @@ from typing import Final, Protocol, cast
 
 from aiohttp import web
 
+from rafthttp.http.headers import Headers
 from rafthttp.http.incoming.asgi import STOP_SECONDS, PendingResponse
 from rafthttp.http.incoming.handler import Handler
-from rafthttp.http.messages import NOTHING_DONE, Headers, Request, Response, text_response
+from rafthttp.http.messages import NOTHING_DONE, Request, Response, text_response
 from rafthttp.http.probes import probe_paths
 from rafthttp.http.streams.handshake import RAFT_PROTOCOL
 from rafthttp.http.streams.websocket_frames import WEBSOCKET

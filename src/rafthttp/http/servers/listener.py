@@ -17,9 +17,9 @@ from typing import Final, Self
 
 import h11
 
-from rafthttp.http.headers import HEAD_SIZE_BYTES_MAX, RequestHead, usual_upgrade
+from rafthttp.http.headers import HEAD_SIZE_BYTES_MAX, Headers, RequestHead, usual_upgrade
 from rafthttp.http.incoming.handler import Handler
-from rafthttp.http.messages import Headers, Request, Response, text_response
+from rafthttp.http.messages import Request, Response, text_response
 from rafthttp.http.servers.descriptors.accepting import AcceptedConnection, SocketAcceptor
 from rafthttp.http.streams.handshake import printable
 from rafthttp.http.validation import parse_path

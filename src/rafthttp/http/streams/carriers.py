@@ -10,7 +10,8 @@ from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
-from rafthttp.http.messages import HeaderFields, Request
+from rafthttp.http.headers import HeaderFields
+from rafthttp.http.messages import Request
 from rafthttp.http.streams.handshake import RAFT_PROTOCOL, check_upgrade, switching_protocols
 from rafthttp.http.streams.websocket_frames import (
     WEBSOCKET,

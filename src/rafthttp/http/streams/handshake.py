@@ -18,8 +18,14 @@ from typing import Final
 
 import h11
 
-from rafthttp.http.headers import HEAD_SIZE_BYTES_MAX, request_head, usual_response
-from rafthttp.http.messages import HeaderFields, Headers, Request
+from rafthttp.http.headers import (
+    HEAD_SIZE_BYTES_MAX,
+    HeaderFields,
+    Headers,
+    request_head,
+    usual_response,
+)
+from rafthttp.http.messages import Request
 from rafthttp.raft.errors import HandshakeError, RequestRefusedError, one_line
 
 RAFT_PROTOCOL: Final = "raft"

@@ -20,7 +20,8 @@ from websockets.frames import CloseCode, Frame, Opcode
 from websockets.protocol import CLIENT, OPEN, SERVER, Protocol
 
 from rafthttp.http.headers import HEAD_SIZE_BYTES_MAX as HANDSHAKE_SIZE_BYTES_MAX
-from rafthttp.http.messages import HeaderFields, Headers, Request
+from rafthttp.http.headers import HeaderFields, Headers
+from rafthttp.http.messages import Request
 from rafthttp.http.security.signatures import SIGNATURE_HEADER
 from rafthttp.http.streams.handshake import (
     RAFT_PROTOCOL,

@@ -23,7 +23,8 @@ from typing import Any, Final, NoReturn, TypeGuard
 
 import msgpack
 
-from rafthttp.http.messages import OUTCOME_HEADER, ForwardResponse, Headers
+from rafthttp.http.headers import Headers
+from rafthttp.http.messages import OUTCOME_HEADER, ForwardResponse
 from rafthttp.raft.errors import (
     CommandError,
     DifferentLeaderError,

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, Final, cast
 import h11
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
+from rafthttp.http.headers import PeerCertificate, SocketAddress
 from rafthttp.http.incoming.asgi import EXTENSION
-from rafthttp.http.messages import PeerCertificate, SocketAddress
 from rafthttp.http.servers.descriptors.accepting import AcceptedConnection
 from rafthttp.http.servers.uvicorn.flow import PARSE_SECONDS, JoinedWrites, PacedFlow, slice_size
 from rafthttp.http.streams.handshake import RAFT_PROTOCOL

@@ -55,39 +55,37 @@ nav:
       - tutorial/three-hosts.md
   - Applications:
       - Build:
-          - how-to/share-state.md
-          - how-to/take-a-lock.md
-          - how-to/use-a-client.md
-          - how-to/run-a-job.md
-          - how-to/retry-safely.md
-          - how-to/test-your-application.md
-          - how-to/release-a-change.md
+          - how-to/building/share-state.md
+          - how-to/building/take-a-lock.md
+          - how-to/building/use-a-client.md
+          - how-to/building/run-a-job.md
+          - how-to/building/retry-safely.md
+          - how-to/building/test-your-application.md
+          - how-to/building/release-a-change.md
       - Use the lower layers:
-          - how-to/write-a-state-machine.md
-          - how-to/test-your-state-machine.md
-          - how-to/write-a-log-store.md
-          - how-to/go-members.md
-          - how-to/join-another-cluster.md
+          - how-to/extending/write-a-state-machine.md
+          - how-to/extending/test-your-state-machine.md
+          - how-to/extending/write-a-log-store.md
+          - how-to/extending/go-members.md
+          - how-to/extending/join-another-cluster.md
   - Operations:
-      - how-to/ten-questions.md
+      - how-to/operating/ten-questions.md
       - Set up:
-          - how-to/systemd.md
-          - how-to/kubernetes.md
-          - how-to/tls.md
-          - how-to/proxies.md
+          - how-to/operating/systemd.md
+          - how-to/operating/kubernetes.md
+          - how-to/operating/tls.md
+          - how-to/operating/proxies.md
       - Run:
-          - how-to/monitor.md
-          - how-to/restart-one-by-one.md
-          - how-to/upgrade.md
-          - how-to/back-up.md
-          - how-to/change-servers.md
-          - how-to/autopilot.md
+          - how-to/operating/monitor.md
+          - how-to/operating/restart-one-by-one.md
+          - how-to/operating/upgrade.md
+          - how-to/operating/back-up.md
+          - how-to/operating/change-servers.md
+          - how-to/operating/autopilot.md
       - Repair:
-          - how-to/troubleshoot.md
-          - how-to/lost-leadership.md
-          - how-to/full-disk.md
-          - how-to/lost-data.md
-          - how-to/recover.md
+          - how-to/operating/troubleshoot.md
+          - how-to/operating/full-disk.md
+          - how-to/operating/recover.md
   - Reference:
       - Python API:
           - Overview: reference/public-names.md
@@ -117,5 +115,4 @@ nav:
       - explanation/how-an-upgrade-becomes-a-stream.md
       - explanation/threat-model.md
       - performance.md
-      - explanation/the-simulator.md
       - reliability.md

@@ -1,4 +1,4 @@
-"""What `make compiled` compiles keeps off what mypyc is known to do otherwise (ADR 13).
+"""What `make compiled` compiles keeps off what mypyc is known to do otherwise (ADR 12).
 
 Type checkers and the other tests do not see these; on the compiled package they are crashes of
 paths that are hardly ever taken.

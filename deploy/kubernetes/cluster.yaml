@@ -1,5 +1,5 @@
 # Three members. For your own application, change `image` and `command`.
-# See docs/how-to/kubernetes.md.
+# See docs/how-to/operating/kubernetes.md.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

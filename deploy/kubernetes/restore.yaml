@@ -1,5 +1,5 @@
 # The volume of the first member, and a pod in which `rafthttp restore` fills it.
-# Apply this only to restore a backup: see docs/how-to/kubernetes.md.
+# Apply this only to restore a backup: see docs/how-to/operating/kubernetes.md.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

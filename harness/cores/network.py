@@ -229,7 +229,7 @@ class CoreNetwork:
         self._append(member, [Entry(core.term, configuration)])
 
     def close_streams(self, of: ServerID, at: ServerID) -> None:
-        """Report to `at` that the last stream of `of` closed (decision 7)."""
+        """Report to `at` that the last stream of `of` closed (ADR 3)."""
         member = self.members[at]
         if member.core is not None:
             member.core.on_stream_closed(of, self.now_ns)
@@ -322,7 +322,7 @@ class CoreNetwork:
             ]
         )
         assert send.leader_commit <= send.last, (
-            "decision 6: no request shows a commit index above its last entry"
+            "ADR 1: no request shows a commit index above its last entry"
         )
         link.epoch = send.epoch
         message = self.post(member.id, send.peer, Frame(send, entries))

@@ -66,7 +66,7 @@ def configuration_counts_late(patch: Patch) -> None:
 
 
 def votes_at_once(patch: Patch) -> None:
-    """docs/adr/0009: a readmitted server votes before its log contains its own removal."""
+    """ADR 8: a readmitted server votes before its log contains its own removal."""
 
     def may_vote(_self: ServerState) -> bool:
         return True
@@ -75,7 +75,7 @@ def votes_at_once(patch: Patch) -> None:
 
 
 def votes_only_when_caught_up(patch: Patch) -> None:
-    """docs/adr/0009: a readmitted server refuses even candidates that have its removal."""
+    """ADR 8: a readmitted server refuses even candidates that have its removal."""
 
     def may_vote_for(self: ServerState, _last_index: Index, _last_term: Term) -> bool:
         return self.may_vote()
@@ -84,7 +84,7 @@ def votes_only_when_caught_up(patch: Patch) -> None:
 
 
 def hears_deposed_leaders(patch: Patch) -> None:
-    """docs/adr/0009: a readmitted server acknowledges entries of leaders before its removal."""
+    """ADR 8: a readmitted server acknowledges entries of leaders before its removal."""
 
     def readmit(self: Consensus, votes_from: LogPosition, now_ns: int) -> None:
         self._server.now_ns = now_ns

@@ -26,7 +26,7 @@ The faults are those of `harness.simulator`, translated to streams and files:
   failed writes are on disk all the same.
 - `snapshot_failure_chance`: writing a snapshot fails at its start, midway, or at its end.
 - `flip_rate`, `wipe_rate`, `old_copy_rate`, `old_command_rate`: only for a `Node`, because a bare
-  `Raft` cannot be readmitted after it lost its disk (docs/adr/0009).
+  `Raft` cannot be readmitted after it lost its disk (ADR 8).
 
 `locks` and `upgrades` run applications with a `StateMachine` on the same simulated servers.
 `locks` also raises errors in the tasks of its nodes (`task_faults`).

@@ -49,7 +49,7 @@ HEAL_EVENTS: Final = 30_000
 # A key that no client uses.
 _MARKER_KEY: Final = -2
 # The most terms per simulated second. Each server may begin one in each timeout, and one more when
-# its leader's streams close (decision 7) or leadership is transferred. Doubled for skewed clocks.
+# its leader's streams close (ADR 3) or leadership is transferred. Doubled for skewed clocks.
 _TERMS_PER_SECOND: Final = 150
 _SNAPSHOTS_PER_SECOND: Final = 600
 

@@ -28,7 +28,7 @@ class Faults:
         partition_rate: the servers are split into two groups without any connection.
         asymmetric_rate: one group receives messages of the other, but its own do not arrive.
         bridge_rate: two groups are connected only through one server (S14, S15).
-        reset_rate: a server sees all streams of another one close, although it runs (decision 7).
+        reset_rate: a server sees all streams of another one close, although it runs (ADR 3).
     Disk:
         fsync_ns_max: a write takes up to this.
         slow_fsync_chance: a write takes up to thirty times as long.

@@ -343,7 +343,7 @@ class Process:
 
     def _send(self, send: Send) -> None:
         assert send.leader_commit <= send.last, (
-            "decision 6: no request shows a commit index above its last entry"
+            "ADR 1: no request shows a commit index above its last entry"
         )
         base = self.base
         entries = tuple(self.log[send.prev_index - base : max(send.last, send.prev_index) - base])

@@ -30,7 +30,7 @@ from rafthttp.raft import TCPStreamLayer
 from rafthttp.state.locks import claims
 
 JOINING = "docs/explanation/how-a-node-joins.md"
-RETRY = "docs/how-to/retry-safely.md"
+RETRY = "docs/how-to/building/retry-safely.md"
 # The pages leave out the imports of these.
 NAMES: dict[str, Any] = {name: getattr(rafthttp, name) for name in dir(rafthttp)}
 
@@ -48,7 +48,7 @@ class Payment(BaseModel):
 
 
 async def test_shared_state_has_commands_and_queries() -> None:
-    page = await run_python(block("docs/how-to/share-state.md", "class Booking"))
+    page = await run_python(block("docs/how-to/building/share-state.md", "class Booking"))
     async with page.node as node:
         assert (await node.call(page.Seats.book, "A1", user="ann")).user == "ann"
         with pytest.raises(ValueError, match="A1 is taken"):
@@ -59,11 +59,13 @@ async def test_shared_state_has_commands_and_queries() -> None:
 def test_the_event_stream_is_that_of_the_example() -> None:
     """`tests/state/test_changes.py` runs the example."""
     example = (ROOT / "examples" / "live_seats.py").read_text("utf-8")
-    assert block("docs/how-to/share-state.md", '"/live"') in example
+    assert block("docs/how-to/building/share-state.md", '"/live"') in example
 
 
 async def test_the_rule_of_the_new_version_applies() -> None:
-    page = await run_python(block("docs/how-to/release-a-change.md", "version = 2"), **NAMES)
+    page = await run_python(
+        block("docs/how-to/building/release-a-change.md", "version = 2"), **NAMES
+    )
     node: Node = Node(page.Seats)
     async with node:
         await node.call(page.Seats.book, "a1", "ann")
@@ -80,13 +82,13 @@ async def test_the_invoice_is_sent_under_the_lock() -> None:
         sent.append(number)
 
     async with Node(Empty) as node:
-        code = block("docs/how-to/take-a-lock.md", "send_invoice")
+        code = block("docs/how-to/building/take-a-lock.md", "send_invoice")
         await run_python(code, node=node, send_invoice=send)
     assert sent == [7]
 
 
 def test_the_page_about_locks_has_their_limits() -> None:
-    text = (ROOT / "docs/how-to/take-a-lock.md").read_text("utf-8")
+    text = (ROOT / "docs/how-to/building/take-a-lock.md").read_text("utf-8")
     assert f"at most {claims.NAME_LENGTH_MAX:,} characters" in text
     assert f"| {claims.CLAIMS_MAX:,} |" in text
     assert f"at least {claims.TTL_SECONDS_MIN} seconds" in text
@@ -94,13 +96,13 @@ def test_the_page_about_locks_has_their_limits() -> None:
 
 async def test_the_report_is_rendered_on_a_thread() -> None:
     async with Node(Empty) as node:
-        code = block("docs/how-to/take-a-lock.md", "render_report")
+        code = block("docs/how-to/building/take-a-lock.md", "render_report")
         page = await run_python(code, node=node, render_report=lambda _: threading.get_ident())
     assert page.pages != threading.get_ident()
 
 
 async def test_a_database_refuses_the_fence_of_an_earlier_holder() -> None:
-    code = block("docs/how-to/take-a-lock.md", "database.execute")
+    code = block("docs/how-to/building/take-a-lock.md", "database.execute")
     changed: list[int] = []
 
     async def execute(statement: str, fence: int) -> None:
@@ -136,9 +138,9 @@ async def test_a_repeated_payment_is_made_once() -> None:
 NODES = {
     "joining": block(JOINING, "Node("),
     "sessions": block(RETRY, "Node("),
-    "autopilot": block("docs/how-to/autopilot.md", "Node("),
-    "go": block("docs/how-to/go-members.md", "Node("),
-    "tls": block("docs/how-to/tls.md", "Node("),
+    "autopilot": block("docs/how-to/operating/autopilot.md", "Node("),
+    "go": block("docs/how-to/extending/go-members.md", "Node("),
+    "tls": block("docs/how-to/operating/tls.md", "Node("),
 }
 
 
@@ -171,7 +173,7 @@ async def test_a_node_reads_by_lease() -> None:
 
 
 async def test_the_line_that_the_simulator_prints_is_a_test() -> None:
-    (code,) = blocks("docs/explanation/the-simulator.md")
+    (code,) = blocks("docs/reliability.md")
     (await run_python(code, simulate_core=simulate_core, Faults=Faults)).test_seed_3()
 
 
@@ -183,7 +185,7 @@ def test_the_garbage_collector_passes_over_what_existed_at_the_start() -> None:
 
 async def test_a_layer_with_a_header_closes_connections_of_other_protocols(tmp_path: Path) -> None:
     with Terminal(tmp_path, {"7000": "8000"}) as terminal:
-        code = terminal.local(block("docs/how-to/join-another-cluster.md", "header="))
+        code = terminal.local(block("docs/how-to/extending/join-another-cluster.md", "header="))
         page = await run_python(code, TCPStreamLayer=TCPStreamLayer)
         reader, writer = await asyncio.open_connection("127.0.0.9", terminal.local("8000"))
     with closing(writer):

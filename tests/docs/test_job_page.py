@@ -14,7 +14,7 @@ from harness.waiting import until
 from rafthttp import Lock, Node
 from rafthttp.state.jobs import job, jobs, schedules
 
-PAGE = "docs/how-to/run-a-job.md"
+PAGE = "docs/how-to/building/run-a-job.md"
 
 
 @pytest.fixture(autouse=True)
@@ -78,7 +78,7 @@ def test_a_week_begins_on_thursday_and_the_first_of_six_fields_is_the_second():
 
 
 def test_the_source_has_each_line_about_locks_and_jobs_that_the_troubleshooting_page_shows():
-    page = (ROOT / "docs/how-to/troubleshoot.md").read_text("utf-8")
+    page = (ROOT / "docs/how-to/operating/troubleshoot.md").read_text("utf-8")
     section = page.split("## A lock or a job has a problem\n")[1].split("\n## ")[0]
     modules = "state/job_runner", "state/job_call", "state/lock_keeper", "raft/supervisor"
     # The values of the examples, and what is left out, stand where the source has placeholders.

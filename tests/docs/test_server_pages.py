@@ -34,7 +34,7 @@ def test_members_form_a_cluster_lose_a_disk_and_restart(tmp_path: Path) -> None:
         terminal.run("$ rafthttp secret token\n$ for n in 1 2 3; do mkdir $n; cp -p s* t* $n; done")
         for number in (1, 2, 3):
             terminal.directory = tmp_path / str(number)
-            code = block("docs/how-to/autopilot.md", "serve …") if number == 3 else None
+            code = block("docs/how-to/operating/autopilot.md", "serve …") if number == 3 else None
             terminal.run((code or "$ rafthttp serve …").replace("…", options(number)))
         terminal.ready(*HOSTS)
         curl = '$ curl -sS --fail -H "Authorization: Bearer $(cat token)"'
@@ -44,20 +44,22 @@ def test_members_form_a_cluster_lose_a_disk_and_restart(tmp_path: Path) -> None:
             return json.loads(terminal.run(f"{curl} {host}/status"))["health"]
 
         health = wait_until(lambda: [one for one in map(health_of, HOSTS) if one])[0]
-        shown = json.loads(block("docs/how-to/autopilot.md", "failure_tolerance"))
+        shown = json.loads(block("docs/how-to/operating/autopilot.md", "failure_tolerance"))
         assert shown.keys() <= health.keys()
         assert shown["servers"][0].keys() <= health["servers"][0].keys()
 
         terminal.directory = tmp_path / "2"
         terminal.servers[1].stop()
-        terminal.run(block("docs/how-to/lost-data.md", "rm -r"))
+        terminal.run(block("docs/how-to/operating/change-servers.md", "rm -r"))
         terminal.ready(*HOSTS)
         terminal.run(f"{curl} http://10.0.0.2:8101/kv/key\nkept\n")
         terminal.servers[-1].wait_for("a member of cluster")
 
         terminal.directory = tmp_path / "1"
         (terminal.directory / "n1.pid").write_text(str(terminal.servers[0].process.pid))
-        stop, _, start = block("docs/how-to/restart-one-by-one.md", "kill").partition("\n")
+        stop, _, start = block("docs/how-to/operating/restart-one-by-one.md", "kill").partition(
+            "\n"
+        )
         terminal.run(stop)
         assert terminal.servers[0].process.wait(60) == 0
         terminal.run(start.replace("--id n1 …", options(1)))
@@ -68,7 +70,7 @@ def test_members_form_a_cluster_lose_a_disk_and_restart(tmp_path: Path) -> None:
     "code",
     [
         block("docs/reference/command-line.md", "rafthttp serve"),
-        block("docs/how-to/proxies.md", "--advertise"),
+        block("docs/how-to/operating/proxies.md", "--advertise"),
     ],
     ids=["plain", "behind a proxy"],
 )
@@ -101,7 +103,7 @@ def test_members_and_clients_use_tls(tmp_path: Path) -> None:
         httpx.Client(verify=context, trust_env=False) as client,
     ):
         terminal.run("$ rafthttp secret secret")
-        code = block("docs/how-to/tls.md", "rafthttp serve")
+        code = block("docs/how-to/operating/tls.md", "rafthttp serve")
         assert "over TLS" in terminal.run(code, started=lambda: wait_until(stores_the_key))
 
 

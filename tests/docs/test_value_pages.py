@@ -27,7 +27,7 @@ from rafthttp import (
     command,
 )
 
-RELEASE = "docs/how-to/release-a-change.md"
+RELEASE = "docs/how-to/building/release-a-change.md"
 
 
 @dataclass

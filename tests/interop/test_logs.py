@@ -61,7 +61,7 @@ def test_64_large_entries_reach_a_follower_in_the_other_language(
 def test_a_divergent_tail_is_never_committed(
     make_cluster: ClusterFactory, entries_max: int
 ) -> None:
-    """A Go follower commits up to the leader's commit index or its own last index (decision 6).
+    """A Go follower commits up to the leader's commit index or its own last index (ADR 1).
 
     1. A Go leader is alone, and appends entries that no quorum gets.
     2. The other members elect a leader in Python, and commit more entries than that.

@@ -9,7 +9,7 @@ from pathlib import Path
 from harness.go_members.cluster import MixedCluster
 from harness.pages import ROOT, Terminal, block
 
-FOLLOW = "docs/how-to/join-another-cluster.md"
+FOLLOW = "docs/how-to/extending/join-another-cluster.md"
 PROGRAM = """
 package main
 
@@ -51,7 +51,9 @@ def test_the_go_member_of_the_page_joins(
         go http.Serve(listener, nil)
     """
     with Terminal(tmp_path, {"10.0.0.1:8000": cluster.members[0].address}) as terminal:
-        run_go(terminal, imports, serve + block("docs/how-to/go-members.md", "layer.Join"))
+        run_go(
+            terminal, imports, serve + block("docs/how-to/extending/go-members.md", "layer.Join")
+        )
 
 
 def test_the_follower_of_the_page_prints_the_commands_of_a_go_cluster(tmp_path: Path) -> None:

@@ -189,7 +189,9 @@ app = node.mount(FastAPI())
 
 
 def test_the_page_works_below_a_prefix_and_shows_markup_as_text(page: Page, tmp_path: Path) -> None:
-    (tmp_path / "app.py").write_text(APPLICATION + block("docs/how-to/monitor.md", "admin_app("))
+    (tmp_path / "app.py").write_text(
+        APPLICATION + block("docs/how-to/operating/monitor.md", "admin_app(")
+    )
     with Terminal(tmp_path) as terminal:
         (port,) = free_ports(1)
         server = terminal.start(f"DASHBOARD_TOKEN={TOKEN} uvicorn app:app --port {port}")
@@ -249,7 +251,7 @@ def assert_fits(page: Page, directory: Path, name: str) -> None:
 
 
 def test_the_page_shows_jobs_and_locks_and_their_names_as_text(page: Page, tmp_path: Path) -> None:
-    mount = block("docs/how-to/monitor.md", "admin_app(")
+    mount = block("docs/how-to/operating/monitor.md", "admin_app(")
     (tmp_path / "app.py").write_text(JOBS_AND_LOCKS + mount)
     jobs, locks = page.locator("#jobs tbody tr"), page.locator("#locks tbody tr")
     with Terminal(tmp_path) as terminal:

@@ -19,8 +19,8 @@ import yaml
 from harness.pages import Terminal, block, blocks
 from harness.pages.markdown import ROOT
 
-SYSTEMD = "docs/how-to/systemd.md"
-KUBERNETES = "docs/how-to/kubernetes.md"
+SYSTEMD = "docs/how-to/operating/systemd.md"
+KUBERNETES = "docs/how-to/operating/kubernetes.md"
 HOSTS = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
 
 

@@ -122,7 +122,7 @@ def test_promtool_accepts_the_metrics_and_fires_each_documented_alert(
 @contextmanager
 def prometheus(cluster: ServeCluster) -> Generator[str]:
     """Run Prometheus as the documentation sets it up, but faster; yield the URL for queries."""
-    settings = block("docs/how-to/monitor.md", "scrape_configs").replace("5s", "500ms")
+    settings = block("docs/how-to/operating/monitor.md", "scrape_configs").replace("5s", "500ms")
     for number, node in enumerate(cluster.nodes, 1):
         settings = settings.replace(f"10.0.0.{number}:8101", node.address)
     (cluster.directory / "prometheus.yml").write_text(settings)
@@ -234,7 +234,7 @@ def test_a_bad_night_logs_every_documented_line(servers: ServeCluster) -> None:
         assert_shows(example, "\n".join(line["message"] for line in found))
         assert ", ".join(name for name in list(found[0])[5:] if name != "traceback") == names
     sections = "The state has a problem|A lock or a job has a problem"
-    for example, _, _ in rows("docs/how-to/troubleshoot.md", without=sections):
+    for example, _, _ in rows("docs/how-to/operating/troubleshoot.md", without=sections):
         assert_shows(example, logs)  # only applications cause the lines that are left out
     assert_shows(block(REFERENCE, "INFO    n1 serves"), logs)
     assert_shows(block(REFERENCE, '"event"'), logs)

@@ -7,9 +7,9 @@ from pathlib import Path
 from harness.pages import Terminal, block
 from harness.waiting import wait_until
 
-QUESTIONS = "docs/how-to/ten-questions.md"
-SERVERS = "docs/how-to/change-servers.md"
-BACKUP = "docs/how-to/back-up.md"
+QUESTIONS = "docs/how-to/operating/ten-questions.md"
+SERVERS = "docs/how-to/operating/change-servers.md"
+BACKUP = "docs/how-to/operating/back-up.md"
 PUT = "$ rafthttp kv put greeting hello --token-file tokens"
 
 

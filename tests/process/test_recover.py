@@ -16,7 +16,7 @@ from harness.waiting import wait_until
 
 pytestmark = pytest.mark.process
 
-PAGE = "docs/how-to/recover.md"
+PAGE = "docs/how-to/operating/recover.md"
 
 
 def commands(cluster: ServeCluster, peers: Path) -> list[list[str]]:

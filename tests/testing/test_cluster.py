@@ -10,7 +10,7 @@ from harness.memory_cluster import Recorder
 from harness.pages import blocks
 from rafthttp.testing import Cluster
 
-PAGE = "docs/how-to/test-your-state-machine.md"
+PAGE = "docs/how-to/extending/test-your-state-machine.md"
 
 
 async def test_the_example_of_the_page_runs() -> None:

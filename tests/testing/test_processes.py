@@ -169,7 +169,7 @@ async def test_an_application_that_does_not_start_is_reported_with_its_last_line
 
 @pytest.mark.filterwarnings("ignore:Using `httpx`")  # newer releases of Starlette want another one
 async def test_the_examples_of_the_page_run(monkeypatch: pytest.MonkeyPatch) -> None:
-    alone, several, simulated = blocks("docs/how-to/test-your-application.md", "python")
+    alone, several, simulated = blocks("docs/how-to/building/test-your-application.md", "python")
     monkeypatch.setattr(sys, "path", [str(ROOT / "examples"), *sys.path])
     names: dict[str, Any] = {}
     exec(alone + several + simulated, names)  # a page is run as it stands

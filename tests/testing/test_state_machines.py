@@ -15,7 +15,7 @@ from rafthttp import FSM, BytesSnapshot, ConfigError, Configuration, FSMSnapshot
 from rafthttp.raft import Index
 from rafthttp.testing import simulate
 
-PAGE = "docs/how-to/test-your-state-machine.md"
+PAGE = "docs/how-to/extending/test-your-state-machine.md"
 
 
 class Stock(FSM):
@@ -201,7 +201,7 @@ def test_other_objects_than_state_machines_are_refused() -> None:
 
 
 def test_the_example_of_the_page_runs() -> None:
-    """docs/how-to/test-your-state-machine.md: its first program, as it stands there."""
+    """docs/how-to/extending/test-your-state-machine.md: its first program, as it stands there."""
     program, *_ = blocks(PAGE, "python")
     names: dict[str, Any] = {"__name__": "page"}
     exec(program, names)  # a page is run as it stands

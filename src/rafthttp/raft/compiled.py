@@ -1,4 +1,4 @@
-"""Report whether the consensus core is compiled to machine code (ADR 13)."""
+"""Report whether the consensus core is compiled to machine code (ADR 12)."""
 
 from __future__ import annotations
 

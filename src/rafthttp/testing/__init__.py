@@ -1,12 +1,12 @@
 """Tools for testing an application, a state machine or a store.
 
 - `simulate` checks that the replicas of a state machine agree
-  (docs/how-to/test-your-state-machine.md).
+  (docs/how-to/extending/test-your-state-machine.md).
 - `TestCluster` runs your application as several processes
-  (docs/how-to/test-your-application.md).
+  (docs/how-to/building/test-your-application.md).
 - `Cluster` runs several consensus servers in one process.
 - `rafthttp.testing.stores` has the tests that every store must pass
-  (docs/how-to/write-a-log-store.md).
+  (docs/how-to/extending/write-a-log-store.md).
 """
 
 from rafthttp.testing.cluster import Cluster, fast_config

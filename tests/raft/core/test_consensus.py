@@ -218,7 +218,7 @@ def test_notify_commit_sends_the_commit_index_to_idle_followers() -> None:
 
 
 def test_several_proposals_become_one_write_and_one_request_per_peer() -> None:
-    """Decision 2: one `Ready` covers everything since the last one."""
+    """ADR 1: one `Ready` covers everything since the last one."""
     core, now = elected()
     assert core.clients.propose([10, 10], now) == 3
     assert core.clients.propose([10], now) == 5

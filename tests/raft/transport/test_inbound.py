@@ -311,7 +311,7 @@ async def test_an_exception_in_a_handler_closes_only_its_own_stream(
 
 
 async def test_the_end_of_a_peers_last_stream_is_reported_once(raw_client: Make) -> None:
-    """Decision 7: fast failover begins when no stream of the leader is left."""
+    """ADR 3: fast failover begins when no stream of the leader is left."""
 
     async with raw_client() as (node, dial):
         ends = [await dial() for _ in range(3)]

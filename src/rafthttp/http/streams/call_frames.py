@@ -1,11 +1,11 @@
-"""The format of a call stream, on which a member forwards commands and reads (ADR 26).
+"""The format of a call stream, on which a member forwards commands and reads (ADR 4).
 
 The handshake is that of a Raft stream, with `QUERY` in the request and `CONFIRMATION` in the 101.
 Then the sides take turns: one call, one answer. So an answer needs no id. Each is a frame:
 
     code (2 bytes)   size of the body (8 bytes)   body
 
-A ping with a body of 16 bytes names the stream, and requests a `Receipt` at its end (ADR 27).
+A ping with a body of 16 bytes names the stream, and requests a `Receipt` at its end (ADR 4).
 
 `node/forwarding/streams.py` sends the calls, and `http/incoming/calls.py` answers them.
 """

@@ -22,7 +22,7 @@ def leader_commit(commit_index: Index, held: Index, first_of_term: Index) -> Ind
 
 
 def shown_commit(commit_index: Index, last: Index) -> Index:
-    """Return the commit index to send with a request that ends at `last` (decision 6).
+    """Return the commit index to send with a request that ends at `last` (ADR 1).
 
     A follower in Go commits up to min(leader's commit index, its *own* last index). If a probe
     showed a higher commit index than its last entry, that follower would commit a divergent tail.

@@ -210,7 +210,7 @@ class Consensus:
             role.become_follower(server.term, None, RoleCause.DISK_FAILED)
 
     def readmit(self, votes_from: LogPosition, now_ns: int) -> None:
-        """Let a server that lost its disk serve again, after the cluster removed it (ADR 9).
+        """Let a server that lost its disk serve again, after the cluster removed it (ADR 8).
 
         The caller makes `votes_from` durable first, and passes it in `InitialState` after a
         restart. From then on:
@@ -235,7 +235,7 @@ class Consensus:
     # -- connections
 
     def on_stream_closed(self, peer: ServerID, now_ns: int) -> None:
-        """The last stream on which `peer` sent requests closed (decision 7).
+        """The last stream on which `peer` sent requests closed (ADR 3).
 
         If `peer` is the leader, this begins a fast failover.
         """

@@ -4,7 +4,7 @@ The leader sends entries before they are durable on its own disk (Raft thesis §
 module answers two questions: up to which index is the log *as it is now* durable, and after which
 write may a reply be sent.
 
-A truncation can meet a write that is in flight (decision 5):
+A truncation can meet a write that is in flight (ADR 1):
 
 1. Entries 5 to 8 of term 2 arrive. They go to the disk as write 7, which does not finish yet.
 2. A new leader of term 3 overwrites them: entries from 6 on are truncated, and entries 6 and 7 of
@@ -76,7 +76,7 @@ class Durability:
         self._hard_dirty = True
 
     def truncate_from(self, index: Index) -> None:
-        """Drop entry `index` and all after it, also from the writes in flight (decision 5)."""
+        """Drop entry `index` and all after it, also from the writes in flight (ADR 1)."""
         if index <= self.submitted_index:
             self.submitted_index = index - 1
             if self._truncate_from is None or index < self._truncate_from:

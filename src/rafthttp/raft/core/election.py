@@ -12,10 +12,10 @@ from rafthttp.raft.core.messages import Seq, VoteRequest
 from rafthttp.raft.core.server import ServerState
 from rafthttp.raft.types import Index, ServerID, Term
 
-# Decision 7: long enough for a proxy to reload and reopen the stream, short enough to save time.
+# ADR 3: long enough for a proxy to reload and reopen the stream, short enough to save time.
 GRACE_NS: Final = 30_000_000
 # Campaigns after a refused one in a fast failover, each after GRACE_NS. Then the server waits for
-# the normal timeout (ADR 4).
+# the normal timeout (ADR 3).
 _RETRIES_MAX: Final = 3
 
 

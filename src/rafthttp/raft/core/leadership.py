@@ -23,7 +23,7 @@ from rafthttp.raft.types import Index, ServerID
 _REPLICATE: Final = ProgressState.REPLICATE
 _PROBE: Final = ProgressState.PROBE
 _BATCH_INTERVALS_MAX: Final = 5
-"""How long entries are collected for a peer while commits go on without it (ADR 24)."""
+"""How long entries are collected for a peer while commits go on without it (ADR 1)."""
 
 
 class Leadership:

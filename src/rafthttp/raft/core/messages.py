@@ -53,7 +53,7 @@ class Persist(Struct, frozen=True):
 class Send(Struct, frozen=True):
     """One AppendEntries request on a peer's replication stream.
 
-    It has the entries `prev_index + 1..last`. `leader_commit` is at most `last` (decision 6).
+    It has the entries `prev_index + 1..last`. `leader_commit` is at most `last` (ADR 1).
     `epoch` identifies the stream. The caller reports the response together with this `Send`.
     """
 

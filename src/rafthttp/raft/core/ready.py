@@ -131,7 +131,7 @@ class Ready:
         self.snapshots: list[SendSnapshot] = []
         self.timeout_now: ServerID | None = None
         self.probe_leader: ServerID | None = None
-        """Dial this server once, and report `Responses.on_leader_probe` (decision 7)."""
+        """Dial this server once, and report `Responses.on_leader_probe` (ADR 3)."""
         self.replies: list[Reply] = []
         self.apply: tuple[Index, Index] | None = None
         self.aborted_from: Index | None = None

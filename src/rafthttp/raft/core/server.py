@@ -166,7 +166,7 @@ class ServerState:
         return (last_term, last_index) >= (log.last_term, log.last_index)
 
     def may_vote(self) -> bool:
-        """Return whether this log holds everything that the server may have forgotten (ADR 9).
+        """Return whether this log holds everything that the server may have forgotten (ADR 8).
 
         A server that lost its disk was removed by an entry at or before `votes_from`, which the
         leader of that term committed. A log that ends at `votes_from` or later, compared by term

@@ -17,7 +17,7 @@ two of them:
 **Restoring a backup.** A user's backup counts at once on the leader that restores it, and on each
 server that receives it. hashicorp/raft does the same, and its InstallSnapshot does not say whether
 the snapshot is a backup. But the backup is committed only once a quorum has it, and until then it
-may be lost, as any entry may (docs/adr/0015 has the argument):
+may be lost, as any entry may (ADR 11 has the argument):
 
 1. The leader of term 5 has entries 1 to 20. It restores a backup at index 1001 and is cut off.
 2. The others elect a leader of term 6, whose log goes on from 20.

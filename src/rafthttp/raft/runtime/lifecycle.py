@@ -50,7 +50,7 @@ def bootstrap_live(driver: Driver, configuration: Configuration, local_id: Serve
 
 
 async def readmit(driver: Driver, log_store: LogStore, votes_from: LogPosition) -> None:
-    """Store from which position on the server may vote, then let it serve (ADR 9).
+    """Store from which position on the server may vote, then let it serve (ADR 8).
 
     Raises:
         StorageError: the position could not be stored; the server still refuses every RPC.

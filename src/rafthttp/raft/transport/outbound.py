@@ -10,7 +10,7 @@ from rafthttp.raft.types import Index, Term
 class AppendFrame(Struct, frozen=True):
     """An AppendEntries request, with its entries already encoded.
 
-    `leader_commit` is at most the index of the last entry that the request shows (decision 6).
+    `leader_commit` is at most the index of the last entry that the request shows (ADR 1).
     """
 
     term: Term

@@ -208,7 +208,7 @@ class RpcHandler(Protocol):
     def on_peer_streams_closed(self, peer: ServerID) -> None:
         """Note that the last stream opened by `peer` has closed, a sign that it died.
 
-        Fast failover starts here (decision 7). A stream belongs to the peer that its RPC headers
+        Fast failover starts here (ADR 3). A stream belongs to the peer that its RPC headers
         name.
         """
         ...

@@ -97,7 +97,7 @@ def test_the_page_about_lost_leadership_shows_real_lines() -> None:
     silent = ((N1, 1200 * MS), (N3, 900 * MS))
     lost = Reason(RoleCause.QUORUM_SILENT, LEADER, 7, time_ns=500 * MS, silent=silent)
     won = Reason(RoleCause.LEADER_GONE, FOLLOWER, 7, N2)
-    assert block("docs/how-to/lost-leadership.md", "stepped down").splitlines() == [
+    assert block("docs/how-to/operating/troubleshoot.md", "stepped down").splitlines() == [
         describe_role(N2, SoftState(FOLLOWER, 7, None, lost)),
         describe_role(N3, SoftState(LEADER, 8, N3, won)),
     ]

@@ -1,4 +1,4 @@
-"""Answer small requests without uvicorn's parser and ASGI (ADR 25).
+"""Answer small requests without uvicorn's parser and ASGI (ADR 15).
 
 This module accepts only a narrow part of HTTP/1.1, and refuses nothing. Bytes that it does not
 recognize go to uvicorn unchanged, and so do requests that the application does not take.

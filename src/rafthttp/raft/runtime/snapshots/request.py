@@ -15,12 +15,16 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from typing import TYPE_CHECKING, Final
+from typing import Final, Protocol
 
+from rafthttp.raft.config import Config
 from rafthttp.raft.runtime.snapshots.copying import Target, TransferProgress, write_chunks
+from rafthttp.raft.runtime.snapshots.owner import SnapshotOwner
+from rafthttp.raft.runtime.worker import Workers
+from rafthttp.raft.storage.protocols import SnapshotStore
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.protocols import InboundRpc, SnapshotReader
-from rafthttp.raft.types import Configuration, Index, State
+from rafthttp.raft.types import Configuration, Index, State, Term
 from rafthttp.raft.wire.records import (
     AppendEntriesRequest,
     AppendEntriesResponse,
@@ -29,9 +33,6 @@ from rafthttp.raft.wire.records import (
     RPCHeader,
 )
 
-if TYPE_CHECKING:
-    from rafthttp.raft.runtime.snapshots.take import SnapshotOwner, Snapshots
-
 _log = logging.getLogger("rafthttp.raft.snapshots")
 
 # How long new entries are refused, from the first one on. Writes wait meanwhile if they need this
@@ -39,10 +40,23 @@ _log = logging.getLogger("rafthttp.raft.snapshots")
 _REFUSING_SECONDS: Final = 2.0
 
 
+class _TakenSnapshots(Protocol):
+    """What this module needs of `take.Snapshots`."""
+
+    config: Config
+    last_index: Index
+    store: SnapshotStore | None
+    workers: Workers
+
+    def replaced(self, index: Index, term: Term) -> None: ...
+
+    async def compact(self, index: Index, at_least: Index = 0) -> None: ...
+
+
 class RequestedSnapshots:
     """Snapshots that this server asks the leader for."""
 
-    def __init__(self, snapshots: Snapshots, owner: SnapshotOwner) -> None:
+    def __init__(self, snapshots: _TakenSnapshots, owner: SnapshotOwner) -> None:
         self._snapshots = snapshots
         self._owner = owner
         self._ask_from: Index = 0

@@ -43,7 +43,8 @@ from rafthttp.raft.runtime.number_limits import RESTORED_INDEX_MAX
 from rafthttp.raft.runtime.reporting.notifier import Notifier
 from rafthttp.raft.runtime.snapshots import copying as snapshot_bytes
 from rafthttp.raft.runtime.snapshots.copying import Target, TransferProgress
-from rafthttp.raft.runtime.snapshots.take import DiskCalls, Snapshots
+from rafthttp.raft.runtime.snapshots.owner import DiskCalls
+from rafthttp.raft.runtime.snapshots.take import Snapshots
 from rafthttp.raft.runtime.snapshots.undo import PreviousState
 from rafthttp.raft.runtime.worker import Worker
 from rafthttp.raft.storage.protocols import LogStore, SnapshotMeta

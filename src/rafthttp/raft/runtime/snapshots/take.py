@@ -12,10 +12,9 @@ import random
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from rafthttp.raft.config import Config
-from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.errors import (
     NothingNewToSnapshotError,
     RaftError,
@@ -24,11 +23,11 @@ from rafthttp.raft.errors import (
     StorageError,
 )
 from rafthttp.raft.fsm import FSM, FSMSnapshot
-from rafthttp.raft.runtime.commands.applier import Applier
 from rafthttp.raft.runtime.reporting.notifier import event
 from rafthttp.raft.runtime.snapshots import copying as snapshot_bytes
 from rafthttp.raft.runtime.snapshots.copying import Target, TransferProgress
 from rafthttp.raft.runtime.snapshots.log_size import LogSize
+from rafthttp.raft.runtime.snapshots.owner import SnapshotOwner
 from rafthttp.raft.runtime.snapshots.request import RequestedSnapshots
 from rafthttp.raft.runtime.worker import Worker, Workers, forget
 from rafthttp.raft.storage.protocols import LogStore, SnapshotMeta, SnapshotStore
@@ -47,41 +46,6 @@ _PIECE_ENTRIES_MAX: Final = 1 << 16
 # A snapshot that writes nothing for this time counts as hanging, as on the network
 # (send_snapshot.py). This is noticed after one to two such intervals.
 _STALLED_S: Final = 30.0
-
-
-class DiskCalls(Protocol):
-    """The part of the disk queue that this module needs."""
-
-    async def call(self, function: Callable[..., Any], *args: Any) -> Any:
-        """Call a method of a store after all writes submitted so far."""
-        ...
-
-
-class SnapshotOwner(Protocol):
-    """What this module needs of the driver."""
-
-    @property
-    def core(self) -> Consensus:
-        """The consensus core."""
-        ...
-
-    @property
-    def applier(self) -> Applier:
-        """Applies entries to the state machine."""
-        ...
-
-    @property
-    def disk(self) -> DiskCalls:
-        """The disk queue."""
-        ...
-
-    def on_write_failed(self, seq: int, error: Exception) -> None:
-        """Stop using the disk after a failed write."""
-        ...
-
-    def fail(self, error: Exception) -> None:
-        """Stop the server after an internal error."""
-        ...
 
 
 class _Taking:

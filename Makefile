@@ -29,7 +29,7 @@ OLDEST := .venv-oldest
 QUICK_TESTS := -m 'not slow and not soak' $(addprefix --ignore tests/,process proxy interop)
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-all test-oldest test-types test-compiled compiled dist site test-site docs pictures interop soak mutants fuzz bench verify fix clean
+.PHONY: help run test test-all coverage test-oldest test-types test-compiled compiled dist site test-site docs pictures interop soak mutants fuzz bench verify fix clean
 
 help:  ## list the commands
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -77,6 +77,13 @@ test-all: $(STAMP)  ## run the slow tests, which `make test` leaves out
 	@if command -v $(GO) >/dev/null; then $(MAKE) --no-print-directory interop || true; fi
 	@# Only three at a time: most of them start a cluster of three processes.
 	$(BIN)/python -m pytest -m 'slow and not soak' $(if $(JOBS),-n 3)
+
+coverage: $(STAMP)  ## report the lines and branches of src that the quick tests miss (SLOW=1: and the slow ones)
+	@if [ -n "$(SLOW)" ] && command -v $(GO) >/dev/null; then $(MAKE) --no-print-directory interop || true; fi
+	@rm -rf build/coverage
+	@# Measuring slows the code down, so a test of a duration may fail. The report is printed anyway.
+	$(BIN)/coverage run -m pytest $(if $(SLOW),-m 'not soak',$(QUICK_TESTS)) $(if $(JOBS),-n 3) $(TESTS); \
+		status=$$?; $(BIN)/coverage combine --quiet && $(BIN)/coverage report && exit $$status
 
 $(OLDEST)/.installed: $(QUICK_TOOLS) tools/oldest.py
 	python="$$($(BIN)/python -m tools.pythons 3.11)" && "$$python" -m venv --clear --without-pip $(OLDEST)

@@ -1,5 +1,5 @@
-"""`docs/reference/go-names.md`: every exported name of the Go packages has a row, and every name
-in a row is one that exists."""
+"""`docs/reference/go-names.md`: every exported name of the Go packages is listed or follows the
+rules of the page, and every name in Python is one that exists."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ import re
 import shutil
 import subprocess
 import textwrap
+from collections.abc import Iterator
 from importlib import import_module
 from pathlib import Path
 from typing import NamedTuple
@@ -18,7 +19,8 @@ import pytest
 
 TESTDATA = Path(__file__).parent / "testdata"
 NAMES = TESTDATA / "go-names.txt"
-TABLE = Path(__file__).parents[2] / "docs" / "reference" / "go-names.md"
+PAGE = Path(__file__).parents[2] / "docs" / "reference" / "go-names.md"
+SPANS = r"`[^`]+`(?:, `[^`]+`)*"
 
 
 class GoName(NamedTuple):
@@ -28,7 +30,7 @@ class GoName(NamedTuple):
 
 
 class Row(NamedTuple):
-    go: GoName
+    go: str
     here: list[str]
     note: str
 
@@ -38,17 +40,42 @@ def listed() -> list[GoName]:
     return [GoName(package, file, name) for package, file, _, name in map(str.split, lines)]
 
 
+def by_the_rules(name: str) -> str:
+    """Return the name in Python that the rules at the top of the page give."""
+    kinds = {line.split()[-1]: line.split()[-2] for line in NAMES.read_text().splitlines()}
+    owner, _, member = name.partition(".")
+    words = re.sub(r"(?<=[a-z])(?=[A-Z])", "_", member or owner).lower()
+    if owner.startswith("Err"):
+        owner = owner.removeprefix("Err") + "Error"
+    if member:
+        return f"{owner}.{words}"
+    if kinds[name] == "const" and name.startswith("Log"):
+        return f"LogType.{words.removeprefix('log_').upper()}"
+    if kinds[name] == "func":
+        return name.removeprefix("New") if name.startswith("New") else words
+    return owner
+
+
+def items(heading: str) -> Iterator[tuple[list[str], str]]:
+    """Yield the Go names with which each item of a section begins, and the rest of the item."""
+    section = PAGE.read_text().partition(f"## {heading}\n")[2].partition("\n## ")[0]
+    for names, rest in re.findall(rf"(?m)^- ({SPANS})(.*)", section):
+        yield names.replace("`", "").split(", "), rest
+
+
 def rows() -> list[Row]:
+    """Return a row for each name that the page lists, and for each that it leaves to the rules."""
     found: list[Row] = []
-    package = file = ""
-    for line in TABLE.read_text().splitlines():
-        if heading := re.fullmatch(r"## (\w+): (\w+\.go)", line):
-            package, file = heading.groups()
-        elif line.startswith("| `"):
-            go, here, note = (cell.strip() for cell in line.strip("|").split("|"))
-            names = re.findall(r"`([^`]+)`", here)
-            found.append(Row(GoName(package, file, go.strip("`")), names, note))
-    return found
+    for names, rest in items("Other behaviour"):
+        found += [Row(name, [by_the_rules(name)], rest) for name in names]
+    for names, rest in items("Other names"):
+        here = re.match(rf": ({SPANS})\.", rest)
+        assert here, names
+        found += [Row(name, here[1].replace("`", "").split(", "), rest) for name in names]
+    for names, rest in items("No counterpart"):
+        found += [Row(name, [], rest) for name in names]
+    others = {go.name for go in listed()} - {row.go for row in found}
+    return found + [Row(name, [by_the_rules(name)], "") for name in sorted(others)]
 
 
 def attributes(value: object) -> set[str]:
@@ -71,10 +98,11 @@ def attributes(value: object) -> set[str]:
 
 
 def exists(name: str) -> bool:
-    """Whether a name of the table exists: a public one, or one that begins with its module."""
+    """Whether a name exists: in a module that the page names, or in the one it begins with."""
     if name.startswith("rafthttp."):
         return can_be_reached(name)
-    packages = ("rafthttp", "rafthttp.raft", "rafthttp.http", "rafthttp.raft.errors")
+    internal = re.findall(r"`(rafthttp\.[\w.]+)`", PAGE.read_text().partition("\n## ")[0])
+    packages = ("rafthttp", "rafthttp.raft", "rafthttp.http", *internal)
     return any(can_be_reached(f"{package}.{name}") for package in packages)
 
 
@@ -99,11 +127,11 @@ def can_be_reached(path: str) -> bool:
 
 def test_every_exported_name_has_one_row() -> None:
     mapped = [row.go for row in rows()]
-    assert sorted(mapped) == sorted(listed())
+    assert sorted(mapped) == sorted(go.name for go in listed())
     assert len(mapped) > 250
 
 
-@pytest.mark.parametrize("row", rows(), ids=lambda row: f"{row.go.package}.{row.go.name}")
+@pytest.mark.parametrize("row", rows(), ids=lambda row: row.go)
 def test_a_row_names_what_exists_or_says_why_not(row: Row) -> None:
     missing = [name for name in row.here if not exists(name)]
     assert not missing

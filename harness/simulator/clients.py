@@ -8,7 +8,6 @@ history.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from harness.cores.server import Entry
 from harness.invariants.healed import Acknowledged
@@ -16,10 +15,8 @@ from harness.linearizability import Kind, Operation
 from harness.simulator.faults import MS
 from harness.simulator.machine import Command
 from harness.simulator.process import Process
+from harness.simulator.scene import Scene
 from rafthttp.raft.types import Index, ServerID, Term
-
-if TYPE_CHECKING:
-    from harness.simulator.cluster import Cluster
 
 _TIMEOUT_NS = 250 * MS
 _FILLER_KEY = -1
@@ -46,10 +43,10 @@ class Clients:
         acknowledged: commands that the clients know to be applied.
     """
 
-    def __init__(self, cluster: Cluster, clients: int, keys: int, think_ns: int) -> None:
-        self._cluster = cluster
-        self._world = cluster.world
-        self._chance = cluster.chance("clients")
+    def __init__(self, scene: Scene, clients: int, keys: int, think_ns: int) -> None:
+        self._scene = scene
+        self._world = scene.world
+        self._chance = scene.chance("clients")
         self._keys = keys
         self._think_ns = think_ns
         self._values = 0
@@ -98,7 +95,7 @@ class Clients:
         """Return a server that says it leads, which may be a deposed one."""
         leaders = [
             p
-            for p in self._cluster.processes.values()
+            for p in self._scene.processes.values()
             if p.core is not None and p.core.accepts_proposals
         ]
         if not leaders:
@@ -109,7 +106,7 @@ class Clients:
         world = self._world
         key, value = self._chance.below(self._keys), self.value()
         request = _Request(client, Kind.WRITE, key, value, world.now_ns)
-        count = self._chance.rng.choice(self._cluster.batches)
+        count = self._chance.rng.choice(self._scene.batches)
         payloads: list[object] = [Command(key, value)]
         payloads += [Command(_FILLER_KEY, self.value()) for _ in range(count - 1)]
         index, request.term = server.propose(payloads)
@@ -121,16 +118,14 @@ class Clients:
         self._reads += 1
         request = _Request(client, Kind.READ, self._chance.below(self._keys), 0, world.now_ns)
         self._reading[self._reads] = request
-        self._cluster.checks.reads.on_asked(
-            self._reads, self._cluster.checks.states.committed_index
-        )
+        self._scene.checks.reads.on_asked(self._reads, self._scene.checks.states.committed_index)
         core = server.live
         leased = (
             core.clients.lease_read_index(server.local_ns()) if server.config.lease_reads else None
         )
         if leased is not None:
             world.seen["lease_read"] += 1
-            self._cluster.checks.reads.on_confirmed(server.id, self._reads, leased)
+            self._scene.checks.reads.on_confirmed(server.id, self._reads, leased)
             self.on_read(server, self._reads)
             return
         core.clients.on_read(self._reads, server.local_ns())

@@ -11,10 +11,9 @@ from dataclasses import replace
 from typing import Final
 
 from harness.cores.server import Entry
-from harness.invariants import Checks, InvariantError
+from harness.invariants import InvariantError
 from harness.invariants.healed import Acknowledged, check_healed
 from harness.invariants.linearizable import check_clients
-from harness.invariants.view import Voter
 from harness.simulator.clients import Clients
 from harness.simulator.faults import MS, Faults
 from harness.simulator.go import GoVoter
@@ -22,22 +21,16 @@ from harness.simulator.machine import Command
 from harness.simulator.nemesis import Nemesis
 from harness.simulator.network import Network
 from harness.simulator.process import Process
-from harness.simulator.world import Chance, World
-from rafthttp.raft.core.consensus import Consensus
+from harness.simulator.scene import ELECTION_TIMEOUT_NS, Scene
+from harness.simulator.world import Chance
 from rafthttp.raft.core.messages import HardState
 from rafthttp.raft.core.ready import CoreConfig
 from rafthttp.raft.types import (
     Configuration,
-    Index,
-    LogPosition,
-    Server,
-    ServerAddress,
     ServerID,
     State,
-    Suffrage,
 )
 
-ELECTION_TIMEOUT_NS: Final = 100 * MS
 # No faults.
 _CALM: Final = Faults()
 # Simulated time within which a cluster must recover: fifty election timeouts, because of split
@@ -59,7 +52,7 @@ def swarm_of(seed: int) -> Faults:
     return Faults.swarm(Chance(f"{seed} faults").rng)
 
 
-class Cluster:
+class Cluster(Scene):
     """Three to five servers with their clients and faults, made from one seed.
 
     Args:
@@ -79,23 +72,8 @@ class Cluster:
         clients: int | None = None,
         skipped: Collection[str] = (),
     ) -> None:
-        self._seed = seed
-        # Chooses the setup and what servers and disks do. All other parts have their own
-        # generators.
-        rng = random.Random(seed)  # noqa: S311 - histories must repeat
-        self.world = World(rng)
-        self.faults = swarm_of(seed) if faults is None else faults
-        self.active_faults = self.faults
-        self.election_timeout_ns = ELECTION_TIMEOUT_NS
-        self.checks = Checks()
-        self.trailing = 0 if self.faults.compact_to_tip else rng.choice((3, 20, 1000))
-        # If a request has one entry, large batches would only make the run long.
-        sizes = (1, 1, 2, 4) if self.faults.mixed_batches else (4, 16)
-        self.batches = rng.choice(((1,), (1, 1, 2, 9), sizes))
-        self.processes: dict[ServerID, Process] = {}
-        self.go: dict[ServerID, GoVoter] = {}
-        self.voters: dict[ServerID, Voter] = {}
-        """Every server, as the durability check sees it."""
+        super().__init__(seed, swarm_of(seed) if faults is None else faults)
+        rng = self.world.rng
         self.network = Network(self)
         self._make_servers(rng, servers)
         client_count = rng.choice((1, 3, 6, 10))
@@ -107,16 +85,7 @@ class Cluster:
         )
         for process in self.processes.values():
             process.start()
-        self.nemesis = Nemesis(self, skipped)
-
-    def chance(self, name: str) -> Chance:
-        """Return a source of randomness for one part of the run."""
-        return Chance(f"{self._seed} {name}")
-
-    @staticmethod
-    def server(server_id: ServerID, suffrage: Suffrage = Suffrage.VOTER) -> Server:
-        """Return a member of a configuration."""
-        return Server(server_id, ServerAddress(f"{server_id}:1"), suffrage)
+        self.nemesis = Nemesis(self, self.network, skipped)
 
     def _make_servers(self, rng: random.Random, servers: int | None) -> None:
         count = rng.choice((3, 3, 4, 5))
@@ -174,51 +143,6 @@ class Cluster:
                 inflight_appends_max=rng.choice((1, 2, 4, 64)),
             )
         return config
-
-    # -- wiped servers
-
-    def is_removed_for_good(self, server_id: ServerID) -> bool:
-        """Return whether there is no server with that name any more."""
-        return server_id not in self.voters
-
-    def wiped(self) -> list[Process]:
-        """Return the servers without a disk that the configuration may still count."""
-        return [p for p in self.processes.values() if p.wiped is not None]
-
-    def latest_configuration(self, process: Process) -> tuple[Index, Configuration]:
-        """Return the latest configuration that a server has, whether it runs or not."""
-        if process.core is not None:
-            return process.core.configuration_index, process.core.configuration
-        known = process.disk.initial_state().configurations
-        return known[-1] if known else (0, Configuration())
-
-    def readmit_wiped(self) -> None:
-        """Remove wiped servers from the configuration; then they start as new ones (S62)."""
-        if not self.wiped():
-            return
-        for leader in [p for p in self.processes.values() if p.is_leader]:
-            core = leader.live
-            for server in self.wiped():
-                if core.configuration.get(server.id) is not None:
-                    if core.can_change_configuration and len(core.configuration.voters) > 1:
-                        leader.propose_configuration(core.configuration.without(server.id))
-                        break
-                elif core.configuration_index <= core.commit_index and self._is_confirmed_leader(
-                    core
-                ):
-                    server.wiped = None
-                    self.checks.durable.on_disk(server)
-                    server.start()
-                    server.readmit(LogPosition(core.term, core.commit_index))
-        self.world.after(20 * MS, self.readmit_wiped)
-
-    def _is_confirmed_leader(self, core: Consensus) -> bool:
-        """Return whether a quorum follows this leader, and it has committed in its own term."""
-        voters = [self.processes[voter.id].core for voter in core.configuration.voters]
-        heard = sum(voter is not None and voter.term <= core.term for voter in voters)
-        return (
-            heard >= core.configuration.quorum_size and core.term_at(core.commit_index) == core.term
-        )
 
     # -- the run
 

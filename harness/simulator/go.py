@@ -7,17 +7,37 @@ as it responds, as with hashicorp/raft's stores. A crash loses its commit index 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from harness.cores.answers import answer_as_go
 from harness.cores.server import Answer, Entry, Message, Request, SnapshotFrame
 from harness.go_members.follower_model import GoFollower
-from harness.simulator.faults import MS
+from harness.invariants import Checks
+from harness.simulator.faults import MS, Faults
+from harness.simulator.world import Chance, World
 from rafthttp.raft.core.messages import Reply, VoteReply, VoteRequest
 from rafthttp.raft.types import Configuration, Index, ServerID, Suffrage, Term
 
-if TYPE_CHECKING:
-    from harness.simulator.cluster import Cluster
+
+class _Network(Protocol):
+    """What a server in Go needs of `network.Network`."""
+
+    def ask_from_go(self, source: GoVoter, request: VoteRequest) -> None: ...
+    def on_crash(self, died: ServerID) -> None: ...
+
+
+class _Cluster(Protocol):
+    """What a server in Go needs of `cluster.Cluster`."""
+
+    world: World
+    faults: Faults
+    active_faults: Faults
+    checks: Checks
+    election_timeout_ns: int
+
+    @property
+    def network(self) -> _Network: ...
+    def chance(self, name: str) -> Chance: ...
 
 
 class GoVoter:
@@ -28,7 +48,7 @@ class GoVoter:
         life: counts its starts; it ignores responses to an earlier life.
     """
 
-    def __init__(self, cluster: Cluster, server_id: ServerID) -> None:
+    def __init__(self, cluster: _Cluster, server_id: ServerID) -> None:
         self.id = server_id
         self.model = GoFollower()
         self.up = True

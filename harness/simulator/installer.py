@@ -6,13 +6,11 @@ the core begins its log after it. A crash or other events may come between any t
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from harness.cores.server import Snapshot
+from harness.simulator.process import Process
 from rafthttp.raft.core.messages import RpcId, SendSnapshot
-
-if TYPE_CHECKING:
-    from harness.simulator.process import Process
 
 # A snapshot takes up to this to arrive.
 _ARRIVAL_NS_MAX: Final = 20_000_000

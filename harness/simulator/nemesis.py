@@ -7,16 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from harness.simulator.faults import MS
+from harness.simulator.network import Network
 from harness.simulator.process import Process
+from harness.simulator.scene import Scene
 from harness.simulator.world import Chance
 from rafthttp.raft.errors import LeadershipTransferError
 from rafthttp.raft.types import Configuration, ServerID, Suffrage
-
-if TYPE_CHECKING:
-    from harness.simulator.cluster import Cluster
 
 
 @dataclass(eq=False, slots=True)
@@ -54,15 +53,16 @@ class Nemesis:
         injections: what was injected, in order.
     """
 
-    def __init__(self, cluster: Cluster, skipped: Collection[str] = ()) -> None:
-        self._cluster = cluster
-        self._world = cluster.world
-        self._chance = cluster.chance("nemesis")
+    def __init__(self, scene: Scene, network: Network, skipped: Collection[str] = ()) -> None:
+        self._scene = scene
+        self._network = network
+        self._world = scene.world
+        self._chance = scene.chance("nemesis")
         self._skipped = frozenset(skipped)
         self._stopped = False
         self._partition = 0
         self.injections: list[Injection] = []
-        faults = cluster.faults
+        faults = scene.faults
         for kind, rate, do in (
             ("clog", faults.clog_rate, self._clog),
             ("split", faults.partition_rate, self._split),
@@ -83,7 +83,7 @@ class Nemesis:
             ("go_crash", faults.go_crash_rate, self._go_crash),
         ):
             if rate > 0:
-                self._plan(_Kind(kind, rate, do, cluster.chance(kind)))
+                self._plan(_Kind(kind, rate, do, scene.chance(kind)))
 
     def stop(self) -> None:
         """Inject no more faults."""
@@ -99,7 +99,7 @@ class Nemesis:
         name = f"{kind.name}.{kind.done}"
         kind.done += 1
         if name not in self._skipped:
-            self._chance = self._cluster.chance(name)
+            self._chance = self._scene.chance(name)
             what = kind.do()
             if what:
                 self._world.seen[kind.name] += 1
@@ -109,7 +109,7 @@ class Nemesis:
     # -- network
 
     def _ids(self) -> list[ServerID]:
-        ids = list(self._cluster.voters)
+        ids = list(self._scene.voters)
         self._chance.rng.shuffle(ids)
         return ids
 
@@ -117,13 +117,13 @@ class Nemesis:
         """Block messages between these pairs for a while, instead of an earlier partition."""
         world = self._world
         self._partition += 1
-        self._cluster.network.blocked = blocked
+        self._network.blocked = blocked
         world.after((20 + self._chance.below(400)) * MS, self._join, self._partition)
         return what
 
     def _join(self, partition: int) -> None:
         if partition == self._partition:
-            self._cluster.network.blocked = set()
+            self._network.blocked = set()
 
     def _groups(self) -> tuple[list[ServerID], list[ServerID]]:
         ids = self._ids()
@@ -151,24 +151,24 @@ class Nemesis:
     def _clog(self) -> str:
         ids, world = self._ids(), self._world
         until = world.now_ns + (10 + self._chance.below(300)) * MS
-        self._cluster.network.clogged[ids[0], ids[1]] = until
+        self._network.clogged[ids[0], ids[1]] = until
         return f"{ids[0]} to {ids[1]}"
 
     def _reset(self) -> str:
         server, other = self._up(), self._up()
         if server is None or other is None or server is other:
             return ""
-        self._cluster.network.reset(server.id, other)
+        self._network.reset(server.id, other)
         return f"{other.id} sees {server.id} close"
 
     # -- processes and disks
 
     def _up(self) -> Process | None:
-        up = [p for p in self._cluster.processes.values() if p.core is not None]
+        up = [p for p in self._scene.processes.values() if p.core is not None]
         return up[self._chance.below(len(up))] if up else None
 
     def _hang(self) -> str:
-        server, timeout = self._up(), self._cluster.election_timeout_ns
+        server, timeout = self._up(), self._scene.election_timeout_ns
         if server is None:
             return ""
         server.device.hung_until_ns = self._world.now_ns + self._chance.below(6 * timeout)
@@ -195,11 +195,11 @@ class Nemesis:
             self._restart_later(server)
 
     def _pause(self) -> str:
-        timeout = self._cluster.election_timeout_ns
+        timeout = self._scene.election_timeout_ns
         return self._stop_for(timeout + self._chance.below(3 * timeout))
 
     def _stall(self) -> str:
-        return self._stop_for(self._chance.below(self._cluster.election_timeout_ns))
+        return self._stop_for(self._chance.below(self._scene.election_timeout_ns))
 
     def _stop_for(self, time_ns: int) -> str:
         server = self._up()
@@ -252,24 +252,24 @@ class Nemesis:
         of three or more voters, which all of them have as their latest, and no later configuration
         on any server.
         """
-        cluster = self._cluster
-        if cluster.wiped() or cluster.go:
+        scene = self._scene
+        if scene.wiped() or scene.go:
             return None
-        known = {i: cluster.latest_configuration(p) for i, p in cluster.processes.items()}
+        known = {i: scene.latest_configuration(p) for i, p in scene.processes.items()}
         newest = max(known.values(), key=lambda pair: pair[0])
         voters = newest[1].voters
         server = self._up()
         if (
             server is None
             or len(voters) < 3
-            or newest[0] > cluster.checks.commit_index
+            or newest[0] > scene.checks.commit_index
             or any(known[v.id] != newest for v in voters)
         ):
             return None
         return server
 
     def _go_crash(self) -> str:
-        up = [voter for voter in self._cluster.go.values() if voter.up]
+        up = [voter for voter in self._scene.go.values() if voter.up]
         if not up:
             return ""
         up[0].crash((1 + self._chance.below(300)) * MS)
@@ -280,13 +280,13 @@ class Nemesis:
     def _leader(self) -> Process | None:
         now = self._world.now_ns
         leaders = [
-            p for p in self._cluster.processes.values() if p.is_leader and p.paused_until_ns <= now
+            p for p in self._scene.processes.values() if p.is_leader and p.paused_until_ns <= now
         ]
         return leaders[self._chance.below(len(leaders))] if leaders else None
 
     def _change(self) -> str:
         leader = self._leader()
-        if leader is None or self._cluster.wiped():
+        if leader is None or self._scene.wiped():
             return ""
         core = leader.live
         if not core.can_change_configuration:
@@ -294,7 +294,7 @@ class Nemesis:
         new = self._changed(core.configuration)
         voters = [v.id for v in new.voters]
         # A model of a follower in Go never leads, so the other servers must be a quorum.
-        own = sum(v in self._cluster.processes for v in voters)
+        own = sum(v in self._scene.processes for v in voters)
         if len(voters) < 2 or own < new.quorum_size:
             return ""
         leader.propose_configuration(new)
@@ -302,10 +302,10 @@ class Nemesis:
 
     def _changed(self, old: Configuration) -> Configuration:
         rng = self._chance.rng
-        ids = list(self._cluster.processes)
+        ids = list(self._scene.processes)
         chosen = ids[self._chance.below(len(ids))]
         member = old.get(chosen)
-        server = self._cluster.server
+        server = self._scene.server
         if member is None:
             # Without catching up first, as with AddVoter.
             voter = rng.random() < 0.5
@@ -319,7 +319,7 @@ class Nemesis:
         leader = self._leader()
         if leader is None or not leader.live.accepts_proposals:
             return ""
-        ids = list(self._cluster.processes)
+        ids = list(self._scene.processes)
         at = self._chance.below(len(ids) + 1)
         try:
             leader.live.clients.transfer_leadership(
@@ -334,7 +334,7 @@ class Nemesis:
         server = self._up()
         if server is None or server.live.disk_failed:
             return ""
-        server.take_snapshot(self._cluster.trailing)
+        server.take_snapshot(self._scene.trailing)
         return server.id
 
 

@@ -7,8 +7,6 @@ no response. All other messages are independent and may overtake each other.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from harness.cores.answers import hand_over_answer
 from harness.cores.requests import hand_over_request
 from harness.cores.server import (
@@ -24,15 +22,14 @@ from harness.cores.server import (
 )
 from harness.invariants import InvariantError
 from harness.simulator.faults import MS, Faults
+from harness.simulator.go import GoVoter
+from harness.simulator.installer import Installer
 from harness.simulator.process import Process
+from harness.simulator.scene import Scene
 from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.core.messages import Heartbeat, Reply, Send, SendSnapshot, VoteRequest
 from rafthttp.raft.errors import ProtocolError
 from rafthttp.raft.types import ServerID
-
-if TYPE_CHECKING:
-    from harness.simulator.cluster import Cluster
-    from harness.simulator.go import GoVoter
 
 # How long the sender of a snapshot waits for the response.
 _SNAPSHOT_TIMEOUT_NS = 400 * MS
@@ -48,13 +45,14 @@ class Network:
         clogged: until when a pair holds its messages back.
     """
 
-    def __init__(self, cluster: Cluster) -> None:
-        self._cluster = cluster
-        self._world = cluster.world
-        self._chance = cluster.chance("network")
-        self._faults: Faults = cluster.faults
+    def __init__(self, scene: Scene) -> None:
+        self._scene = scene
+        self._world = scene.world
+        self._chance = scene.chance("network")
+        self._faults: Faults = scene.faults
         self._numbers = 0
         self._snapshots: dict[int, tuple[Process, int, SendSnapshot]] = {}
+        self._installers: dict[tuple[ServerID, int], Installer] = {}
         self.blocked: set[tuple[ServerID, ServerID]] = set()
         self.clogged: dict[tuple[ServerID, ServerID], int] = {}
 
@@ -110,7 +108,7 @@ class Network:
     def _arrival_ns(self, message: Message) -> int | None:
         """Return when a message arrives, or None if it is lost. May also send a duplicate."""
         world, faults = self._world, self._faults
-        if self._cluster.is_removed_for_good(message.target):
+        if self._scene.is_removed_for_good(message.target):
             return None
         pair = (message.source, message.target)
         if pair in self.blocked:
@@ -146,12 +144,12 @@ class Network:
     # -- delivery
 
     def _deliver(self, message: Message) -> None:
-        cluster = self._cluster
-        go = cluster.go.get(message.target)
+        scene = self._scene
+        go = scene.go.get(message.target)
         if go is not None:
             self._deliver_to_go(go, message, message.body)
             return
-        target = cluster.processes[message.target]
+        target = scene.processes[message.target]
         if target.core is None:
             self._refused(message)
             return
@@ -179,7 +177,7 @@ class Network:
 
         No promise of a leader covers such a request (see `core.lease`).
         """
-        return self._cluster.processes[message.source].life != message.life
+        return self._scene.processes[message.source].life != message.life
 
     def _on_request(
         self, target: Process, core: Consensus, message: Message, body: Request
@@ -203,7 +201,7 @@ class Network:
                 if core.snapshots.on_install_snapshot(
                     number, source, header.term, snapshot.last_index, snapshot.last_term, now
                 ):
-                    target.installer.begin(number, header, snapshot)
+                    self._installer_of(target).begin(number, header, snapshot)
             case InstallStep():
                 raise AssertionError("an install step is never sent")
 
@@ -228,10 +226,14 @@ class Network:
 
     # -- responses
 
+    def _installer_of(self, server: Process) -> Installer:
+        """Return the installer of the server's current life."""
+        return self._installers.setdefault((server.id, server.life), Installer(server))
+
     def answer(self, server: Process, message: Message, reply: Reply) -> None:
         """Send a server's response."""
         assert not isinstance(message.body, Answer)
-        self._cluster.checks.on_reply(server, message.source, message.body, reply)
+        self._scene.checks.on_reply(server, message.source, message.body, reply)
         self._reply(message, reply)
 
     def _reply(self, message: Message, reply: Reply | None) -> None:
@@ -271,7 +273,7 @@ class Network:
         self._world.after(self._chance.below(_NOTICE_NS), self._notice, link)
 
     def _notice(self, link: Link) -> None:
-        source = self._cluster.processes[link.source]
+        source = self._scene.processes[link.source]
         if not link.open or source.core is None:
             return
         if source.defer(self._notice, link):
@@ -283,7 +285,7 @@ class Network:
     def close(self, link: Link) -> None:
         """Close a stream; requests on their way may still arrive."""
         link.open = False
-        source = self._cluster.processes[link.source]
+        source = self._scene.processes[link.source]
         if source.links.get(link.target) is link:
             del source.links[link.target]
 
@@ -303,10 +305,10 @@ class Network:
     def on_crash(self, died: ServerID) -> None:
         """Close the streams of a server that crashed; its peers notice, unless they are cut off."""
         world = self._world
-        own = self._cluster.processes.get(died)
+        own = self._scene.processes.get(died)
         if own is not None:
             self.close_links(own)
-        for other in self._cluster.processes.values():
+        for other in self._scene.processes.values():
             link = other.links.get(died)
             if link is not None:
                 self._break(link)
@@ -324,7 +326,7 @@ class Network:
             source.settle()
 
     def _probe_failed(self, message: Message) -> None:
-        prober = self._cluster.processes[message.source]
+        prober = self._scene.processes[message.source]
         if prober.core is not None and prober.life == message.life:
             prober.core.responses.on_leader_probe(
                 message.target, alive=False, now_ns=prober.local_ns()

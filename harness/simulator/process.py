@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from harness.cores.server import (
     ENTRY_BYTES,
@@ -23,18 +23,54 @@ from harness.cores.server import (
     SnapshotFrame,
     TimeoutNow,
 )
+from harness.invariants import Checks
+from harness.invariants.view import Voter
 from harness.simulator.disk import SimDisk, Write
-from harness.simulator.installer import Installer
+from harness.simulator.faults import Faults
 from harness.simulator.machine import Machine
+from harness.simulator.world import World
 from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.core.messages import HardState, Reply, RpcId, Send, SendSnapshot, Seq
 from rafthttp.raft.core.ready import CoreConfig, Ready
 from rafthttp.raft.types import Configuration, Index, LogPosition, ServerID, State, Term
 
-if TYPE_CHECKING:
-    from harness.simulator.cluster import Cluster
-
 _READY_MAX = 100
+
+
+class _Network(Protocol):
+    """What a server needs of `network.Network`."""
+
+    def send(self, source: Process, frame: Frame, send: Send) -> None: ...
+    def ask(self, source: Process, target: ServerID, body: Request) -> None: ...
+    def answer(self, server: Process, message: Message, reply: Reply) -> None: ...
+    def close_links(self, server: Process) -> None: ...
+    def on_crash(self, died: ServerID) -> None: ...
+
+
+class _Clients(Protocol):
+    """What a server reports to `clients.Clients`."""
+
+    def on_applied(self, server: Process, index: Index, entry: Entry) -> None: ...
+    def on_read(self, server: Process, read: int) -> None: ...
+    def on_read_refused(self, read: int) -> None: ...
+    def on_aborted(self, server: Process, first: Index) -> None: ...
+    def on_crash(self, server: Process) -> None: ...
+
+
+class _Cluster(Protocol):
+    """What a server needs of `cluster.Cluster`."""
+
+    world: World
+    faults: Faults
+    active_faults: Faults
+    checks: Checks
+    voters: dict[ServerID, Voter]
+
+    @property
+    def network(self) -> _Network: ...
+    @property
+    def clients(self) -> _Clients: ...
+    def readmit_wiped(self) -> None: ...
 
 
 class Process:
@@ -43,7 +79,7 @@ class Process:
     Invariant: `log[i]` is entry `base + 1 + i`, up to the core's last index.
     """
 
-    def __init__(self, cluster: Cluster, number: int, config: CoreConfig, skew_ppm: int) -> None:
+    def __init__(self, cluster: _Cluster, number: int, config: CoreConfig, skew_ppm: int) -> None:
         self.cluster = cluster
         self.number = number
         self.id: ServerID = config.local_id
@@ -70,7 +106,6 @@ class Process:
         self.wiped: Disk | None = None
         """What the disk held when it was wiped, until no configuration counts this server."""
         self._timer_ns = 0
-        self.installer = Installer(self)
 
     # -- what the invariants check
 
@@ -142,7 +177,6 @@ class Process:
             self.restore(snapshot)
         self.durable_seq = 0
         self._timer_ns = 0
-        self.installer = Installer(self)
         self.core = Consensus(
             self.config,
             initial,

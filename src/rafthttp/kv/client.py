@@ -11,7 +11,7 @@ import math
 import random
 import uuid
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from ssl import SSLContext
 from typing import Any, Final, Self
@@ -26,6 +26,7 @@ from rafthttp.kv.answers import IdRefusedError, ServiceError
 from rafthttp.kv.consistency import Consistency
 from rafthttp.kv.idempotency import HEADER, render
 from rafthttp.kv.model import Event, KeyInfo, check_key, etag
+from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.support.inputs import parse_choice
 
@@ -53,7 +54,7 @@ class _Attempts:
     silence: str = "no node was asked"
     status: int | None = None
     outcome: Outcome = Outcome.DEFINITE
-    pause: float = field(default=_BACKOFF_FIRST)
+    pauses: int = 0
 
     def answered(self, error: str, response: httpx.Response) -> None:
         self.answer, self.status = error, response.status_code
@@ -340,10 +341,11 @@ class KVClient:
                     raise refusal
                 tries.answered(answers.error_text(response, url), response)
             self._use_another_node_than(url)
-            if loop.time() + tries.pause >= deadline:
+            pause = backoff(_BACKOFF_FIRST, _BACKOFF_LAST, tries.pauses)
+            if loop.time() + pause >= deadline:
                 raise tries.error()
-            await asyncio.sleep(tries.pause * random.uniform(0.5, 1.0))  # noqa: S311 - jitter
-            tries.pause = min(tries.pause * 2, _BACKOFF_LAST)
+            await asyncio.sleep(pause * random.uniform(0.5, 1.0))  # noqa: S311 - jitter
+            tries.pauses += 1
 
     async def _call(self, method: str, url: str, **options: Any) -> httpx.Response:
         """Send one request in a task that continues when the caller is cancelled.

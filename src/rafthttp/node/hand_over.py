@@ -18,6 +18,7 @@ from rafthttp.http.servers.descriptors.listening_socket import Listening
 from rafthttp.http.streams.call_frames import SETTLE_SECONDS
 from rafthttp.node.forwarding.leader import LeaderClient
 from rafthttp.raft.raft import Raft
+from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.types import ServerID, State
 
 _log = logging.getLogger("rafthttp.node")
@@ -75,10 +76,10 @@ async def hand_over_when_web_server_stops(
         except OSError:  # there is no free file descriptor to look with
             return if_unknown
 
-    pause = _FIRST_SEARCH_SECONDS
+    pauses = 0
     while not is_listening(if_unknown=False):
-        await asyncio.sleep(pause)
-        pause = min(2 * pause, _SEARCH_SECONDS_MAX)
+        await asyncio.sleep(backoff(_FIRST_SEARCH_SECONDS, _SEARCH_SECONDS_MAX, pauses))
+        pauses += 1
     while True:
         # An OSError means that no descriptor is free, or that the socket has just been closed.
         with suppress(OSError):

@@ -15,7 +15,7 @@ from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.layer import Layer
 from rafthttp.http.membership import ChangeKind
 from rafthttp.http.outgoing import changes as membership_client
-from rafthttp.http.outgoing.changes import change_membership, pauses
+from rafthttp.http.outgoing.changes import change_membership
 from rafthttp.http.outgoing.dial import dial_tcp
 from rafthttp.raft.errors import ConfigError, DifferentLeaderError, MembershipError
 from rafthttp.raft.types import Leader, LogPosition, ServerAddress, ServerID
@@ -216,11 +216,6 @@ async def test_temporary_failures_are_retried_with_growing_pauses(
     assert len(member.times) == 5
     # At least half of 50, 100, 200 and 400 ms.
     assert member.times[4] - member.times[0] >= 0.375
-
-
-def test_pauses_double_up_to_a_limit_and_vary_by_half() -> None:
-    for longest, pause in zip([0.05, 0.1, 0.2, 0.4, 0.8, 1.6, 2.0, 2.0], pauses(), strict=False):
-        assert longest / 2 <= pause <= longest
 
 
 async def test_a_retry_waits_at_least_for_retry_after(on_loop: ServerKind) -> None:

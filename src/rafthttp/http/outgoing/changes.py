@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from http import HTTPStatus
 from typing import Final, NamedTuple
 from urllib.parse import quote, urlsplit
@@ -34,6 +34,7 @@ from rafthttp.http.validation import (
     parse_position,
 )
 from rafthttp.raft.errors import ConfigError, MembershipError, PeerUnreachableError
+from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.types import LogPosition, ServerAddress, ServerID
 
@@ -157,14 +158,6 @@ async def request_change(
     )
 
 
-def pauses() -> Iterator[float]:
-    """Yield the seconds between attempts: doubled up to a limit, and cut randomly by up to half."""
-    pause, pause_max = PAUSE_SECONDS
-    while True:
-        yield pause * random.uniform(0.5, 1.0)  # noqa: S311 - jitter, not a secret
-        pause = min(pause * 2, pause_max)
-
-
 class _RequestedChange:
     """One change, requested until the leader has made it."""
 
@@ -180,8 +173,7 @@ class _RequestedChange:
     async def run(self, members: Sequence[ServerAddress], timeout: float) -> Changed:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout
-        waits = pauses()
-        attempts = 0
+        attempts = pauses = 0
         last: _RetryError | None = None
         while True:
             member = members[attempts % len(members)]
@@ -200,7 +192,9 @@ class _RequestedChange:
                 # If the deadline cut this attempt short, the one before gives the better reason.
                 was_cut = remaining < ATTEMPT_SECONDS_MAX and loop.time() >= deadline
                 last = retry = last if last is not None and was_cut else failed
-                wait = max(next(waits), retry.after_seconds)
+                jitter = random.uniform(0.5, 1.0)  # noqa: S311 - not a secret
+                wait = max(backoff(*PAUSE_SECONDS, pauses) * jitter, retry.after_seconds)
+                pauses += 1
                 if loop.time() + wait >= deadline:
                     raise self._error(
                         f"{retry}; gave up after {attempts} attempts in {timeout:g} s",

@@ -19,6 +19,7 @@ from rafthttp.raft.errors import (
     ShutdownError,
     TimedOutError,
 )
+from rafthttp.raft.support.backoff import backoff
 
 _PAUSES: Final = (0.01, 0.25)
 """Seconds between attempts: doubled from the first value to the second, with jitter. A change of
@@ -105,7 +106,7 @@ class Retries:
         The timeout counts from `began`, a time of the event loop's clock.
         """
         deadline = began + timeout
-        pause, pause_max = _PAUSES
+        pauses = 0
         is_unknown = False
         try:
             while True:
@@ -129,7 +130,7 @@ class Retries:
                             leader=error.leader,
                         ) from error
                     raise error
-                remaining = await self._pause(pause, deadline)
+                remaining = await self._pause(backoff(*_PAUSES, pauses), deadline)
                 if remaining <= _ATTEMPT_SECONDS_MIN:
                     raise TimedOutError(
                         f"not done within {timeout:.3g} s: {error}",
@@ -140,7 +141,7 @@ class Retries:
                     return await attempt(remaining)
                 except RaftError as later:
                     error = later
-                pause = min(pause * 2, pause_max)
+                pauses += 1
         finally:
             del error  # its traceback refers to this frame, which would be a reference cycle
 

@@ -16,6 +16,7 @@ from rafthttp.http.layer import Layer
 from rafthttp.http.outgoing.changes import Changed
 from rafthttp.raft.errors import HandshakeError, MembershipError, StorageError, TransportError
 from rafthttp.raft.status import LatestConfiguration
+from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.types import ServerAddress, ServerID
 
 _log = logging.getLogger("rafthttp.node")
@@ -52,7 +53,7 @@ async def join(
             the answer. If it fails, the cluster is asked again.
     """
     await _wait_for_own_address(layer, server_id, timeout)
-    pause, last = _JOIN_PAUSES
+    pauses = 0
     while True:
         asked = members()
         try:
@@ -64,8 +65,9 @@ async def join(
                 return
         except (MembershipError, TransportError, StorageError) as error:
             on_error(f"cannot join: {error}{_hint(error, layer.path)}")
+        pause = backoff(*_JOIN_PAUSES, pauses)
         await asyncio.sleep(pause * random.uniform(0.5, 1.0))  # noqa: S311 - jitter
-        pause = min(pause * 2, last)
+        pauses += 1
 
 
 async def end_join(
@@ -115,7 +117,7 @@ async def _wait_for_own_address(layer: Layer, server_id: ServerID, timeout: floa
     """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + OWN_ADDRESS_WAIT
-    pause, last = _OWN_ADDRESS_PAUSES
+    pauses = 0
     reason = ""
     while loop.time() < deadline:
         try:
@@ -124,8 +126,8 @@ async def _wait_for_own_address(layer: Layer, server_id: ServerID, timeout: floa
             reason = str(error)
             if _is_refused(error):
                 break
-            await asyncio.sleep(pause)
-            pause = min(pause * 2, last)
+            await asyncio.sleep(backoff(*_OWN_ADDRESS_PAUSES, pauses))
+            pauses += 1
         else:
             stream.abort()
             return

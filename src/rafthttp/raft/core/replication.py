@@ -32,6 +32,7 @@ from __future__ import annotations
 from typing import Final
 
 from rafthttp.raft.core.ready import ProgressState
+from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.types import Index, ServerID
 
 # Wait after a second failure in a row: 10 ms, as hashicorp/raft's failureWait, doubled each time.
@@ -213,15 +214,14 @@ class Progress:
         self._restart(epoch)
         self.state = ProgressState.PROBE
         self.next = next_index
-        wait = _BACKOFF_NS << min(self.snapshot_failures, 10)
-        self.retry_ns = now_ns + min(wait, _STREAM_BACKOFF_NS_MAX)
+        wait_ns = backoff(_BACKOFF_NS, _STREAM_BACKOFF_NS_MAX, self.snapshot_failures)
+        self.retry_ns = now_ns + wait_ns
         self.snapshot_failures += 1
 
     def back_off(self, now_ns: int, *, at_once: bool, wait_ns_max: int = _BACKOFF_NS_MAX) -> None:
         """Wait longer before each attempt; with `at_once`, the first one does not wait."""
         if self.failures or not at_once:
-            wait = _BACKOFF_NS << min(self.failures, 10)
-            self.retry_ns = now_ns + min(wait, wait_ns_max)
+            self.retry_ns = now_ns + backoff(_BACKOFF_NS, wait_ns_max, self.failures)
         self.failures += 1
 
     def _restart(self, epoch: int) -> None:

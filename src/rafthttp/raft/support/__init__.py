@@ -1,1 +1,1 @@
-"""What all packages share, and is not about Raft: tasks, timeouts, settings as text."""
+"""What all packages share, and is not about Raft: tasks, timeouts, backoff, settings as text."""

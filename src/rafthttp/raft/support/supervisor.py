@@ -20,6 +20,7 @@ from functools import partial
 from typing import Any, Final
 
 from rafthttp.raft.errors import ShutdownError
+from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.tasks import start_task
 
 _log: Final = logging.getLogger("rafthttp.tasks")
@@ -235,9 +236,9 @@ class Supervisor:
         """Note a failure, choose the pause before the next start, and log both."""
         now = asyncio.get_running_loop().time()
         if now >= kept.recovers_at:
-            kept.failures, kept.pause, kept.remind_at = 0, 0.0, {}
+            kept.failures, kept.remind_at = 0, {}
+        kept.pause = backoff(_FIRST_PAUSE_SECONDS, _PAUSE_SECONDS_MAX, kept.failures)
         kept.failures += 1
-        kept.pause = min(2 * kept.pause or _FIRST_PAUSE_SECONDS, _PAUSE_SECONDS_MAX)
         kept.recovers_at = now + kept.pause + _RECOVERED_SECONDS
         kept.reason = _describe(error)
         if kept.failures != _FAILURES_MAX and now < kept.remind_at.get(type(error), -math.inf):

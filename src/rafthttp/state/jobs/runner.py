@@ -19,6 +19,7 @@ from datetime import datetime
 from typing import Final, Protocol
 
 from rafthttp.raft.errors import ConfigError, LockLostError, RaftError, describe_error, one_line
+from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.state.builtin.runs import CLOCK_SECONDS_MAX, STEADY_SECONDS, Permit
 from rafthttp.state.builtin.state import ClusterState
@@ -329,7 +330,7 @@ class JobRunner:
 
 
 def _pause_after(failures: int) -> float:
-    return min(PAUSE_SECONDS * 2.0 ** min(failures - 1, 32), _PAUSE_SECONDS_MAX)
+    return backoff(PAUSE_SECONDS, _PAUSE_SECONDS_MAX, failures - 1)
 
 
 def _short_error(job: Job, call: JobCall) -> str | None:

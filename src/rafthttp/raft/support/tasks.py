@@ -30,16 +30,15 @@ def start_task(work: Coroutine[Any, Any, _T], *, name: str | None = None) -> asy
     return task
 
 
-class _Held(Coroutine[Any, Any, _T]):
-    """A coroutine that looks like the one it wraps, and yields to the loop until `may_begin`.
+class CoroutineWrapper(Coroutine[Any, Any, _T]):
+    """A coroutine that looks like the one it wraps, also to debuggers and to anyio.
 
-    An `async def` would never start the inner coroutine if its task is cancelled at once, and
-    Python would warn of that.
+    A subclass changes `send` or `throw`. An `async def` would never start the inner coroutine if
+    its task is cancelled at once, and Python would warn of that.
     """
 
     def __init__(self, inner: Coroutine[Any, Any, _T]) -> None:
         self._inner = inner
-        self.may_begin = False
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._inner, name)
@@ -54,10 +53,22 @@ class _Held(Coroutine[Any, Any, _T]):
         return self.send(None)
 
     def send(self, value: Any, /) -> Any:
-        return self._inner.send(value) if self.may_begin else None
+        """Run the inner coroutine up to its next wait."""
+        return self._inner.send(value)
 
     def throw(self, *error: Any) -> Any:
+        """Raise an exception in the inner coroutine."""
         return self._inner.throw(*error)
 
     def close(self) -> None:
+        """Close the inner coroutine."""
         self._inner.close()
+
+
+class _Held(CoroutineWrapper[_T]):
+    """Yields to the loop until `may_begin`."""
+
+    may_begin = False
+
+    def send(self, value: Any, /) -> Any:
+        return self._inner.send(value) if self.may_begin else None

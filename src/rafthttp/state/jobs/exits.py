@@ -17,6 +17,7 @@ from types import CellType
 from typing import Any, Final
 
 from rafthttp.raft.errors import describe_error
+from rafthttp.raft.support.tasks import CoroutineWrapper
 
 _is_in_job: Final = ContextVar("is_in_job", default=False)
 
@@ -84,36 +85,14 @@ class _Factory:
         return task
 
 
-class _WithoutExit(Coroutine[Any, Any, Any]):
-    """A coroutine that looks like the one it wraps, also to debuggers and to anyio.
-
-    An `async def` would never start the inner coroutine if its task is cancelled at once, and
-    Python would warn of that.
-    """
-
-    def __init__(self, inner: Coroutine[Any, Any, Any]) -> None:
-        self._inner = inner
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._inner, name)
-
-    def __await__(self) -> Any:
-        return self
-
-    def __iter__(self) -> Any:
-        return self
-
-    def __next__(self) -> Any:
-        return self.send(None)
+class _WithoutExit(CoroutineWrapper[Any]):
+    """Raises `RuntimeError` when the inner coroutine raises an exit."""
 
     def send(self, value: Any, /) -> Any:
         return self._step(self._inner.send, value)
 
     def throw(self, *error: Any) -> Any:
         return self._step(self._inner.throw, *error)
-
-    def close(self) -> None:
-        self._inner.close()
 
     def _step(self, step: Callable[..., Any], *arguments: Any) -> Any:
         try:

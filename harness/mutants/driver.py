@@ -9,8 +9,7 @@ from typing import Any, Final
 from harness.mutants.mutant import ExpectedFailure, Patch
 from harness.simulator.faults import Faults
 from rafthttp.raft.core.pauses import Pauses
-from rafthttp.raft.members import Members
-from rafthttp.raft.runtime.changes import Change
+from rafthttp.raft.members import Change, Members
 from rafthttp.raft.runtime.commands.applier import Applier
 from rafthttp.raft.runtime.commands.proposals import Pending
 from rafthttp.raft.runtime.log.cache import LogCache

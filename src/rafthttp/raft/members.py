@@ -1,5 +1,8 @@
 """Change the members of the cluster.
 
+A `Change` computes the next configuration from the latest one, and `Members` commits it when the
+core allows that.
+
 A change is a log entry, and its commit proves that this server leads. Some calls need no entry,
 such as removing an unknown server, or refusing an address that another member has. They rely on
 this server's own configuration, which may be outdated if a partition has cut the leader off and
@@ -9,30 +12,36 @@ another one was elected. So a quorum confirms the leadership before such a call 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
+from typing import Final, TypeAlias
 
 from rafthttp.raft.calls import CallChecks
+from rafthttp.raft.config import check_advertised
 from rafthttp.raft.errors import (
     ConfigurationChangeError,
     LeadershipTransferError,
     TransportError,
 )
 from rafthttp.raft.reading import Reads
-from rafthttp.raft.runtime import changes
 from rafthttp.raft.runtime.driver import Driver
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.transport.protocols import Transport
 from rafthttp.raft.types import (
+    Configuration,
     Index,
     Server,
+    ServerAddress,
     ServerID,
     State,
+    Suffrage,
 )
 
 # For a dial and one reply if the caller sets no timeout; as in `NetworkTransport`.
 _DIAL_SECONDS: Final = 10.0
 # Usually nothing answers at the old address of a member that has moved.
 _OLD_ADDRESS_SECONDS: Final = 1.0
+
+
+Change: TypeAlias = Callable[[Configuration], Configuration]
 
 
 class Members:
@@ -49,7 +58,7 @@ class Members:
 
     async def change(
         self,
-        change: changes.Change,
+        change: Change,
         prev_index: Index,
         timeout: Duration | None,
         newcomer: ServerID | None = None,
@@ -65,7 +74,7 @@ class Members:
         deadline = self._calls.begin(timeout)
         driver = self._driver
         driver.check_leads()
-        core, change = driver.core, changes.checked(change)
+        core, change = driver.core, _checked(change)
         try:
             if newcomer is not None:
                 changed = change(core.configuration)
@@ -178,3 +187,81 @@ class Members:
                 f"another server {known.id} still answers at {known.address}: stop one of the two,"
                 " or give the new one another id and an empty data directory"
             )
+
+
+def voter(server_id: ServerID, address: ServerAddress) -> Change:
+    """Return a change that adds a voter, promotes a member, or changes its address."""
+    server = Server(server_id, address, Suffrage.VOTER)
+    return lambda configuration: _with(configuration, server)
+
+
+def nonvoter(server_id: ServerID, address: ServerAddress) -> Change:
+    """Return a change that adds a nonvoter, or changes a member's address but not its suffrage."""
+
+    def change(configuration: Configuration) -> Configuration:
+        known = configuration.get(server_id)
+        suffrage = Suffrage.NONVOTER if known is None else known.suffrage
+        return _with(configuration, Server(server_id, address, suffrage))
+
+    return change
+
+
+def staging(server_id: ServerID, address: ServerAddress) -> Change:
+    """Return a change that adds a staging member, or makes a nonvoter one.
+
+    A voter stays a voter.
+    """
+
+    def change(configuration: Configuration) -> Configuration:
+        vote = configuration.has_vote(server_id)
+        suffrage = Suffrage.VOTER if vote else Suffrage.STAGING
+        return _with(configuration, Server(server_id, address, suffrage))
+
+    return change
+
+
+def demoted(server_id: ServerID) -> Change:
+    """Return a change that takes the vote from a member. An unknown id changes nothing."""
+
+    def change(configuration: Configuration) -> Configuration:
+        server = configuration.get(server_id)
+        if server is None:
+            return configuration
+        return _with(configuration, server._replace(suffrage=Suffrage.NONVOTER))
+
+    return change
+
+
+def removed(server_id: ServerID) -> Change:
+    """Return a change that removes a member. An unknown id changes nothing."""
+    return lambda configuration: configuration.without(server_id)
+
+
+def _checked(change: Change) -> Change:
+    """Return the same change, which refuses a configuration that no cluster can have.
+
+    Raises:
+        ConfigurationChangeError: raised by the returned function.
+    """
+
+    def apply(configuration: Configuration) -> Configuration:
+        try:
+            changed = change(configuration)
+        except ValueError as error:
+            raise ConfigurationChangeError(str(error)) from error
+        if not changed.voters:
+            raise ConfigurationChangeError("the change would leave the cluster without a voter")
+        return changed
+
+    return apply
+
+
+def _with(configuration: Configuration, server: Server) -> Configuration:
+    owner = configuration.by_address(server.address)
+    if owner is not None and owner.id != server.id:
+        raise ConfigurationChangeError(
+            f"address {server.address} already belongs to server {owner.id}"
+        )
+    if owner is None:
+        check_advertised(server.address)
+    return configuration.with_server(server)

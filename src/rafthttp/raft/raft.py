@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from typing import Any, BinaryIO, TypeVar
 
 from rafthttp.public_names import accepts_first_release
-from rafthttp.raft import status
+from rafthttp.raft import members, status
 from rafthttp.raft.calls import CallChecks
 from rafthttp.raft.config import Config, ReloadableConfig, check_advertised
 from rafthttp.raft.errors import (
@@ -23,10 +23,9 @@ from rafthttp.raft.errors import (
 )
 from rafthttp.raft.fsm import FSM, check_fsm
 from rafthttp.raft.live_restore import restore_live
-from rafthttp.raft.members import Members
 from rafthttp.raft.observer import Observer
 from rafthttp.raft.reading import ForwardRead, Reads
-from rafthttp.raft.runtime import changes, transfer
+from rafthttp.raft.runtime import transfer
 from rafthttp.raft.runtime.commands.fsm_calls import COMMAND
 from rafthttp.raft.runtime.commands.proposals import check_command
 from rafthttp.raft.runtime.driver import Driver
@@ -92,7 +91,7 @@ class Raft:
         self._transport = transport
         self._calls = CallChecks(driver)
         self._reads = Reads(driver, self._calls, forward_read)
-        self._members = Members(driver, self._calls, self._reads, transport)
+        self._members = members.Members(driver, self._calls, self._reads, transport)
         self._stop: asyncio.Task[None] | None = None
 
     @classmethod
@@ -340,7 +339,7 @@ class Raft:
                 allowed.
             NotLeaderError, LeadershipLostError, TimedOutError: as for `apply`.
         """
-        change = changes.voter(server_id, address)
+        change = members.voter(server_id, address)
         return await self._members.change(change, prev_index, timeout, None if force else server_id)
 
     @refusable
@@ -356,7 +355,7 @@ class Raft:
 
         The server need not run yet. Otherwise like `add_voter`.
         """
-        return await self._members.change(changes.nonvoter(server_id, address), prev_index, timeout)
+        return await self._members.change(members.nonvoter(server_id, address), prev_index, timeout)
 
     @refusable
     async def add_staging(
@@ -373,7 +372,7 @@ class Raft:
         `Autopilot` gives it the vote, or a repeated join. hashicorp/raft sees a nonvoter. Otherwise
         like `add_voter`.
         """
-        change = changes.staging(server_id, address)
+        change = members.staging(server_id, address)
         return await self._members.change(change, prev_index, timeout, None if force else server_id)
 
     @refusable
@@ -384,7 +383,7 @@ class Raft:
 
         Otherwise like `add_voter`.
         """
-        return await self._members.change(changes.demoted(server_id), prev_index, timeout)
+        return await self._members.change(members.demoted(server_id), prev_index, timeout)
 
     @refusable
     async def remove_server(
@@ -395,7 +394,7 @@ class Raft:
         A leader that removes itself steps down once the change is committed. Otherwise like
         `add_voter`.
         """
-        return await self._members.change(changes.removed(server_id), prev_index, timeout)
+        return await self._members.change(members.removed(server_id), prev_index, timeout)
 
     @refusable
     async def wait_caught_up(self, server_id: ServerID, *, timeout: Duration) -> None:

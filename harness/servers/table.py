@@ -152,7 +152,7 @@ def _granian_command(port: int, tls: TlsFiles | None) -> list[str]:
 _BOTH: Final = ("raw", "websocket")
 
 SERVERS: Final[Mapping[str, WebServer]] = {
-    "`Listener`, the own one": WebServer(_listener, carriers=_BOTH),
+    "`Listener`": WebServer(_listener, carriers=_BOTH),
     "uvicorn, `raft_protocol()`, httptools": WebServer(
         _uvicorn(RaftHttpToolsProtocol), lambda port, _: uvicorn_command(port), carriers=_BOTH
     ),

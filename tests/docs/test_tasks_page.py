@@ -24,9 +24,9 @@ class Counter(StateMachine):
 
 
 def rows(heading):
-    """Return when each task of a table runs, and what follows an error."""
+    """Return when each task of a list runs, and what follows an error."""
     section = PAGE.partition(f"## {heading}\n")[2].partition("\n## ")[0]
-    found = re.findall(r"^\| `(.+?)` \| .+? \| (.+?) \| (.+?) \|$", section, re.MULTILINE)
+    found = re.findall(r"^- `(.+?)` \(.+?\), (.+): (.+)$", section, re.MULTILINE)
     return {name: (runs, effect) for name, runs, effect in found}
 
 
@@ -59,7 +59,7 @@ def test_the_page_lists_exactly_the_tasks_that_the_code_gives_to_a_supervisor():
             started = dict(started_in(ast.parse(source)))
             if path.parent.name != "client":
                 of_node |= started
-            if path.parent.name == "client" or path.name == "lock_keeper.py":
+            if path.parent.name == "client" or path.match("locks/keeper.py"):
                 of_client |= started
     listed = rows("Tasks of a node")
     assert {name: effect for name, (_, effect) in listed.items()} == of_node

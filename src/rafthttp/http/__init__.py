@@ -1,7 +1,7 @@
 """The HTTP endpoint of a server: streams for Raft, joins and leaves, and forwarded calls.
 
-It is the counterpart of Go's `raft-http`. Of `rafthttp.raft` it uses only the stream protocols, the
-types and the errors. `__init__.pyi` lists the public names. Where to find what:
+It is the counterpart of Go's `raft-http`. Of `rafthttp.raft` it uses neither the core, nor the
+runtime, nor the stores. `__init__.pyi` lists the public names. Where to find what:
 
 - `outgoing/` sends every request to other members, for `layer.py`.
 - `incoming/` answers every request (`Handler.handle`), and `servers/` connects it to web servers.

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from rafthttp.http.deadlines import Deadlines
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.membership import ChangeKind
 from rafthttp.http.messages import ForwardResponse
@@ -33,6 +32,7 @@ from rafthttp.raft.errors import (
 )
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.support.inputs import parse_choice
+from rafthttp.raft.support.timeouts import Timeouts
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.types import ServerAddress, ServerID
 
@@ -90,7 +90,7 @@ class Layer:
             parse_path(path), dial, headers, lambda: self.cluster_id, handler.identity
         )
         self._client.foreign_answers = ForeignAnswerLog(self._client.path)
-        self._deadlines = Deadlines()
+        self._timeouts = Timeouts()
         self._closed = False
 
     @property
@@ -153,7 +153,7 @@ class Layer:
         if not timeout > 0:
             raise PeerUnreachableError(f"no time left to dial {address} ({timeout:g} s)")
         try:
-            with self._deadlines.after(timeout):
+            with self._timeouts.after(timeout):
                 if self._carrier == "auto":
                     return await self._dial_either(address, query, timeout, peer_id)
                 return await self._dial_over(self._carrier, address, query, timeout, peer_id)

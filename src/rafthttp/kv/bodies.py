@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import time
-from typing import Any, Final
+from typing import Final
 
 from starlette.types import Receive, Scope
 
@@ -16,15 +15,12 @@ _SECONDS_MAX: Final = 60
 
 
 class Bodies:
-    """The request bodies in memory. They share one timer, because most arrive with their head."""
+    """The request bodies in memory."""
 
     def __init__(self, size_bytes_max: int, total_bytes_max: int) -> None:
         self._size_bytes_max = size_bytes_max
         self._total_bytes_max = total_bytes_max
         self._total_bytes = 0
-        self._deadlines: dict[asyncio.Task[Any], float] = {}
-        self._timer_loop: asyncio.AbstractEventLoop | None = None
-        """Where the timer is set, if it is."""
 
     async def read(self, scope: Scope, receive: Receive) -> bytes:
         """Return a whole body. Call `release` with it.
@@ -37,31 +33,24 @@ class Bodies:
         for name, length in scope["headers"]:
             if name == b"content-length" and length.isdigit():
                 self._check(0, int(length))
-        task = asyncio.current_task()
-        assert task is not None
-        self._deadlines[task] = time.monotonic() + _SECONDS_MAX
-        if self._timer_loop is not task.get_loop():
-            self._cancel_late()
         chunks: list[bytes] = []
         size = 0
         try:
-            while (message := await receive())["type"] != "http.disconnect":
-                chunk = message.get("body", b"")
-                self._check(size, len(chunk))
-                size += len(chunk)
-                self._total_bytes += len(chunk)
-                chunks.append(chunk)
-                if not message.get("more_body"):
-                    size = 0  # the caller releases it
-                    return b"".join(chunks)
+            async with asyncio.timeout(_SECONDS_MAX):
+                while (message := await receive())["type"] != "http.disconnect":
+                    chunk = message.get("body", b"")
+                    self._check(size, len(chunk))
+                    size += len(chunk)
+                    self._total_bytes += len(chunk)
+                    chunks.append(chunk)
+                    if not message.get("more_body"):
+                        size = 0  # the caller releases it
+                        return b"".join(chunks)
             raise BadRequestError("the body ended early")
-        except asyncio.CancelledError:
-            if task in self._deadlines or task.uncancel():
-                raise  # another task has cancelled this one
+        except TimeoutError:
             raise BadRequestError(f"the body took more than {_SECONDS_MAX} s") from None
         finally:
             self._total_bytes -= size
-            self._deadlines.pop(task, None)
 
     def admits(self, body: bytes) -> bool:
         """Count a body that has arrived, if it is within the limits. Then call `release`."""
@@ -82,13 +71,3 @@ class Bodies:
             )
         if self._total_bytes > received and self._total_bytes + more > self._total_bytes_max:
             raise OverloadedError("the service is receiving too much data; try again later")
-
-    def _cancel_late(self) -> None:
-        self._timer_loop = None
-        for task, deadline in list(self._deadlines.items()):  # the earliest is first
-            if (left := deadline - time.monotonic()) > 0:
-                self._timer_loop = task.get_loop()
-                self._timer_loop.call_later(left, self._cancel_late)
-                return
-            del self._deadlines[task]
-            task.cancel()

@@ -10,9 +10,9 @@ import contextlib
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from rafthttp.http.deadlines import Deadlines
 from rafthttp.http.messages import NOTHING_DONE, ForwardResponse, Request
 from rafthttp.raft.errors import RequestRefusedError
+from rafthttp.raft.support.timeouts import Timeouts
 
 LARGEST_BODIES_MAX: Final = 8
 """All bodies of a budget may take as much memory as this many of the largest: about 140 MiB by
@@ -39,7 +39,7 @@ class CallBudget:
 
     def __init__(self, calls_max: int, body_size_bytes_max: int) -> None:
         self.calls_max = calls_max
-        self._deadlines = Deadlines()
+        self._timeouts = Timeouts()
         self.calls = 0
         self.size_bytes = 0
         self._body_size_bytes_max = body_size_bytes_max
@@ -62,7 +62,7 @@ class CallBudget:
         size_bytes = 0
         try:
             try:
-                with self._deadlines.after(timeout):
+                with self._timeouts.after(timeout):
                     while chunk := await request.read_chunk():
                         self._add_bytes(len(chunk), size_bytes + len(chunk))
                         size_bytes += len(chunk)

@@ -21,7 +21,6 @@ from typing import Any, Final, TypeAlias
 from weakref import WeakKeyDictionary
 
 from rafthttp.http import validation
-from rafthttp.http.deadlines import Deadlines
 from rafthttp.http.headers import HeaderFields
 from rafthttp.http.incoming import asgi
 from rafthttp.http.incoming.admission import (
@@ -70,6 +69,7 @@ from rafthttp.raft.errors import (
     ShutdownError,
 )
 from rafthttp.raft.support.durations import Duration, seconds_of
+from rafthttp.raft.support.timeouts import Timeouts
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.types import ServerID
 
@@ -182,7 +182,7 @@ class Handler:
         self._upgrades: ClosableQueue[_Upgrade] = ClosableQueue(upgrades_max)
         self._requests: ClosableQueue[ChangeRequest] = ClosableQueue(requests_max)
         self._unanswered: set[ChangeRequest] = set()
-        self._deadlines = Deadlines()
+        self._timeouts = Timeouts()
         self._budgets = {role: CallBudget(forwards_max, forward_size_bytes_max) for role in Role}
         self.call_streams = CallServer(self._budgets[Role.MEMBER])
 
@@ -360,7 +360,7 @@ class Handler:
             return anybody(request.client)
         peer = PeerInfo(purpose, request.headers, request.client, request.certificate, request.path)
         try:
-            with self._deadlines.at(deadline):
+            with self._timeouts.at(deadline):
                 verdict = await self._authorize(peer)
         except TimeoutError:
             raise self._busy("authorisation took too long") from None
@@ -390,7 +390,7 @@ class Handler:
         if not self._upgrades.put(upgrade):
             raise self._busy("too many upgrades are waiting")
         try:
-            with self._deadlines.at(deadline):
+            with self._timeouts.at(deadline):
                 await upgrade.done
         except TimeoutError:
             if upgrade.done.done() and not upgrade.done.cancelled():
@@ -438,7 +438,7 @@ class Handler:
             raise self._busy("too many membership changes are waiting")
         self._unanswered.add(change)
         try:
-            with self._deadlines.at(deadline):
+            async with asyncio.timeout_at(deadline):
                 votes_from = await change.wait()
         except TimeoutError:
             raise self._busy(f"could not {change} in time") from None

@@ -10,10 +10,10 @@ from __future__ import annotations
 import ssl
 from typing import Any, Final, Protocol
 
-from rafthttp.http.deadlines import Deadlines
 from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.http.validation import split_address
 from rafthttp.raft.errors import ConfigError, PeerUnreachableError, TransportError, describe_error
+from rafthttp.raft.support.timeouts import Timeouts
 from rafthttp.raft.transport.connector import Connector
 from rafthttp.raft.transport.socket_stream import TransportStream
 from rafthttp.raft.types import ServerAddress
@@ -50,10 +50,10 @@ def guarded(dial: Dial) -> Dial:
 
 def dial_tcp() -> Dial:
     """Make a dial function for plain TCP (Go's `NewDialTCP`)."""
-    connector, deadlines = Connector(), Deadlines()
+    connector, timeouts = Connector(), Timeouts()
 
     async def dial(address: ServerAddress, timeout: float) -> TransportStream:
-        return await connect(connector, deadlines, address, timeout)
+        return await connect(connector, timeouts, address, timeout)
 
     return dial
 
@@ -75,12 +75,12 @@ def dial_tls(context: ssl.SSLContext | TLSFiles, *, server_hostname: str | None 
         if context.protocol is ssl.PROTOCOL_TLS_SERVER:
             raise ConfigError("dial_tls needs a client context (ssl.PROTOCOL_TLS_CLIENT)")
         context.set_alpn_protocols(["http/1.1"])
-    connector, deadlines = Connector(), Deadlines()
+    connector, timeouts = Connector(), Timeouts()
 
     async def dial(address: ServerAddress, timeout: float) -> TransportStream:
         current = context.client if isinstance(context, TLSFiles) else context
         return await connect(
-            connector, deadlines, address, timeout, context=current, server_hostname=server_hostname
+            connector, timeouts, address, timeout, context=current, server_hostname=server_hostname
         )
 
     return dial
@@ -88,7 +88,7 @@ def dial_tls(context: ssl.SSLContext | TLSFiles, *, server_hostname: str | None 
 
 async def connect(
     connector: Connector,
-    deadlines: Deadlines,
+    timeouts: Timeouts,
     address: str,
     timeout: float,
     *,
@@ -109,7 +109,7 @@ async def connect(
         options = {"ssl": context, "server_hostname": server_hostname or host}
     try:
         # A little shorter than the caller's timeout, so that the error here, which says more, wins.
-        with deadlines.after(0.99 * timeout):
+        with timeouts.after(0.99 * timeout):
             _, stream = await connector.connect(TransportStream, host, port, **options)
     except TimeoutError as error:
         text = f"{address} did not answer within {timeout:g} s"

@@ -13,7 +13,6 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from rafthttp.http.deadlines import Deadlines
 from rafthttp.http.headers import HeaderFields, Headers
 from rafthttp.http.messages import CLUSTER_ID_HEADER, OUTCOME_HEADER
 from rafthttp.http.outgoing.connection import ClientConnection, ClientResponse, HandshakeReceiver
@@ -32,6 +31,7 @@ from rafthttp.http.streams.call_frames import CONFIRMATION, QUERY, NoCallStreamE
 from rafthttp.http.streams.handshake import ClientHandshake, printable
 from rafthttp.http.validation import is_header
 from rafthttp.raft.errors import HandshakeError, PeerUnreachableError, TransportError
+from rafthttp.raft.support.timeouts import Timeouts
 from rafthttp.raft.transport.socket_stream import TransportStream
 from rafthttp.raft.types import ServerAddress, ServerID
 
@@ -113,7 +113,7 @@ class MemberClient:
         """Held while a member is asked who it is."""
         self._members: dict[ServerAddress, _MemberConnections] = {}
         self._busy: set[ClientConnection] = set()
-        self._deadlines = Deadlines()
+        self._timeouts = Timeouts()
         self._closed = False
 
     async def upgrade(
@@ -287,7 +287,7 @@ class MemberClient:
         connection: ClientConnection | None = None
         has_slot = False
         try:
-            with self._deadlines.after(timeout):
+            with self._timeouts.after(timeout):
                 # Streams need introductions, too, so these do not wait behind calls that hang.
                 has_slot = receiver_id != NOBODY and await member.slots.acquire()
                 headers = await self._request_headers(address)

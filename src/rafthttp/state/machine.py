@@ -1,6 +1,6 @@
 """`StateMachine`: state that all processes of an application share, written as a Python class.
 
-`Entry`: what a command may know of its place in the log.
+`command` and `query` declare its methods, and `Entry` tells them their place in the log.
 """
 
 from __future__ import annotations
@@ -23,6 +23,14 @@ from rafthttp.raft.types import Log, LogType
 from rafthttp.state.encoding.definition import COMMAND, KIND, OWNER, QUERY, Definition
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+
+_F = TypeVar("_F", bound=Callable[..., Any])
+
+_indexes = itertools.count(1)
+"""Log indexes for commands that are called without a log, as in a unit test."""
+
+_query_entry: ContextVar[Entry | None] = ContextVar("query_entry", default=None)
+"""Of the query that runs now. The state does not hold it: a query may be called on a thread."""
 
 
 class Entry:
@@ -53,15 +61,6 @@ class Entry:
     def random(self) -> random.Random:
         """Random numbers that are the same on every copy. Anybody can predict them."""
         return random.Random(self.index)  # noqa: S311 - all copies must have the same
-
-
-_F = TypeVar("_F", bound=Callable[..., Any])
-
-_indexes = itertools.count(1)
-"""Log indexes for commands that are called without a log, as in a unit test."""
-
-_query_entry: ContextVar[Entry | None] = ContextVar("query_entry", default=None)
-"""Of the query that runs now. The state does not hold it: a query may be called on a thread."""
 
 
 def command(function: _F) -> _F:

@@ -1,13 +1,8 @@
 """Which signed requests `Handler` answers, and for whom.
 
 Members may do everything. Administrators may remove members, change the leader, and back up.
-Clients may only send an application's calls. Each role signs with a key of its own.
-
-Report that members of another cluster, with the same secret, count this server as theirs.
-
-That happens when a node lost its disk and its list of members, and so began a cluster of its own;
-or when an old member runs beside a recovered cluster. The cluster ids keep the two logs apart, but
-clients may write to the wrong one, so a person must decide.
+Clients may only send an application's calls. Each role signs with a key of its own. A member of
+another cluster is refused even with the same secret, and `Conflict` reports it.
 """
 
 from __future__ import annotations
@@ -23,6 +18,8 @@ from rafthttp.http.security.identity import NOBODY, Freshness, Identity
 from rafthttp.http.security.roles import Role
 from rafthttp.raft.errors import RequestRefusedError
 
+log: Final = logging.getLogger("rafthttp.http")
+
 OPERATIONS: Final[Mapping[Role, frozenset[str]]] = {
     Role.ADMIN: frozenset(
         {"call", "leave", "transfer", "overview", "snapshot", "backup", "backup.read"}
@@ -30,6 +27,9 @@ OPERATIONS: Final[Mapping[Role, frozenset[str]]] = {
     Role.CLIENT: frozenset({"call"}),
 }
 """The forwarded calls (`op=` in the query) that others than members may send."""
+
+QUIET_SECONDS: Final = 60.0
+"""A conflict is over after this long without a request. Members dial every few seconds."""
 
 
 def check_signature(identity: Identity, request: Request) -> None:
@@ -89,14 +89,13 @@ def _may_send(role: Role, request: Request) -> bool:
     return asks_who_this_is(request)
 
 
-log: Final = logging.getLogger("rafthttp.http")
-
-QUIET_SECONDS: Final = 60.0
-"""A conflict is over after this long without a request. Members dial every few seconds."""
-
-
 class Conflict:
-    """The latest request that a member of another cluster has signed."""
+    """Reports that members of another cluster, with the same secret, count this server as theirs.
+
+    That happens when a node lost its disk and its list of members, and so began a cluster of its
+    own; or when an old member runs beside a recovered cluster. The cluster ids keep the two logs
+    apart, but clients may write to the wrong one, so a person must decide.
+    """
 
     def __init__(self) -> None:
         self._text: str | None = None

@@ -3,10 +3,6 @@
 ASGI has no way to hand over a connection's socket, so streams use WebSocket (`asgi_websocket.py`).
 A server with an adapter puts a `Connection` into `scope["extensions"]`, through which the endpoint
 can take the socket over (`http/servers/uvicorn/protocol.py`).
-
-Answer a request, unless the web server stops.
-
-A web server that stops waits for open requests. An upgrade or a membership change may take seconds.
 """
 
 from __future__ import annotations
@@ -23,15 +19,51 @@ from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.transport.socket_stream import TransportStream
 
+Scope: TypeAlias = MutableMapping[str, Any]
+Receive: TypeAlias = Callable[[], Awaitable[MutableMapping[str, Any]]]
+Send: TypeAlias = Callable[[MutableMapping[str, Any]], Awaitable[None]]
+Application: TypeAlias = Callable[[Scope, Receive, Send], Awaitable[None]]
+
 Handle: TypeAlias = Callable[[Request], Awaitable[Response | None]]
 """`Handler.handle`."""
+
+_T = TypeVar("_T")
+
+EXTENSION: Final = "rafthttp.connection"
+"""Key in `scope["extensions"]` for a server's `Connection`."""
 
 STOP_SECONDS: Final = 1.0
 """How long a stop waits for forwarded calls: the outcome of a cancelled call is unknown."""
 
 
+class Connection(Protocol):
+    """What an adapter provides about the connection of a request."""
+
+    @property
+    def client(self) -> SocketAddress | None:
+        """The socket peer, which no middleware has changed."""
+        ...
+
+    @property
+    def certificate(self) -> PeerCertificate | None:
+        """The client's verified TLS certificate."""
+        ...
+
+    def take(self, head: bytes) -> TransportStream:
+        """Write `head` and hand over the connection; ConnectionError if the client has left."""
+        ...
+
+    def on_stop(self, callback: Callable[[], object]) -> None:
+        """Call `callback` when the server stops: it waits for open requests."""
+        ...
+
+
 class PendingResponse:
-    """The response to one request, while `handle` works on it. Needs a running event loop."""
+    """The response to one request, while `handle` works on it. Needs a running event loop.
+
+    A web server that stops waits for open requests, and an upgrade or a membership change may take
+    seconds. `stop` ends them early.
+    """
 
     def __init__(self, request: Request) -> None:
         self._stop_seconds = STOP_SECONDS if request.method == "PUT" else 0.0
@@ -58,39 +90,6 @@ class PendingResponse:
             self._deadline = asyncio.get_running_loop().time() + self._stop_seconds
             if self._timeout is not None:
                 self._timeout.reschedule(self._deadline)
-
-
-Scope: TypeAlias = MutableMapping[str, Any]
-Receive: TypeAlias = Callable[[], Awaitable[MutableMapping[str, Any]]]
-Send: TypeAlias = Callable[[MutableMapping[str, Any]], Awaitable[None]]
-Application: TypeAlias = Callable[[Scope, Receive, Send], Awaitable[None]]
-
-_T = TypeVar("_T")
-
-EXTENSION: Final = "rafthttp.connection"
-"""Key in `scope["extensions"]` for a server's `Connection`."""
-
-
-class Connection(Protocol):
-    """What an adapter provides about the connection of a request."""
-
-    @property
-    def client(self) -> SocketAddress | None:
-        """The socket peer, which no middleware has changed."""
-        ...
-
-    @property
-    def certificate(self) -> PeerCertificate | None:
-        """The client's verified TLS certificate."""
-        ...
-
-    def take(self, head: bytes) -> TransportStream:
-        """Write `head` and hand over the connection; ConnectionError if the client has left."""
-        ...
-
-    def on_stop(self, callback: Callable[[], object]) -> None:
-        """Call `callback` when the server stops: it waits for open requests."""
-        ...
 
 
 async def serve(handle: Handle, scope: Scope, receive: Receive, send: Send) -> None:

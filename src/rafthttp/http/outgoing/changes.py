@@ -1,7 +1,7 @@
 """Ask the cluster from outside to add or remove a server: whom to ask, how often, when to give up.
 
-The leader makes the change (`membership.py`), and each of its steps is idempotent, so a request may
-always be repeated.
+The leader makes the change (`http/membership.py`), and each of its steps is idempotent, so a
+request may always be repeated.
 
 A redirect only changes the host and port; path, query and scheme stay as they were. A member of an
 `https` cluster may redirect to `http://leader`, as Go always does, and the request still uses TLS.

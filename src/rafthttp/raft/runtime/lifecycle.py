@@ -1,6 +1,6 @@
-"""Handle the rare events of a running server: bootstrap, readmission and removal.
+"""The stages of a server's life that come once: start, bootstrap, readmission and removal.
 
-Restore the state machine and load the stored state when a server starts.
+`restore_and_load` runs before there is a driver. The other functions act on a running one.
 """
 
 from __future__ import annotations
@@ -19,13 +19,67 @@ from rafthttp.raft.runtime.driver import Driver
 from rafthttp.raft.runtime.log import stored_state
 from rafthttp.raft.runtime.log.stored_state import VOTES_FROM, encode_position
 from rafthttp.raft.runtime.number_limits import check_numbers
-from rafthttp.raft.runtime.snapshots import copying as snapshot_bytes
+from rafthttp.raft.runtime.snapshots import copying
 from rafthttp.raft.runtime.snapshots.copying import TransferProgress
 from rafthttp.raft.runtime.worker import Workers
 from rafthttp.raft.storage.protocols import LogStore, SnapshotMeta, SnapshotStore
 from rafthttp.raft.types import Configuration, LogPosition, LogType, ServerID, State
 from rafthttp.raft.wire.configuration import encode_configuration
 from rafthttp.raft.wire.entries import decode_log, encode_log
+
+_log = logging.getLogger("rafthttp.raft")
+
+
+async def restore_and_load(
+    config: Config,
+    fsm: FSM,
+    log_store: LogStore,
+    snapshot_store: SnapshotStore | None,
+) -> InitialState:
+    """Restore the state machine, and return the stored state that the core starts from.
+
+    The disk and the state machine are used on a thread. If this call is cancelled, it returns once
+    the next read of the state machine has failed.
+
+    Raises:
+        StorageError: as `stored_state.load`.
+    """
+    progress: list[TransferProgress] = []
+
+    restore_fsm: Callable[[BinaryIO], None] | None = fsm.restore
+
+    def restore(store: SnapshotStore, meta: SnapshotMeta) -> None:
+        assert restore_fsm is not None, "`load` gets no `restore` without it"
+        copying.restore(restore_fsm, store, meta.id, progress.append)
+
+    workers = Workers()
+    worker = workers.start("rafthttp-start")
+    try:
+        was_replacing = await worker.call(log_store.get, stored_state.REPLACING) is not None
+        if was_replacing:
+            _log.warning(
+                "%s stopped while a received snapshot replaced its state. Restoring the state"
+                " machine from the newest snapshot.",
+                config.local_id,
+            )
+        elif config.no_snapshot_restore_on_start:
+            restore_fsm = fsm.restore_own if isinstance(fsm, OwnState) else None
+        state = await worker.call(
+            stored_state.load,
+            log_store,
+            snapshot_store,
+            None if restore_fsm is None else restore,
+            config.trailing_logs,
+        )
+        if was_replacing:
+            await worker.call(log_store.set, {stored_state.REPLACING: None})
+        return state
+    except asyncio.CancelledError:
+        for transfer in progress:
+            transfer.give_up()
+        raise
+    finally:
+        await workers.close()
 
 
 def bootstrap_live(driver: Driver, configuration: Configuration, local_id: ServerID) -> None:
@@ -95,58 +149,3 @@ def watch_removal(
             on_removed()
 
     driver.watch(is_gone).add_done_callback(done)
-
-
-_log = logging.getLogger("rafthttp.raft")
-
-
-async def restore_and_load(
-    config: Config,
-    fsm: FSM,
-    log_store: LogStore,
-    snapshot_store: SnapshotStore | None,
-) -> InitialState:
-    """Restore the state machine, and return the stored state that the core starts from.
-
-    The disk and the state machine are used on a thread. If this call is cancelled, it returns once
-    the next read of the state machine has failed.
-
-    Raises:
-        StorageError: as `stored_state.load`.
-    """
-    progress: list[TransferProgress] = []
-
-    restore_fsm: Callable[[BinaryIO], None] | None = fsm.restore
-
-    def restore(store: SnapshotStore, meta: SnapshotMeta) -> None:
-        assert restore_fsm is not None, "`load` gets no `restore` without it"
-        snapshot_bytes.restore(restore_fsm, store, meta.id, progress.append)
-
-    workers = Workers()
-    worker = workers.start("rafthttp-start")
-    try:
-        was_replacing = await worker.call(log_store.get, stored_state.REPLACING) is not None
-        if was_replacing:
-            _log.warning(
-                "%s stopped while a received snapshot replaced its state. Restoring the state"
-                " machine from the newest snapshot.",
-                config.local_id,
-            )
-        elif config.no_snapshot_restore_on_start:
-            restore_fsm = fsm.restore_own if isinstance(fsm, OwnState) else None
-        state = await worker.call(
-            stored_state.load,
-            log_store,
-            snapshot_store,
-            None if restore_fsm is None else restore,
-            config.trailing_logs,
-        )
-        if was_replacing:
-            await worker.call(log_store.set, {stored_state.REPLACING: None})
-        return state
-    except asyncio.CancelledError:
-        for transfer in progress:
-            transfer.give_up()
-        raise
-    finally:
-        await workers.close()

@@ -1,10 +1,10 @@
 """`ClusterState`: what the library itself keeps in the log of an application.
 
-It is a `StateMachine` beside the application's, in the same log and the same snapshots. Locks, jobs
-and versions are parts of it. To add a part:
+It is a `StateMachine` beside the application's, in the same log and the same snapshots. Its parts
+are locks, the runs of jobs, and `Versions`, which says which rules are active. To add a part:
 
-1. Write its fields and commands as a `StateMachine` in a module of its own, and make that a base
-   class of `ClusterState`. The rules for commands are those of every `StateMachine`:
+1. Write its fields and commands as a `StateMachine` in this folder, and make that a base class of
+   `ClusterState`. The rules for commands are those of every `StateMachine`:
    `self.entry.index` is higher for each later entry, and clocks and random numbers come from
    `self.entry`. A command `acquire` is `raft.acquire` in the log, a name that no command of an
    application can have.
@@ -15,8 +15,6 @@ and versions are parts of it. To add a part:
 
    `call_within` applies a command once on every member, and returns its result. `wait_until` waits
    for a condition on this process's copy, without any request.
-
-`Versions`: the part of the library's state that says which rules are active.
 """
 
 from __future__ import annotations

@@ -1,12 +1,12 @@
-"""Parse a request body in slices, and let the event loop do other work between them.
+"""When the bytes of a uvicorn connection are parsed, and when they are written.
 
-uvicorn parses all that one read returns: 256 kB, or 40,000 chunks of one byte. That takes h11
-0.4 s, in which a leader sends no heartbeat.
+`PacedFlow` lets the event loop do other work between the slices of a request body. uvicorn parses
+all that one read returns: 256 kB, or 40,000 chunks of one byte. That takes h11 0.4 s, in which a
+leader sends no heartbeat.
 
-Send the head of a response and a small body in one packet.
-
-uvicorn writes them one by one. The second system call, and the second time that the client wakes
-up, cost more than a small request itself.
+`JoinedWrites` sends the head of a response and a small body in one packet. uvicorn writes them one
+by one. The second system call, and the second time that the client wakes up, cost more than a small
+request itself.
 """
 
 from __future__ import annotations
@@ -21,6 +21,9 @@ PARSE_SECONDS: Final = 0.001
 
 _SLICE_LINES: Final = 256
 """A chunk has two line ends (RFC 9112 §7.1), and h11 parses 128 chunks in about 2 ms."""
+
+_BODY_SIZE_BYTES_MAX: Final = 32 << 10
+"""To copy a larger body would cost about as much as the system call."""
 
 
 def slice_size(data: bytes) -> int:
@@ -64,10 +67,6 @@ class PacedFlow(FlowControl):
     def _read_if_allowed(self) -> None:
         if self.postponed is None and not self.read_paused and not self._transport.is_closing():
             self._transport.resume_reading()
-
-
-_BODY_SIZE_BYTES_MAX: Final = 32 << 10
-"""To copy a larger body would cost about as much as the system call."""
 
 
 class JoinedWrites:

@@ -61,7 +61,7 @@ log. While it is the newest snapshot, this server has no proof of the entries be
 REPLACING: Final = b"Replacing"
 """Key that exists while a received snapshot replaces the state of a state machine that stores its
 state itself. A start that finds it cannot know which of the two states was stored, and restores the
-newest snapshot (`runtime.state_restorer`)."""
+newest snapshot (`snapshots/restore.py`)."""
 
 _NUMBER_END: Final = 1 << 63
 """The first term and index that a log store cannot keep."""

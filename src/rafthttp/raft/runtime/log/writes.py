@@ -1,9 +1,8 @@
 """Encode what the core wants on disk as one write of the log store.
 
-Store the commit index, so that the next start can apply entries before it finds a leader.
-
-Any leader finds the commit index out again, so it need not be durable at once. It is written
-together with entries, at most ten times a second, and once at the shutdown.
+Some writes also carry the commit index, so that the next start can apply entries before it finds a
+leader. Any leader finds the commit index out again, so it need not be durable at once. It is
+written together with entries, at most ten times a second, and once at the shutdown.
 """
 
 from __future__ import annotations

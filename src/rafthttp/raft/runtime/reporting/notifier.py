@@ -1,12 +1,7 @@
 """Report changes of a server to the log, to observers and to iterators over the leader.
 
-Nothing here waits for a reader.
-
-Describe why the role of a server changed, as a sentence for logs and errors.
-
-This is the only place that puts a `Reason` into words.
-
-Name the log lines that programs may rely on (docs/reference/metrics-and-logs.md).
+Nothing here waits for a reader. Only this module puts a `Reason` into words, for logs and errors.
+`event` names the log lines that programs may rely on (docs/reference/metrics-and-logs.md).
 """
 
 from __future__ import annotations
@@ -31,6 +26,17 @@ from rafthttp.raft.observer import (
 from rafthttp.raft.runtime.reporting.leader_history import LeaderHistory
 from rafthttp.raft.types import Leader, Server, ServerID, State, Suffrage, Term, id_and_address
 
+_log = logging.getLogger("rafthttp.raft")
+
+# A leader that loses its role for one of these reasons was asked to: no warning is logged.
+_REQUESTED: Final = frozenset(
+    (RoleCause.HANDED_OVER, RoleCause.REMOVED, RoleCause.DEMOTED, RoleCause.SHUTDOWN)
+)
+# A pause of this length is logged before it costs the leadership: half the default lease.
+_BLOCKED_SECONDS: Final = 0.25
+# On a busy host such pauses come several times a second. One line in this time is enough.
+_BLOCKED_QUIET_SECONDS: Final = 10.0
+
 _WORDS: Final = {
     RoleCause.QUORUM_SILENT: "no reply from a quorum for {waited} ({silent})",
     RoleCause.DISK_SLOW: "a write to its disk has not ended for {waited}{successor}",
@@ -46,75 +52,6 @@ _WORDS: Final = {
     RoleCause.TOLD_TO_CAMPAIGN: "its leader {peer} handed over",
     RoleCause.SHUTDOWN: "it was shut down",
 }
-
-
-def describe_role(server: ServerID, soft: SoftState) -> str:
-    """Return the role of a server and the reason for it, as one sentence."""
-    reason = soft.reason
-    if reason is None:
-        if soft.state is State.CANDIDATE:
-            return f"{server} asks for votes in term {soft.term}"
-        if soft.leader is None:
-            return f"{server} knows no leader in term {soft.term}"
-        return f"{server} follows {soft.leader} in term {soft.term}"
-    if soft.state is State.LEADER:
-        what = f"leads in term {soft.term}"
-    elif soft.state is State.CANDIDATE:
-        what = f"campaigns to lead after term {reason.term}"
-    elif soft.state is State.SHUTDOWN:
-        return f"{server} was shut down as {reason.role.value} in term {reason.term}"
-    elif reason.role is State.LEADER:
-        what = f"stepped down in term {reason.term}"
-    else:
-        what = f"ended its campaign in term {reason.term}"
-    return f"{server} {what}: {describe_cause(reason, soft)}"
-
-
-def describe_cause(reason: Reason, soft: SoftState) -> str:
-    """Return why the role of a server changed."""
-    text = _cause(reason, soft)
-    if reason.paused_ns:
-        text += f"; its event loop had just stood still for {duration(reason.paused_ns)}"
-    return text
-
-
-def duration(time_ns: int) -> str:
-    """Format a time in milliseconds if it is below a second, otherwise in seconds."""
-    return f"{time_ns / 1e6:.0f} ms" if time_ns < 1_000_000_000 else f"{time_ns / 1e9:.1f} s"
-
-
-def _cause(reason: Reason, soft: SoftState) -> str:
-    peer = reason.peer
-    silent = [f"{voter} for {duration(time_ns)}" for voter, time_ns in reason.silent]
-    if silent:
-        silent[0] = silent[0].replace(" for ", " silent for ", 1)
-    return _WORDS[reason.cause].format(
-        peer=peer or "another server",
-        silence="no leader was known"
-        if peer is None
-        else f"its leader {peer} was silent for {duration(reason.time_ns)}",
-        successor="" if peer is None else f", and {peer} was asked to take over",
-        silent=", ".join(silent),
-        waited=duration(reason.time_ns),
-        term=soft.term,
-    )
-
-
-def event(name: str, /, **values: object) -> dict[str, object]:
-    """Return the `extra` of a log record, which gives it the attributes `event` and `values`."""
-    return {"event": name, "values": values}
-
-
-_log = logging.getLogger("rafthttp.raft")
-
-# A leader that loses its role for one of these reasons was asked to: no warning is logged.
-_REQUESTED: Final = frozenset(
-    (RoleCause.HANDED_OVER, RoleCause.REMOVED, RoleCause.DEMOTED, RoleCause.SHUTDOWN)
-)
-# A pause of this length is logged before it costs the leadership: half the default lease.
-_BLOCKED_SECONDS: Final = 0.25
-# On a busy host such pauses come several times a second. One line in this time is enough.
-_BLOCKED_QUIET_SECONDS: Final = 10.0
 
 
 class Notifier:
@@ -271,3 +208,60 @@ class Notifier:
     def _wake(self) -> None:
         self._changed.set()
         self._changed = asyncio.Event()
+
+
+def describe_role(server: ServerID, soft: SoftState) -> str:
+    """Return the role of a server and the reason for it, as one sentence."""
+    reason = soft.reason
+    if reason is None:
+        if soft.state is State.CANDIDATE:
+            return f"{server} asks for votes in term {soft.term}"
+        if soft.leader is None:
+            return f"{server} knows no leader in term {soft.term}"
+        return f"{server} follows {soft.leader} in term {soft.term}"
+    if soft.state is State.LEADER:
+        what = f"leads in term {soft.term}"
+    elif soft.state is State.CANDIDATE:
+        what = f"campaigns to lead after term {reason.term}"
+    elif soft.state is State.SHUTDOWN:
+        return f"{server} was shut down as {reason.role.value} in term {reason.term}"
+    elif reason.role is State.LEADER:
+        what = f"stepped down in term {reason.term}"
+    else:
+        what = f"ended its campaign in term {reason.term}"
+    return f"{server} {what}: {describe_cause(reason, soft)}"
+
+
+def describe_cause(reason: Reason, soft: SoftState) -> str:
+    """Return why the role of a server changed."""
+    text = _cause(reason, soft)
+    if reason.paused_ns:
+        text += f"; its event loop had just stood still for {duration(reason.paused_ns)}"
+    return text
+
+
+def duration(time_ns: int) -> str:
+    """Format a time in milliseconds if it is below a second, otherwise in seconds."""
+    return f"{time_ns / 1e6:.0f} ms" if time_ns < 1_000_000_000 else f"{time_ns / 1e9:.1f} s"
+
+
+def _cause(reason: Reason, soft: SoftState) -> str:
+    peer = reason.peer
+    silent = [f"{voter} for {duration(time_ns)}" for voter, time_ns in reason.silent]
+    if silent:
+        silent[0] = silent[0].replace(" for ", " silent for ", 1)
+    return _WORDS[reason.cause].format(
+        peer=peer or "another server",
+        silence="no leader was known"
+        if peer is None
+        else f"its leader {peer} was silent for {duration(reason.time_ns)}",
+        successor="" if peer is None else f", and {peer} was asked to take over",
+        silent=", ".join(silent),
+        waited=duration(reason.time_ns),
+        term=soft.term,
+    )
+
+
+def event(name: str, /, **values: object) -> dict[str, object]:
+    """Return the `extra` of a log record, which gives it the attributes `event` and `values`."""
+    return {"event": name, "values": values}

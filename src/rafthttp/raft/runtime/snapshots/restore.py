@@ -4,7 +4,7 @@ The old state is kept until the state machine has read the new one:
 
 1. The bytes are written where a restart does not look for them.
 2. `restore_state_machine`: the state machine reads them on a thread. No entry is applied meanwhile.
-   If it fails, it gets its previous state back (`runtime.previous_state`).
+   If it fails, it gets its previous state back (`undo.py`).
 3. `publish`: the snapshot becomes visible. A restart begins from it from now on.
 4. The core begins its log behind the snapshot. `replaced` fails the pending commands, empties the
    cache and goes on applying behind the snapshot.

@@ -44,7 +44,7 @@ _PIECE_ENTRIES: Final = 512
 _PIECE_ENTRIES_MIN: Final = 64
 _PIECE_ENTRIES_MAX: Final = 1 << 16
 # A snapshot that writes nothing for this time counts as hanging, as on the network
-# (send_snapshot.py). This is noticed after one to two such intervals.
+# (send.py). This is noticed after one to two such intervals.
 _STALLED_S: Final = 30.0
 
 

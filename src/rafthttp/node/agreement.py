@@ -17,7 +17,7 @@ import math
 import random
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -375,12 +375,9 @@ class Agreement:
 async def answer_state_request(
     fsm: TypedFSM[Any],
     agreement: Callable[[], Agreement | None],
-    answer: Callable[[ForwardRequest], Awaitable[ForwardResponse]],
     request: ForwardRequest,
 ) -> ForwardResponse:
-    """Answer a member that asks for a `StateReport`, and pass other requests to `answer`."""
-    if request.op != STATE:
-        return await answer(request)
+    """Answer a member that asks for a `StateReport`."""
     if request.body == WHOLE:
         return ForwardResponse(200, msgspec.msgpack.encode(WholeState.of(fsm)))
     running = agreement()

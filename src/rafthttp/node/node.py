@@ -545,9 +545,7 @@ class Node(Generic[M]):
         Raises:
             ShutdownError: the node does not run.
         """
-        if self._runner.running is None:
-            raise ShutdownError(self._runner.why_not_running())
-        return self._runner.running.raft
+        return self._runner.parts().raft
 
     @property
     def handler(self) -> Handler | None:

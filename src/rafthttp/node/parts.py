@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 from functools import partial
@@ -19,12 +19,11 @@ from typing import (
     Protocol,
 )
 
-from rafthttp.http.incoming.handler import ForwardHandler, ForwardRequest, ForwardResponse, Handler
+from rafthttp.http.incoming.handler import ForwardHandler, Handler
 from rafthttp.http.layer import Layer
 from rafthttp.http.membership import handle_change_requests
 from rafthttp.http.security.identity import Identity
-from rafthttp.http.streams.call_frames import RECEIPT, Receipt
-from rafthttp.node.agreement import Agreement, answer_state_request
+from rafthttp.node.agreement import Agreement
 from rafthttp.node.connections import Connections
 from rafthttp.node.coordination import Coordination
 from rafthttp.node.forwarding.batches import BATCH_SIZE_BYTES_MAX
@@ -39,10 +38,9 @@ from rafthttp.node.membership.health import ClusterHealth
 from rafthttp.node.membership.member import Membership
 from rafthttp.node.monitoring.overview import Overview
 from rafthttp.node.monitoring.own_report import Reporter
-from rafthttp.node.monitoring.poll import REPORT, Monitor
-from rafthttp.node.operations.administrators import AdministeredNode, answer_request
+from rafthttp.node.monitoring.poll import Monitor
 from rafthttp.node.operations.backups import Backups
-from rafthttp.node.operations.clients import CalledNode, ClientEndpoint
+from rafthttp.node.operations.table import AnsweringNode, operation_table
 from rafthttp.node.settings import NO_ADDRESS, NodeSettings, open_identity
 from rafthttp.node.stores import SNAPSHOTS, Stores, as_only_process, open_stores
 from rafthttp.raft.config import Config
@@ -165,7 +163,7 @@ ID_ALONE: Final = ServerID("n1")
 """Id of a node that runs alone and has neither an id nor an address."""
 
 
-class _NodeOfParts(AdministeredNode, CalledNode, Protocol):
+class _NodeOfParts(AnsweringNode, Protocol):
     """What the parts need of a `Node`."""
 
     config: Config
@@ -264,6 +262,12 @@ class Runner:
             " with daphne in INSTALLED_APPS, and its test clients never do"
         )
 
+    def parts(self) -> RunningNode:
+        """Return the parts of the running node, or raise `ShutdownError`."""
+        if self.running is None:
+            raise ShutdownError(self.why_not_running())
+        return self.running
+
     def check_running(self) -> RunningNode:
         """Return the parts of the running node, for a call from this event loop.
 
@@ -271,9 +275,7 @@ class Runner:
             ShutdownError: definite; the node does not run.
             RuntimeError: the node runs on another event loop.
         """
-        running = self.running
-        if running is None:
-            raise ShutdownError(self.why_not_running())
+        running = self.parts()
         if asyncio._get_running_loop() is not running.loop:
             raise RuntimeError(
                 f"{self._name} runs on another event loop, and nothing was done. Put the call or"
@@ -361,7 +363,7 @@ class Runner:
                 await raft.shutdown()
                 raise
         handler.call_streams.send_receipt = partial(leader_client.send_receipt, raft)
-        self.running = self._parts(
+        self.running = self._create_parts(
             raft, handler, layer, transport, leader_client, membership, tasks
         )
         self._was_started = True
@@ -393,35 +395,15 @@ class Runner:
         )
 
     def _open_answers(self, stores: Stores, stack: AsyncExitStack) -> ForwardHandler:
-        """Chain the parts that answer requests. Each passes on those that it does not know."""
-        node, typed = self._node, self._typed
-        backups = Backups(node, stores.snapshots, partial(answer_request, node))
+        """Return the function that answers forwarded requests."""
+        backups = Backups(self._node, stores.snapshots)
         stack.callback(backups.close)
-        answer: ForwardHandler = backups.answer
-        if typed is not None:
-            clients = ClientEndpoint(node, typed.fsm, typed.calls, answer)
-            answer = partial(answer_state_request, typed.fsm, self._agreement, clients)
-        return partial(self._answer_member, answer)
+        return operation_table(self._node, self.parts, backups, self._typed, self._agreement)
 
     def _agreement(self) -> Agreement | None:
         return None if self.running is None else self.running.agreement
 
-    async def _answer_member(
-        self,
-        answer: Callable[[ForwardRequest], Awaitable[ForwardResponse]],
-        request: ForwardRequest,
-    ) -> ForwardResponse:
-        """Return a report or take a receipt, and pass other requests to `answer`."""
-        if request.op == REPORT and self.running is not None:
-            return self.running.monitor.answer()
-        if request.op == RECEIPT and self.running is not None:
-            if (receipt := Receipt.unpack(request.body)) is None:
-                return ForwardResponse(400, b"the receipt is too short")
-            self.running.leader_client.calls.take_receipt(receipt)
-            return ForwardResponse(200)
-        return await answer(request)
-
-    def _parts(
+    def _create_parts(
         self,
         raft: Raft,
         handler: Handler,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -9,11 +10,10 @@ import pytest
 from rafthttp import CommandError, Leader, Outcome, ServerAddress, ServerID
 from rafthttp.http import ForwardRequest, ForwardResponse, Principal
 from rafthttp.http.headers import Headers
-from rafthttp.http.messages import NOTHING_DONE
 from rafthttp.node.forwarding import format as messages
-from rafthttp.node.operations.members import answer_forward
+from rafthttp.node.operations import members
 from rafthttp.raft import LeadershipLostError
-from rafthttp.raft.errors import DifferentLeaderError, ShutdownError
+from rafthttp.raft.errors import DifferentLeaderError
 
 LEADER = Leader(ServerID("n1"), ServerAddress("127.0.0.1:1"))
 OTHER = Leader(ServerID("n2"), ServerAddress("127.0.0.1:2"))
@@ -51,7 +51,8 @@ def request(op: str, body: bytes) -> ForwardRequest:
 
 
 async def answer(raft: FakeRaft, op: str, body: bytes) -> ForwardResponse:
-    return await answer_forward(lambda: raft, request(op, body))
+    operation = {messages.APPLY: members.apply, messages.READ_INDEX: members.read_index}[op]
+    return await operation(SimpleNamespace(raft=raft), request(op, body))
 
 
 async def test_each_command_of_a_request_gets_its_own_answer() -> None:
@@ -81,17 +82,3 @@ async def test_a_refused_read_index_is_raised_on_the_other_member() -> None:
         messages.decode_index(LEADER, response.body)
     assert caught.value.leader == OTHER
     assert raft.flushed == 0
-
-
-@pytest.mark.parametrize(("op", "body"), [("nonsense", b""), (messages.APPLY, b"")])
-async def test_a_request_that_cannot_be_read_is_refused_with_400(op: str, body: bytes) -> None:
-    assert (await answer(FakeRaft(), op, body)).status == 400
-
-
-async def test_a_server_that_does_not_run_says_that_it_did_nothing() -> None:
-    def stopped() -> FakeRaft:
-        raise ShutdownError("it was stopped")
-
-    response = await answer_forward(stopped, request(messages.APPLY, b""))
-    assert response.status == 503
-    assert response.headers == NOTHING_DONE

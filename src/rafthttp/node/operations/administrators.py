@@ -1,4 +1,4 @@
-"""Answer the requests of administrators: leave the cluster, or let another member lead.
+"""Answer the requests of administrators: show the overview, leave, or let another member lead.
 
 `rafthttp.http.administrator` sends them. A request to remove another server is a membership change
 (`rafthttp.http.membership`).
@@ -7,14 +7,13 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from typing import Final, Protocol
 
 import msgspec
 
 from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.node.monitoring.overview import Overview
-from rafthttp.node.operations.members import answer_forward
 from rafthttp.raft.errors import MembershipError, NotLeaderError, Outcome, RaftError, RaftHttpError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.types import Leader, ServerID
@@ -62,15 +61,16 @@ class AdministeredNode(Protocol):
         ...
 
 
-async def answer_request(node: AdministeredNode, request: ForwardRequest) -> ForwardResponse:
-    """Answer an administrator's request, and pass every other one to `answer_forward`."""
-    answer = _ANSWERS.get(request.op)
-    if answer is None:
-        return await answer_forward(lambda: node.raft, request)
-    if answer is not _overview:
+async def answer(
+    operation: Callable[[AdministeredNode, str], Awaitable[ForwardResponse]],
+    node: AdministeredNode,
+    request: ForwardRequest,
+) -> ForwardResponse:
+    """Run one of the operations below, and turn its error into a response."""
+    if operation is not overview:
         _log.info("%s: asked to %s by %s", node.id, request.op, request.client or "a member")
     try:
-        return await answer(node, request.body.decode("utf-8", "replace"))
+        return await operation(node, request.body.decode("utf-8", "replace"))
     except NotLeaderError as error:
         if error.leader is None:
             return ForwardResponse(503, str(error).encode())
@@ -83,12 +83,14 @@ async def answer_request(node: AdministeredNode, request: ForwardRequest) -> For
         return ForwardResponse(504 if is_unknown else 503, str(error).encode())
 
 
-async def _overview(node: AdministeredNode, body: str) -> ForwardResponse:
+async def overview(node: AdministeredNode, body: str) -> ForwardResponse:
+    """Return the overview of all members."""
     del body
     return ForwardResponse(200, msgspec.json.encode(await node.overview()))
 
 
-async def _leave(node: AdministeredNode, body: str) -> ForwardResponse:
+async def leave(node: AdministeredNode, body: str) -> ForwardResponse:
+    """Leave the cluster, unless this node is its last voter."""
     del body
     voters = node.raft.get_configuration().configuration.voters
     if [server.id for server in voters] == [node.id]:
@@ -98,16 +100,10 @@ async def _leave(node: AdministeredNode, body: str) -> ForwardResponse:
     return ForwardResponse(200, node.id.encode())
 
 
-async def _transfer(node: AdministeredNode, to: str) -> ForwardResponse:
+async def transfer(node: AdministeredNode, to: str) -> ForwardResponse:
+    """Let the voter `to` lead, or any other if `to` is empty."""
     voters = node.raft.get_configuration().configuration.voters
     if to and to not in {server.id for server in voters}:
         return ForwardResponse(400, b"the next leader must be a voter of this cluster")
     leader = await node.leadership_transfer(to or None)
     return ForwardResponse(200, leader.id.encode())
-
-
-_ANSWERS: Final[Mapping[str, Callable[[AdministeredNode, str], Awaitable[ForwardResponse]]]] = {
-    "leave": _leave,
-    "overview": _overview,
-    "transfer": _transfer,
-}

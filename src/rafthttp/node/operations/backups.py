@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import secrets
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -59,32 +58,20 @@ class Backups:
     Args:
         node: the node.
         store: its snapshots.
-        others: answers all other requests.
     """
 
-    def __init__(
-        self,
-        node: AdministeredNode,
-        store: SnapshotStore | None,
-        others: Callable[[ForwardRequest], Awaitable[ForwardResponse]],
-    ) -> None:
+    def __init__(self, node: AdministeredNode, store: SnapshotStore | None) -> None:
         self._node = node
         self._store = store
-        self._others = others
         self._open: dict[str, _OpenBackup] = {}
-
-    def answer(self, request: ForwardRequest) -> Awaitable[ForwardResponse]:
-        """Answer any forwarded call."""
-        if request.op in {"snapshot", "backup", "backup.read"}:
-            return self._answer(request)
-        return self._others(request)
 
     def close(self) -> None:
         """Close all open snapshots."""
         for key in list(self._open):
             self._close(key)
 
-    async def _answer(self, request: ForwardRequest) -> ForwardResponse:
+    async def answer(self, request: ForwardRequest) -> ForwardResponse:
+        """Answer `snapshot`, `backup` or `backup.read`."""
         node, store = self._node, self._store
         try:
             if store is None:

@@ -10,7 +10,7 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
-from rafthttp.http.incoming.handler import ForwardHandler, ForwardRequest, ForwardResponse
+from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.node.forwarding.format import encode_answers
 from rafthttp.node.operations import client_format as messages
 from rafthttp.node.operations.client_locks import ClientLocks
@@ -40,22 +40,17 @@ class CalledNode(Protocol):
 
 
 class ClientEndpoint:
-    """Answers the requests of clients, and passes all other requests to `answer_other`."""
+    """Answers the requests of clients."""
 
-    def __init__(
-        self, node: CalledNode, fsm: TypedFSM[Any], calls: Calls, answer_other: ForwardHandler
-    ) -> None:
+    def __init__(self, node: CalledNode, fsm: TypedFSM[Any], calls: Calls) -> None:
         self._node = node
         self._fsm = fsm
         self._calls = calls
         self._locks = ClientLocks(ClusterClient(fsm, calls))
-        self._answer_other = answer_other
         self._callers: dict[bytes, Caller] = {}
 
-    async def __call__(self, request: ForwardRequest) -> ForwardResponse:
+    async def answer(self, request: ForwardRequest) -> ForwardResponse:
         """Answer one request."""
-        if request.op != messages.CALL:
-            return await self._answer_other(request)
         try:
             seconds, asked = messages.decode_request(request.body)
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:

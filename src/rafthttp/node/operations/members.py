@@ -1,7 +1,7 @@
-"""The leader's side of forwarded requests: does what another member asks for.
+"""Answer the requests of other members: their commands, reads, receipts and requests for reports.
 
-`forward_messages` defines the bodies. A request is never forwarded any further: if this server does
-not lead, the member that asked tries the next leader itself.
+`forwarding/format.py` defines the bodies of commands and reads. A request is never forwarded any
+further: if this server does not lead, the member that asked tries the next leader itself.
 """
 
 from __future__ import annotations
@@ -12,56 +12,92 @@ from typing import Any, Protocol
 
 from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.http.messages import NOTHING_DONE
+from rafthttp.http.streams.call_frames import Receipt
 from rafthttp.node.forwarding import format as messages
+from rafthttp.node.forwarding.leader import LeaderClient
+from rafthttp.node.monitoring.poll import Monitor
 from rafthttp.raft.errors import RaftError, ShutdownError
-from rafthttp.raft.types import Index
+from rafthttp.raft.raft import Raft
 
 
-class ForwardRaft(Protocol):
-    """What a forwarded request needs of `Raft`."""
+class AnsweringParts(Protocol):
+    """What these requests need of a running node."""
 
-    async def apply(self, data: bytes, *, timeout: float | None = None) -> Any:
-        """Replicate a command, on this server only."""
+    @property
+    def raft(self) -> Raft:
+        """The consensus server."""
         ...
 
-    async def confirm_read_index(self, *, timeout: float | None = None) -> Index:
-        """Return an index that a linearizable read must include."""
+    @property
+    def leader_client(self) -> LeaderClient:
+        """Has the streams that wait for a receipt."""
         ...
 
-    def flush_commit(self) -> None:
-        """Send the commit index to the followers at once."""
+    @property
+    def monitor(self) -> Monitor:
+        """Makes the node's report."""
         ...
 
 
-async def answer_forward(
-    running_raft: Callable[[], ForwardRaft], request: ForwardRequest
+async def answer(
+    operation: Callable[[AnsweringParts, ForwardRequest], Awaitable[ForwardResponse]],
+    parts: Callable[[], AnsweringParts],
+    request: ForwardRequest,
 ) -> ForwardResponse:
-    """Carry out a forwarded request on this server.
+    """Run one of the operations below, and turn its refusal into a response.
 
     Args:
-        running_raft: returns the server, or raises ShutdownError if it does not run.
+        operation: answers the request.
+        parts: returns the parts of the node, or raises `ShutdownError` if it does not run.
         request: from another member.
     """
     try:
-        body = await _answer(running_raft(), request.op, request.body)
+        return await operation(parts(), request)
     except messages.ForwardFormatError as error:  # nothing was proposed
         return ForwardResponse(400, str(error).encode())
     except ShutdownError as error:
         return ForwardResponse(503, str(error).encode(), NOTHING_DONE)
-    return ForwardResponse(200, body)
 
 
-async def _answer(raft: ForwardRaft, op: str, body: bytes) -> bytes:
-    if op == messages.APPLY:
-        commands = messages.decode_commands(body)
-        calls = [raft.apply(data, timeout=timeout) for data, timeout in commands]
-        if len(calls) == 1:  # `gather` would add a task and three event-loop iterations
-            return messages.encode_answers([await _result_or_error(calls[0])])
-        return messages.encode_answers(await asyncio.gather(*calls, return_exceptions=True))
-    if op == messages.READ_INDEX:
-        index = await _read_index(raft, messages.decode_read_index(body))
-        return messages.encode_answers([index])
-    raise messages.ForwardFormatError(f"the operation {op[:40]!r} is unknown")
+async def apply(parts: AnsweringParts, request: ForwardRequest) -> ForwardResponse:
+    """Replicate commands, and return the result or the error of each."""
+    raft, commands = parts.raft, messages.decode_commands(request.body)
+    calls = [raft.apply(data, timeout=timeout) for data, timeout in commands]
+    if len(calls) == 1:  # `gather` would add a task and three event-loop iterations
+        answers = [await _result_or_error(calls[0])]
+    else:
+        answers = await asyncio.gather(*calls, return_exceptions=True)
+    return ForwardResponse(200, messages.encode_answers(answers))
+
+
+async def read_index(parts: AnsweringParts, request: ForwardRequest) -> ForwardResponse:
+    """Return the index that a linearizable read must include."""
+    timeout = messages.decode_read_index(request.body)
+    try:
+        index = await parts.raft.confirm_read_index(timeout=timeout)
+    except RaftError as error:
+        return ForwardResponse(200, messages.encode_answers([error]))
+    parts.raft.flush_commit()  # the follower that asked waits until it hears of this commit
+    return ForwardResponse(200, messages.encode_answers([index]))
+
+
+async def take_receipt(parts: AnsweringParts, request: ForwardRequest) -> ForwardResponse:
+    """Learn from a leader what became of the commands on a stream that was cut."""
+    receipt = Receipt.unpack(request.body)
+    if receipt is None:
+        raise messages.ForwardFormatError("the receipt is too short")
+    parts.leader_client.calls.take_receipt(receipt)
+    return ForwardResponse(200)
+
+
+async def report(parts: AnsweringParts, _: ForwardRequest) -> ForwardResponse:
+    """Return this member's report, for another member's overview."""
+    return parts.monitor.answer()
+
+
+async def refuse_unknown(_: AnsweringParts, request: ForwardRequest) -> ForwardResponse:
+    """Refuse an operation that this node lacks. By the 400, later releases know an earlier one."""
+    raise messages.ForwardFormatError(f"the operation {request.op[:40]!r} is unknown")
 
 
 async def _result_or_error(call: Awaitable[Any]) -> Any:
@@ -69,12 +105,3 @@ async def _result_or_error(call: Awaitable[Any]) -> Any:
         return await call
     except Exception as error:  # noqa: BLE001 - it is the answer
         return error
-
-
-async def _read_index(raft: ForwardRaft, timeout: float) -> Index | RaftError:
-    try:
-        index = await raft.confirm_read_index(timeout=timeout)
-    except RaftError as error:
-        return error
-    raft.flush_commit()  # the follower that asked waits until it hears of this commit
-    return index

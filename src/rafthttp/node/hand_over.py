@@ -16,7 +16,7 @@ from rafthttp.http.incoming.calls import CallServer
 from rafthttp.http.servers.descriptors.guard import DescriptorGuard
 from rafthttp.http.servers.descriptors.listening_socket import Listening
 from rafthttp.http.streams.call_frames import SETTLE_SECONDS
-from rafthttp.node.forwarding.leader import LeaderClient
+from rafthttp.node.forwarding.requests import LeaderClient
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.types import ServerID, State

@@ -39,6 +39,7 @@ from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ConfigError, RaftError, ShutdownError
 from rafthttp.raft.fsm import FSM
 from rafthttp.raft.raft import Raft
+from rafthttp.raft.runtime.commands.proposals import check_command
 from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.support.refusals import refusable
@@ -420,6 +421,7 @@ class Node(Generic[M]):
                 if not self._typed.fsm.rules.active:
                     await self._typed_calls().wait_active(timeout or self._call_timeout)
                 self._typed.fsm.check_readable(data)
+            check_command(data)
             return await requests.apply(data, timeout, request_id, request_payload)
         except RaftError:
             await asyncio.sleep(0)  # as `refusable`, which would cost every command a coroutine

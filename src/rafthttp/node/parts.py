@@ -27,8 +27,7 @@ from rafthttp.node.agreement import Agreement
 from rafthttp.node.connections import Connections
 from rafthttp.node.coordination import Coordination
 from rafthttp.node.forwarding.batches import BATCH_SIZE_BYTES_MAX
-from rafthttp.node.forwarding.leader import LeaderClient
-from rafthttp.node.forwarding.requests import Requests
+from rafthttp.node.forwarding.requests import LeaderClient, Requests
 from rafthttp.node.given_state import GivenState, SavedInitialState, TypedState
 from rafthttp.node.hand_over import hand_over_when_web_server_stops, settle_and_hand_over
 from rafthttp.node.lifetime import Lifetime

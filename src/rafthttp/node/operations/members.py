@@ -14,7 +14,7 @@ from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.http.messages import NOTHING_DONE
 from rafthttp.http.streams.call_frames import Receipt
 from rafthttp.node.forwarding import format as messages
-from rafthttp.node.forwarding.leader import LeaderClient
+from rafthttp.node.forwarding.requests import LeaderClient
 from rafthttp.node.monitoring.poll import Monitor
 from rafthttp.raft.errors import RaftError, ShutdownError
 from rafthttp.raft.raft import Raft

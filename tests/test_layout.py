@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
+import ast
+import tomllib
+from graphlib import TopologicalSorter
 from pathlib import Path
+
+import pytest
 
 ROOT = Path(__file__).parents[1]
 TESTS = ROOT / "tests"
+SOURCES = sorted((ROOT / "src").rglob("*.py"))
 
 
 def test_each_test_file_is_named_after_a_module_or_its_package() -> None:
@@ -22,3 +28,34 @@ def test_each_test_file_is_named_after_a_module_or_its_package() -> None:
 
 def test_each_test_file_begins_with_a_docstring() -> None:
     assert [one for one in TESTS.rglob("*.py") if not one.read_bytes().startswith(b'"""')] == []
+
+
+def modules() -> dict[str, Path]:
+    paths = {path.relative_to(ROOT / "src").with_suffix("").parts: path for path in SOURCES}
+    return {".".join(parts).removesuffix(".__init__"): path for parts, path in paths.items()}
+
+
+def test_each_folder_is_small_says_what_it_is_for_and_has_a_layers_contract() -> None:
+    settings = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
+    contracts = settings["tool"]["importlinter"]["contracts"]
+    layered = {name for one in contracts if one.get("exhaustive") for name in one["containers"]}
+    packages = {name: path for name, path in modules().items() if path.name == "__init__.py"}
+    assert {path.parent for path in SOURCES} == {path.parent for path in packages.values()}
+    assert layered == set(packages)
+    for name, path in packages.items():
+        assert len(list(path.parent.glob("[!_]*.py"))) <= 20, name
+        assert ast.get_docstring(ast.parse(path.read_bytes())), name
+
+
+@pytest.mark.slow
+def test_no_modules_import_each_other_in_a_circle_however_late() -> None:
+    known, imports = modules(), TopologicalSorter()
+    for name, path in known.items():
+        for node in ast.walk(ast.parse(path.read_bytes())):
+            if isinstance(node, ast.Import):
+                imports.add(name, *(alias.name for alias in node.names))
+            elif isinstance(node, ast.ImportFrom):
+                for alias in node.names:
+                    inner = f"{node.module}.{alias.name}"
+                    imports.add(name, inner if inner in known else node.module)
+    imports.prepare()  # raises `CycleError`, which names the modules

@@ -28,9 +28,10 @@ class KeyInfo:
 
     def __getitem__(self, position: int) -> str | int:
         """Index or unpack this as a tuple, which is deprecated."""
-        from rafthttp.compat.kv.client import as_tuple
+        from rafthttp.compat.warn import deprecated
 
-        return as_tuple(self)[position]
+        deprecated("KeyInfo as a tuple", "write info.key and info.size")
+        return (self.key, self.size)[position]
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,7 +18,8 @@ from harness.first_service import first_service
 from harness.servers.processes import run_cli, serve_cluster
 from harness.waiting import wait_until
 from rafthttp import FSM, Node, RaftHttpError, ServerID
-from rafthttp.compat.kv.migrate import migrate, refusal
+from rafthttp.compat.kv.format0 import refusal
+from rafthttp.compat.kv.migrate import migrate
 from rafthttp.kv.state import KeyValues
 from rafthttp.raft import FileSnapshotStore, SqliteStore, read_backup
 from rafthttp.raft.errors import DataDirectoryError, DirectoryInUseError

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ipaddress
 import logging
-import os
 from argparse import Namespace
 from collections.abc import Callable
 from dataclasses import fields
@@ -39,8 +38,6 @@ if TYPE_CHECKING:
     from rafthttp.admin.access import Network
     from rafthttp.cli.service.process import ServeOptions
 
-WITHOUT_LIST: Final = "no-list-of-members"
-"""An empty file in the data directory of a node that began with `--bootstrap` or `--join`."""
 
 _SERVICE_PATHS: Final = frozenset(
     {"/kv", "/sessions", "/status", "/healthz", "/readyz", "/openapi.json"}
@@ -120,10 +117,6 @@ def _add_network_options(parser: Parser) -> None:
 
 def serve(options: Namespace) -> int:
     """Run the node, and return the exit code."""
-    if options.data_dir is not None and os.path.exists(options.data_dir / WITHOUT_LIST):
-        from rafthttp.compat.commands.serve import serve_again
-
-        return serve_again(options)
     return run_node(options)
 
 

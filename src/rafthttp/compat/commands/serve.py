@@ -16,10 +16,10 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from rafthttp.cli import parser_of
 from rafthttp.cli.output import CommandFailedError, out
 from rafthttp.cli.parser import Parser
-from rafthttp.cli.service.serve import WITHOUT_LIST, run_node
+from rafthttp.cli.service.serve import run_node
+from rafthttp.cli.table import WITHOUT_LIST, parser_of
 from rafthttp.compat.commands.warning import warn
 from rafthttp.disk_flush import flush
 from rafthttp.http import Authorize, allow_everybody, bearer_token

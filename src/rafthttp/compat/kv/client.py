@@ -1,4 +1,7 @@
-"""The methods, arguments and names that `KVClient` had in the first release."""
+"""The methods, arguments and names that `KVClient` had in the first release.
+
+That class imports this module, and passes itself as `client`.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,7 @@ import httpx
 
 from rafthttp.compat.warn import deprecated
 from rafthttp.kv import answers
-from rafthttp.kv.client import KVClient, ServiceError
+from rafthttp.kv.answers import ServiceError
 from rafthttp.kv.consistency import Consistency
 from rafthttp.kv.model import KEY_SIZE_BYTES_MAX, BadRequestError, KeyInfo, check_key
 
@@ -42,19 +45,13 @@ def name_in_commands(name: str) -> object:
     return value
 
 
-def as_tuple(info: KeyInfo) -> tuple[str, int]:
-    """Return the named tuple that a `KeyInfo` was."""
-    deprecated("KeyInfo as a tuple", "write info.key and info.size")
-    return info.key, info.size
-
-
 def consistency_of(stale: bool) -> Consistency:
     """Return what the argument `stale` stands for."""
     deprecated("KVClient's argument stale=", 'write consistency="stale", or leave it out')
     return Consistency.STALE if stale else Consistency.LINEARIZABLE
 
 
-async def get_with_digest(client: KVClient, key: str, stale: bool) -> tuple[bytes, str] | None:
+async def get_with_digest(client: Any, key: str, stale: bool) -> tuple[bytes, str] | None:
     """Return the value, and the SHA-256 that the node has calculated of it."""
     deprecated("KVClient.get_with_digest", "write KVClient.get, and etag(value) for its SHA-256")
     response = await client._read(key, Consistency.STALE if stale else Consistency.LINEARIZABLE)
@@ -63,14 +60,14 @@ async def get_with_digest(client: KVClient, key: str, stale: bool) -> tuple[byte
     return response.content, response.headers.get("etag", "").strip('"')
 
 
-async def leave(client: KVClient) -> dict[str, Any]:
+async def leave(client: Any) -> dict[str, Any]:
     """Ask the node of the first URL, and no other, to leave its cluster."""
     deprecated("KVClient.leave", "write rafthttp.http.Administrator.leave, or run `rafthttp leave`")
     response = await _post(client, client.urls[0], "/leave", {})
     return {**answers.decode(_Left, response), **response.json()}
 
 
-async def transfer(client: KVClient, to: str | None) -> dict[str, Any]:
+async def transfer(client: Any, to: str | None) -> dict[str, Any]:
     """Ask the leader to let another member lead, and return that member."""
     deprecated(
         "KVClient.transfer",
@@ -85,10 +82,12 @@ async def transfer(client: KVClient, to: str | None) -> dict[str, Any]:
     return dict(answers.decode(_Transferred, response)["leader"])
 
 
-async def _post(client: KVClient, url: str, path: str, params: dict[str, str]) -> httpx.Response:
+async def _post(client: Any, url: str, path: str, params: dict[str, str]) -> httpx.Response:
     """Send a request once, and raise `ServiceError` unless it succeeds."""
     try:
-        response = await client._call("POST", url + path, params=params, timeout=client._timeout)
+        response: httpx.Response = await client._call(
+            "POST", url + path, params=params, timeout=client._timeout
+        )
     except httpx.RequestError as error:
         text = f"{url}: {answers.sentence(error)}"
         raise ServiceError(text, outcome=answers.outcome_of(error)) from error

@@ -6,13 +6,17 @@ but a request has its `lowest` in another place, and no fingerprint.
 
 from __future__ import annotations
 
+import shlex
 import struct
 import zlib
+from contextlib import suppress
+from pathlib import Path
 from typing import Any, BinaryIO, Final
 
 import msgpack
 
 from rafthttp.raft.errors import CorruptLogError, CorruptSnapshotError
+from rafthttp.raft.storage.protocols import SnapshotStore
 from rafthttp.raft.types import Log
 from rafthttp.state.sessions import envelope
 from rafthttp.state.sessions.snapshot import read_up_to
@@ -154,3 +158,22 @@ def _read_table(source: BinaryIO, table: SessionTable) -> bool:
         return take(_CHECKSUM) == (calculated,)
     except struct.error:
         return False
+
+
+def refusal(data_dir: str | Path) -> str:
+    """Return why a server does not start on a directory in format 0, and what to do."""
+    directory = Path(data_dir).absolute()
+    return (
+        f"data directory {directory} has the keys of the first release of the key-value service,"
+        " which this release stores in another format. The data are unchanged. Stop all members,"
+        f" run `rafthttp migrate {shlex.quote(str(directory))} backup.tar.gz`, and restore that"
+        ' file into a new directory with `rafthttp restore`. The page "Upgrade" has the steps'
+    )
+
+
+def is_format_0(first_command: bytes, snapshots: SnapshotStore) -> bool:
+    """Return whether the first key-value service wrote a whole snapshot, or else the log."""
+    for meta in snapshots.list():
+        with suppress(CorruptSnapshotError), snapshots.open(meta.id)[1] as source:
+            return read_snapshot_head(source) is not None
+    return decode_command(first_command) is not None

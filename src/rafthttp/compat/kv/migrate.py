@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import shlex
 import shutil
 import tempfile
 from collections.abc import AsyncIterator, Generator, Iterator
@@ -17,13 +16,12 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from rafthttp.compat.kv.format0 import OldState, decode_command, read_snapshot_head
+from rafthttp.compat.kv.format0 import OldState, is_format_0
 from rafthttp.disk_flush import flush
 from rafthttp.kv.state import KeyValues
 from rafthttp.node.stores import SNAPSHOTS
 from rafthttp.raft.errors import (
     CorruptLogError,
-    CorruptSnapshotError,
     DataDirectoryError,
     DirectoryInUseError,
     ProtocolError,
@@ -53,25 +51,6 @@ _READ_BYTES: Final = 4 << 20
 _FINISHED_SNAPSHOTS: Final = "[0-9]*-[0-9]*-*[0-9]"
 """Term, index and a number."""
 _TYPED_SNAPSHOT: Final = b"\xf7RHSTA"
-
-
-def refusal(data_dir: str | Path) -> str:
-    """Return why a server does not start on a directory in format 0, and what to do."""
-    directory = Path(data_dir).absolute()
-    return (
-        f"data directory {directory} has the keys of the first release of the key-value service,"
-        " which this release stores in another format. The data are unchanged. Stop all members,"
-        f" run `rafthttp migrate {shlex.quote(str(directory))} backup.tar.gz`, and restore that"
-        ' file into a new directory with `rafthttp restore`. The page "Upgrade" has the steps'
-    )
-
-
-def is_format_0(log: LogStore, snapshots: SnapshotStore) -> bool:
-    """Return whether the first key-value service wrote a whole snapshot, or else the log."""
-    for meta in snapshots.list():
-        with suppress(CorruptSnapshotError), snapshots.open(meta.id)[1] as source:
-            return read_snapshot_head(source) is not None
-    return decode_command(first_command(log)) is not None
 
 
 def migrate(data_dir: Path, file: Path) -> str:
@@ -235,7 +214,7 @@ def _convert(directory: Path, file: Path) -> list[str]:
 
 def _check_format(directory: Path, log: LogStore, snapshots: SnapshotStore) -> None:
     """Raise `DataDirectoryError` for the data of a later release, or of another program."""
-    if is_format_0(log, snapshots):
+    if is_format_0(first_command(log), snapshots):
         return
     newest = snapshots.list()
     begin = _behind_sessions(snapshots, newest[0]) if newest else first_command(log)

@@ -49,9 +49,9 @@ def refuse_format_0(log: LogStore, snapshots: SnapshotStore, snapshot_dir: Path)
             is_typed = (first_command(log) or MAGIC).startswith(MAGIC)
         if is_typed:
             return
-        from rafthttp.compat.kv.migrate import is_format_0, refusal
+        from rafthttp.compat.kv.format0 import is_format_0, refusal
 
-        if not is_format_0(log, snapshots):
+        if not is_format_0(first_command(log), snapshots):
             return
     except (OSError, ProtocolError, StorageError):  # the server reports it
         return

@@ -1,0 +1,90 @@
+"""The table of all commands, and the parser of each."""
+
+from __future__ import annotations
+
+from argparse import RawDescriptionHelpFormatter
+from importlib import import_module
+from typing import Final, NamedTuple
+
+from rafthttp.cli.parser import Parser
+
+
+class Command(NamedTuple):
+    """A row of the table. Only the module of the command that runs is imported.
+
+    For a command that ends with the word `NAME`, it has two functions: `NAME_options` adds the
+    options to a `Parser`, and `NAME` gets their values and may return an exit code.
+    """
+
+    module: str
+    summary: str
+
+
+COMMANDS: Final = {
+    "dev": Command("commands.dev", "Run your application as several processes, to try failures."),
+    "secret": Command("commands.secret", "Make a new random secret for the members of a cluster."),
+    "status": Command("commands.status", "Show the leader, servers, jobs and locks."),
+    "transfer": Command("commands.members", "Let another voter lead."),
+    "leave": Command("commands.members", "Make a running member leave its cluster."),
+    "remove": Command("commands.members", "Remove a server that is lost for good."),
+    "snapshot": Command("commands.members", "Make a member take a snapshot, and shorten its log."),
+    "backup": Command("commands.backup", "Write one consistent state of a cluster to a file."),
+    "restore": Command("commands.restore", "Begin a new cluster from a backup, on one server."),
+    "inspect": Command("commands.inspect", "Check a backup, or the data of a stopped server."),
+    "serve": Command("service.serve", "Run one node of the key-value service."),
+    "cluster": Command("service.cluster", "Start several nodes on this machine, until Ctrl-C."),
+    "recover": Command("service.recover", "Change a stopped node's members, after most are lost."),
+    "migrate": Command("service.migrate", "Write a backup of data of the first release."),
+    "kv get": Command("service.kv", "Write a value to stdout."),
+    "kv put": Command("service.kv", "Store a value."),
+    "kv delete": Command("service.kv", "Delete a key. A missing key is not an error."),
+    "kv watch": Command("service.kv", "Print each change as a line of JSON, until Ctrl-C."),
+}
+
+_GROUPS: Final = {
+    "": "Raft over the HTTP port your application already serves.",
+    "kv": "Read and write keys.",
+}
+
+INSTALL: Final = "pip install 'raft-http[server]'"
+
+WITHOUT_LIST: Final = "no-list-of-members"
+"""An empty file in the data directory of a node that began with `--bootstrap` or `--join`."""
+
+
+def parser_of(name: str) -> Parser:
+    """Return what reads the options of a command, or of a group of commands."""
+    if name in _GROUPS:
+        return _group_parser(name)
+    module, summary = COMMANDS[name]
+    parser = Parser(name, summary)
+    if module.startswith("service."):
+        parser.epilog = f"It needs the packages of the service: {INSTALL}"
+    functions, verb = vars(import_module(f"rafthttp.cli.{module}")), name.rpartition(" ")[2]
+    functions[f"{verb}_options"](parser)
+    parser.set_defaults(run=functions[verb])
+    return parser
+
+
+def words_below(group: str) -> dict[str, list[str]]:
+    """Return the words that may follow a group, each with the commands that it leads to."""
+    found: dict[str, list[str]] = {}
+    for name in COMMANDS:
+        if name.startswith(f"{group} ".lstrip()):
+            found.setdefault(name.removeprefix(group).split()[0], []).append(name)
+    return found
+
+
+def _group_parser(group: str) -> Parser:
+    parser = Parser(group, _GROUPS[group])
+    parser.usage = "%(prog)s COMMAND [options]"
+    parser.formatter_class = RawDescriptionHelpFormatter
+    if not group:
+        parser.switch("--version", "print the version and exit")
+    lines = ["commands:"]
+    for word, (first, *_) in words_below(group).items():
+        module, summary = COMMANDS[first]
+        mark = " *" if module.startswith("service.") else ""
+        lines.append(f"  {word:<10}{_GROUPS.get(word, summary)}{mark}")
+    parser.epilog = "\n".join([*lines, "", f"* needs the packages of the service: {INSTALL}"])
+    return parser

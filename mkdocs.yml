@@ -53,22 +53,15 @@ nav:
       - tutorial/cluster.md
       - tutorial/application.md
       - tutorial/three-hosts.md
-  - Applications:
-      - Build:
-          - how-to/building/share-state.md
-          - how-to/building/take-a-lock.md
-          - how-to/building/use-a-client.md
-          - how-to/building/run-a-job.md
-          - how-to/building/retry-safely.md
-          - how-to/building/test-your-application.md
-          - how-to/building/release-a-change.md
-      - Use the lower layers:
-          - how-to/extending/write-a-state-machine.md
-          - how-to/extending/test-your-state-machine.md
-          - how-to/extending/write-a-log-store.md
-          - how-to/extending/go-members.md
-          - how-to/extending/join-another-cluster.md
-  - Operations:
+  - Building:
+      - how-to/building/share-state.md
+      - how-to/building/take-a-lock.md
+      - how-to/building/use-a-client.md
+      - how-to/building/run-a-job.md
+      - how-to/building/retry-safely.md
+      - how-to/building/test-your-application.md
+      - how-to/building/release-a-change.md
+  - Operating:
       - how-to/operating/ten-questions.md
       - Set up:
           - how-to/operating/systemd.md
@@ -86,11 +79,19 @@ nav:
           - how-to/operating/troubleshoot.md
           - how-to/operating/full-disk.md
           - how-to/operating/recover.md
+  - Extending:
+      - how-to/extending/use-the-parts.md
+      - how-to/extending/write-a-state-machine.md
+      - how-to/extending/test-your-state-machine.md
+      - how-to/extending/write-a-log-store.md
+      - how-to/extending/go-members.md
+      - how-to/extending/join-another-cluster.md
   - Reference:
       - Python API:
           - Overview: reference/public-names.md
           - api/rafthttp.md
           - api/rafthttp.admin.md
+          - api/rafthttp.kv.client.md
           - api/rafthttp.raft.md
           - api/rafthttp.http.md
           - api/rafthttp.testing.md

@@ -1,4 +1,4 @@
-"""The public names of the three packages, and what loading them costs."""
+"""The public names of the packages, and what loading them costs."""
 
 from __future__ import annotations
 
@@ -12,8 +12,12 @@ from resource import RUSAGE_CHILDREN, getrusage
 
 import pytest
 
-PACKAGES = ("rafthttp", "rafthttp.raft", "rafthttp.http")
-NAMES = [(package, name) for package in PACKAGES for name in import_module(package).__all__]
+PACKAGES = ("rafthttp", "rafthttp.raft", "rafthttp.http", "rafthttp.admin")
+NAMES = [
+    (package, name)
+    for package in (*PACKAGES, "rafthttp.kv.client")
+    for name in import_module(package).__all__
+]
 
 
 def loaded_modules(statements: str) -> set[str]:

@@ -3,6 +3,7 @@ from rafthttp.http.incoming.handler import ForwardRequest as ForwardRequest
 from rafthttp.http.incoming.handler import ForwardResponse as ForwardResponse
 from rafthttp.http.incoming.handler import Handler as Handler
 from rafthttp.http.layer import Layer as Layer
+from rafthttp.http.membership import ChangeKind as ChangeKind
 from rafthttp.http.membership import ChangeRequest as ChangeRequest
 from rafthttp.http.membership import handle_change_requests as handle_change_requests
 from rafthttp.http.outgoing.changes import change_membership as change_membership
@@ -22,6 +23,7 @@ from rafthttp.http.security.access import bearer_token as bearer_token
 from rafthttp.http.security.access import client_certificate as client_certificate
 from rafthttp.http.security.access import require_all as require_all
 from rafthttp.http.security.access import token_headers as token_headers
+from rafthttp.http.security.identity import Identity as Identity
 from rafthttp.http.security.roles import Role as Role
 from rafthttp.http.security.roles import role_key as role_key
 from rafthttp.http.security.secret_files import new_secret as new_secret

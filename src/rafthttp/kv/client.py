@@ -30,7 +30,8 @@ from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.support.inputs import parse_choice
 
-__all__ = ["KVClient", "ServiceError", "etag"]
+__all__ = ["Consistency", "Event", "IdRefusedError", "KVClient", "KeyInfo", "ServiceError", "etag"]
+
 
 # A working node answers within the service's own timeout of 5 s. This is for one that hangs.
 _ATTEMPT_TIMEOUT: Final = httpx.Timeout(10.0, connect=2.0)

@@ -35,7 +35,7 @@ def test_every_code_block_is_taken_by_a_test() -> None:
     taken = {one for source in sources if "harness.pages" in source for one in taken_by(source)}
     untested = [
         f"{page}: {code.splitlines()[0]}"
-        for page in ("README.md", "CONTRIBUTING.md", *PAGES)
+        for page in ("README.md", "CONTRIBUTING.md", "interop/README.md", *PAGES)
         for code in blocks(page)
         if (page, code) not in taken and code not in blocks(page, "mermaid")
     ]

@@ -1,15 +1,20 @@
-"""The Go code of the documentation is compiled, and runs with members in Python."""
+"""The Go code of the documentation is compiled, and runs with members in Python.
+
+The example tests of interop/README.md run, too.
+"""
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 from collections.abc import Callable
 from pathlib import Path
 
 from harness.go_members.cluster import MixedCluster
-from harness.pages import ROOT, Terminal, block
+from harness.pages import ROOT, Terminal, block, run_python
 
 FOLLOW = "docs/how-to/extending/join-another-cluster.md"
+README = "interop/README.md"
 PROGRAM = """
 package main
 
@@ -72,3 +77,24 @@ def test_the_follower_of_the_page_prints_the_commands_of_a_go_cluster(tmp_path: 
         follower = terminal.start(block(FOLLOW, "$ python").removeprefix("$ "))
         run_go(terminal, "", lead + block(FOLLOW, "AddNonvoter"))
         follower.wait_for("b'from Go'")
+
+
+def test_the_readme_test_of_a_killed_member_passes(
+    make_cluster: Callable[..., MixedCluster],
+) -> None:
+    page = asyncio.run(run_python(block(README, "Writer")))
+    page.test_a_killed_member_catches_up(make_cluster)
+
+
+def test_the_readme_test_of_recorded_traffic_passes(
+    make_cluster: Callable[..., MixedCluster], tmp_path: Path
+) -> None:
+    page = asyncio.run(run_python(block(README, "RecordingRelays")))
+    page.test_go_accepts_every_message(make_cluster, tmp_path)
+
+
+def test_the_readme_commands_find_their_target_and_their_tests() -> None:
+    """Only as dry runs, because the suite cannot run itself."""
+    dry = {"$ make": "$ make --dry-run", ".venv/bin/python -m pytest": "pytest --collect-only"}
+    with Terminal(ROOT, dry) as terminal:
+        terminal.run(block(README, "make interop"))

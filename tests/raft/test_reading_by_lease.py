@@ -120,7 +120,7 @@ async def test_a_follower_keeps_its_promise_from_the_moment_it_was_given(
 
 
 async def test_a_transfer_ends_the_lease(rounds: Rounds, monkeypatch: pytest.MonkeyPatch) -> None:
-    """ADR 3: before TimeoutNow leaves; back where it is known that nobody campaigns by it."""
+    """The lease ends before TimeoutNow leaves (ADR 3), and returns if nobody campaigns by it."""
     async with MemoryCluster(config=LEASES) as cluster:
         leader = await leased(cluster, rounds)
         target = next(r for r in cluster.rafts.values() if r.id != leader.id)

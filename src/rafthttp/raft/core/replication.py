@@ -6,7 +6,7 @@ the probe, under which the terms may match again. A follower in Go also refuses 
 first retained entry, or at an entry that it has only as the end of a snapshot. So a refusal proves
 nothing about lower entries.
 
-One search works for both (ADR 1):
+One search works for both:
 
 1. The first probe is at the leader's last entry. If it is refused with `last_log < prev`, then
    `last_log` is a real last index or a hint, and becomes the *anchor* of the search. Otherwise the

@@ -224,7 +224,9 @@ def answer_instead(leader: Node, answer: Callable[[], ForwardResponse]) -> list[
     assert inner is not None
 
     async def broken(request: ForwardRequest) -> ForwardResponse:
-        await inner(request)
+        response = await inner(request)
+        if request.op == "report":  # members ask for it now and then
+            return response
         applied.append(request.op)
         return answer()
 

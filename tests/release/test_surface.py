@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 # A file of the release, a text in it, its replacement, and what users would miss then.
 BREAKS = [
-    ("__init__.pyi", "from rafthttp.state.locks.keeper", "# ", "gone: rafthttp.Lock"),
+    ("__init__.pyi", "from rafthttp.state.lock_keeper", "# ", "gone: rafthttp.Lock"),
     ("node/node.py", "def linearizable(", "def wait(", "gone: rafthttp.Node.linearizable"),
     ("node/node.py", "self.applies_once:", "self.once:", "gone: rafthttp.Node.applies_once"),
     ("node/node.py", "ttl: float", "life: float", "rafthttp.Node.lock: ttl is gone"),
@@ -27,13 +27,8 @@ BREAKS = [
     ("node/node.py", "def lock(", "async def lock(", "gone: rafthttp.Node.lock is not async"),
     ("state/changes.py", "    arguments:", "    given:", "gone: rafthttp.Change.arguments"),
     ("client/client.py", "key_file", "keys", "rafthttp.Client: key_file is gone"),
-    (
-        "state/jobs/jobs.py",
-        "cron: str | None",
-        "at: str | None",
-        "rafthttp.Node.job(): cron is gone",
-    ),
-    ("state/machine.py", "def random(", "def dice(", "gone: rafthttp.StateMachine.entry.random"),
+    ("state/jobs.py", "cron: str | None", "at: str | None", "rafthttp.Node.job(): cron is gone"),
+    ("state/entry.py", "def random(", "def dice(", "gone: rafthttp.StateMachine.entry.random"),
     ("cli/app.py", "app.command()(recover)", "", "gone: rafthttp recover"),
     ("cli/options.py", '"--timeout"', '"--wait"', "gone: rafthttp kv get --timeout"),
     ("cli/backup.py", '"--stale"', '"--old"', "gone: rafthttp backup --stale"),

@@ -202,12 +202,12 @@ async def test_the_reason_why_a_stream_ended_is_reported_once(
 
 
 async def test_a_peer_that_does_not_answer_in_time_is_given_up(node_and_raw: Make) -> None:
-    async with node_and_raw(timeout=0.05) as (node, raw):
+    async with node_and_raw(timeout=0.5) as (node, raw):  # it also limits the dial
         pipeline, outcome = _open(node, raw.as_target)
         await until(lambda: raw.ends)
         pipeline.send(_frame(0))
         await until(lambda: outcome.errors)
-        assert "did not answer for 0.05 s" in str(outcome.errors[0])
+        assert "did not answer for 0.5 s" in str(outcome.errors[0])
         await until(lambda: raw.ends[0].is_closed)
 
 

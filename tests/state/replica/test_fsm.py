@@ -128,7 +128,7 @@ def test_an_exception_arrives_as_itself_and_says_where_it_was_raised() -> None:
     with pytest.raises(HTTPException) as caught:
         replica.call(Seats.book, "A1", "bob")
     assert (caught.value.status_code, caught.value.detail) == (409, "A1 is taken")
-    assert "in book (test_typed_fsm.py, line " in caught.value.__notes__[0]
+    assert "in book (test_fsm.py, line " in caught.value.__notes__[0]
     with pytest.raises(ValueError, match="no") as plain:
         replica.call(Seats.fail, "value")
     assert plain.value.args == ("no", 5)

@@ -1,6 +1,7 @@
-"""Every scenario of docs/scenarios.md is carried by a test, or named here with the reason why not.
+"""Every scenario of docs/scenarios.md is carried by a test.
 
-A test carries one by its number (S28) in its docstring, a dialogue in a comment.
+A test carries one by its number in its docstring, a dialogue in a comment. The docstring
+of a file or a helper does not count: it would stay when the test is deleted.
 """
 
 from __future__ import annotations
@@ -11,9 +12,7 @@ from functools import cache
 from pathlib import Path
 
 ROOT = Path(__file__).parents[1]
-
-# What does not apply, and why. A scenario that a test carries must not stand here.
-DO_NOT_APPLY: dict[int, str] = {}
+_DEFINITIONS = (ast.ClassDef, ast.FunctionDef, ast.AsyncFunctionDef)
 
 
 def scenarios() -> dict[int, str]:
@@ -34,10 +33,10 @@ def carried() -> dict[int, set[str]]:
     tests = ROOT / "tests"
     for path in tests.rglob("test_*.py"):
         text = path.read_text("utf-8")
-        if not numbers(text):
+        if path == Path(__file__) or not numbers(text):
             continue  # parsing all files takes seconds
         for node in ast.walk(ast.parse(text)):
-            if isinstance(node, ast.Module | ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef):
+            if isinstance(node, _DEFINITIONS) and node.name.startswith(("test_", "Test")):
                 for number in numbers(ast.get_docstring(node) or ""):
                     found.setdefault(number, set()).add(path.name)
     for path in (tests / "raft" / "core" / "testdata").glob("*.txt"):
@@ -52,15 +51,13 @@ def test_all_scenarios_are_read() -> None:
 
 
 def test_every_scenario_is_carried_by_a_test() -> None:
-    missing = scenarios().keys() - carried().keys() - DO_NOT_APPLY.keys()
+    missing = scenarios().keys() - carried().keys()
     assert not missing, {number: scenarios()[number] for number in sorted(missing)}
 
 
-def test_no_test_carries_a_scenario_that_is_not_there_or_does_not_apply() -> None:
+def test_no_test_carries_a_scenario_that_is_not_there() -> None:
     unknown = carried().keys() - scenarios().keys()
     assert not unknown, {number: carried()[number] for number in unknown}
-    assert not DO_NOT_APPLY.keys() & carried().keys()
-    assert all(DO_NOT_APPLY.values())
 
 
 def test_those_that_random_histories_miss_are_scripted() -> None:

@@ -2,6 +2,7 @@
 
 import io
 import json
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -150,15 +151,27 @@ def test_other_commands_refuse_in_one_line(
     assert says in refused(capsys, *arguments)
 
 
-@pytest.mark.parametrize(
-    "arguments", [(), ("--help",), ("-h",), ("kv", "-h"), ("serve", "-h"), ("serve", "--help")]
-)
+@pytest.mark.parametrize("arguments", [(), ("--help",), ("-h",), ("kv",), ("kv", "-h")])
 def test_help_names_the_commands(
     capsys: pytest.CaptureFixture[str], arguments: tuple[str, ...]
 ) -> None:
-    code = cli.run(list(arguments))
-    assert code == (0 if arguments else 2)
-    assert "rafthttp" in capsys.readouterr().out
+    assert cli.run(list(arguments)) == (2 if arguments in {(), ("kv",)} else 0)
+    described = re.findall(r"^  (\w+)  +[A-Z].+\.", capsys.readouterr().out, re.MULTILINE)
+    if "kv" in arguments:
+        assert described == ["get", "put", "delete", "watch"]
+    else:
+        assert described == [*(name for name in cli.COMMANDS if " " not in name), "kv"]
+
+
+@pytest.mark.parametrize("flag", ["-h", "--help"])
+def test_the_help_of_a_command_describes_its_options(
+    capsys: pytest.CaptureFixture[str], flag: str
+) -> None:
+    assert cli.run(["serve", flag]) == 0
+    text = capsys.readouterr().out
+    assert text.startswith("usage: rafthttp serve ")
+    for option in ("--id ID", "--listen HOST:PORT", "--data-dir DIR"):
+        assert re.search(rf"^  {option}\s+\w+", text, re.MULTILINE), option
 
 
 @pytest.mark.slow

@@ -233,13 +233,20 @@ async def test_after_a_404_the_error_mentions_the_path(tmp_path: Path) -> None:
         await until(lambda: "404" in (n2.join_error or ""), "it is refused")
 
 
-async def test_a_node_joins_even_if_it_cannot_note_that(tmp_path: Path) -> None:
+async def test_a_node_joins_even_if_it_cannot_note_that(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     """A join that ended with the first full disk would never be tried again."""
     store = SqliteStore.open(tmp_path, ServerID("n2"))
     notes = Notes(ServerID("n2"), store)
     store.close()
     await notes.begin_join([ServerAddress("n1:1")])
+    assert notes.pending == ["n1:1"]
     await notes.end_join("c1")
+    assert notes.pending == []
+    began, ended = (record.getMessage() for record in caplog.records)
+    assert began.startswith("n2: could not note which members it joins: ")
+    assert ended.startswith("n2: could not note that it joined: ")
 
 
 async def test_a_joining_node_asks_each_member_first_in_turn(

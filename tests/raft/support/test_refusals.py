@@ -23,6 +23,7 @@ from rafthttp.raft.errors import (
     EntryTooLargeError,
     LeadershipTransferError,
     NotLeaderError,
+    Outcome,
     OverloadedError,
     RaftError,
     ShutdownError,
@@ -72,13 +73,14 @@ _FOR_ANY_ROLE = {"bootstrap_cluster", "identify", "readmit", "snapshot", "write_
 ENDING = {"hand_over", "shutdown"}
 
 
-async def refused(call: Awaitable[object], error: type[RaftError]) -> None:
+async def refused(call: Awaitable[object], error: type[RaftError]) -> RaftError:
     """Awaits a call that is refused, and checks that a callback ran before it was."""
     ran: list[bool] = []
     asyncio.get_running_loop().call_soon(ran.append, True)
-    with pytest.raises(error):
+    with pytest.raises(error) as caught:
         await call
     assert ran, "the event loop did not run"
+    return caught.value
 
 
 def public_calls(cls: type) -> set[str]:
@@ -91,21 +93,27 @@ def public_calls(cls: type) -> set[str]:
 
 async def test_every_call_raises_shutdown_error_after_the_shutdown() -> None:
     assert public_calls(Raft) == CALLS.keys() | ENDING
+
+    async def all_are_refused(raft: Raft) -> None:
+        """All calls begin at once, so that each can meet a server that is still stopping."""
+        with pytest.raises(ShutdownError):
+            raft.reload_config(ReloadableConfig.of(cluster.config(raft.id)))
+        errors = await asyncio.gather(
+            *(refused(call(raft), ShutdownError) for call in CALLS.values())
+        )
+        outcomes = {name: error.outcome for name, error in zip(CALLS, errors, strict=True)}
+        assert outcomes == dict.fromkeys(CALLS, Outcome.DEFINITE)
+
     async with MemoryCluster() as cluster:
         leader = await cluster.leader()
         follower = next(raft for raft in cluster.rafts.values() if raft is not leader)
         for raft in (leader, follower):
             stopping = asyncio.ensure_future(raft.shutdown())
             await asyncio.sleep(0)
-            for calls in range(2):  # while it stops, and when it has
-                for name, call in CALLS.items():
-                    async with asyncio.timeout(1):
-                        await refused(call(raft), ShutdownError)
-                    assert name
-                with pytest.raises(ShutdownError):
-                    raft.reload_config(ReloadableConfig.of(cluster.config(raft.id)))
-                if not calls:
-                    await stopping
+            assert not stopping.done()
+            await all_are_refused(raft)
+            await stopping
+            await all_are_refused(raft)
             assert raft.state is State.SHUTDOWN
             assert await raft.hand_over(timeout=1)
             await raft.shutdown()

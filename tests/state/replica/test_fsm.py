@@ -168,26 +168,34 @@ def test_a_large_field_is_written_in_pieces_and_keeps_its_order() -> None:
 
 
 @pytest.mark.parametrize(
-    "entry",
+    ("entry", "cause"),
     [
-        b"",
-        b"5",
-        MAGIC,
-        MAGIC + b"\x92\xa4book",
-        MAGIC + b"\x92\xa4nope\x80",
-        MAGIC + b"\x92\xa4free\x81\xa5seats\x90",
-        MAGIC + b"\x92\xa4book\x81\xa4seat\x01",
-        MAGIC + b"\x92\xa4book\x83\xa4seat\xa1A\xa4user\xa1u\xa5extra\x01",
-        MAGIC[:-1] + b"\x02\x92\xa4draw\x92\xc2\x80",
-        MAGIC + b"\x92\xa4book\x92\xc2\x81\xa4seat\xa1A",
-        MAGIC + b"\x92\xa4draw\x92\xc2\x81\xa5extra\x01",
-        MAGIC + b"\x92\xa5greet\x92\xc3\x81\xa8customer\x81\xa0\xa4Nope",
-        MAGIC + b"\x92\xa5greet\x92\xc3\x81\xa8customer\x81\xa0\x07",
+        (b"", "no command of a StateMachine"),
+        (b"5", "no command of a StateMachine"),
+        (MAGIC, "truncated"),
+        (MAGIC + b"\x92\xa4book", "truncated"),
+        (MAGIC + b"\x92\xa4nope\x80", "command nope, which this program lacks"),
+        (MAGIC + b"\x92\xa4free\x81\xa5seats\x90", "command free, which this program lacks"),
+        (MAGIC + b"\x92\xa4book\x81\xa4seat\x01", "a value is no .*Arguments"),
+        (
+            MAGIC + b"\x92\xa4book\x83\xa4seat\xa1A\xa4user\xa1u\xa5extra\x01",
+            "lacks the argument extra",
+        ),
+        (MAGIC[:-1] + b"\x02\x92\xa4draw\x92\xc2\x80", "no command of a StateMachine"),
+        (MAGIC + b"\x92\xa4book\x92\xc2\x81\xa4seat\xa1A", "missing required field `user`"),
+        (MAGIC + b"\x92\xa4draw\x92\xc2\x81\xa5extra\x01", "unknown field `extra`"),
+        (MAGIC + b"\x92\xa5greet\x92\xc3\x81\xa8customer\x81\xa0\xa4Nope", "no class Nope"),
+        (
+            MAGIC + b"\x92\xa5greet\x92\xc3\x81\xa8customer\x81\xa0\x07",
+            "UnreadableError: IndexError",
+        ),
     ],
 )
-def test_an_entry_that_cannot_be_read_stops_the_replica_with_its_index(entry: bytes) -> None:
+def test_an_entry_that_cannot_be_read_stops_the_replica_with_its_index(
+    entry: bytes, cause: str
+) -> None:
     replica = Replica()
-    with pytest.raises(ReplicaFailedError, match=r"the entry at log index 2 cannot be read: \w"):
+    with pytest.raises(ReplicaFailedError, match=f"at log index 2 cannot be read: .*{cause}"):
         replica.apply(entry)
     assert vars(replica.state) == vars(Seats())
     with pytest.raises(TypeError, match="these bytes are no command of Seats"):

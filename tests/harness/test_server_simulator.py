@@ -132,5 +132,5 @@ def test_a_seed_gives_the_same_history_in_every_process() -> None:
 
 
 def test_a_member_catches_up_soon_after_the_faults_have_ended() -> None:
-    """It did not where an unreachable member was dialled by every third heartbeat only."""
+    """In this history, the leader must dial an unreachable member at every heartbeat."""
     simulate_servers(603065)

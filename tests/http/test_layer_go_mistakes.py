@@ -1,4 +1,4 @@
-"""Mistakes of Go's `raft-http` that this package does not make, one test for each.
+"""Edge cases of `Layer` and `Handler` in which they differ from Go's `raft-http`.
 
 `test_layer.py` has more on deadlines and sockets, `test_access.py` on authorisation,
 `test_membership_client.py` on retries and redirects, `test_membership.py` on concurrent changes.

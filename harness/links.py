@@ -162,7 +162,8 @@ def check_votes_after_a_silence() -> None:
         for end in link.network.live_ends("10.0.0.1", "10.0.0.2"):
             link.network.break_silently(end)
         began = link.loop.now
-        assert (await transport.request_vote(PEER, vote, 1.0)).granted
+        voting = transport.request_vote(PEER, vote, 1.0)
+        assert await asyncio.gather(voting, return_exceptions=True) == [response]
         assert link.loop.now - began < 0.1
         accepting.cancel()
 

@@ -259,7 +259,10 @@ class Dialogue:
 
     def _do_write(self, args: list[str], _: dict[str, str]) -> None:
         for _step in range(int(args[1]) if len(args) > 1 else 1):
-            self.net.complete_write(ServerID(args[0]))
+            if self._member(args[0]).disk.waiting:
+                self.net.complete_write(ServerID(args[0]))
+            else:
+                self.say(f"{args[0]}  has nothing to write")
 
     def _do_fail_write(self, args: list[str], _: dict[str, str]) -> None:
         self.net.fail_write(ServerID(args[0]))

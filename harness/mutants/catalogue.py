@@ -33,6 +33,9 @@ MUTANTS: Final = (
         for plant, scenario in found_by_explorer.BUGS
     ),
     *(Mutant(plant.__name__, plant, link_check=check) for plant, check in transport.BUGS),
-    *(Mutant(plant.__name__, plant, expected_failure=failure) for plant, failure in driver.BUGS),
+    *(
+        Mutant(plant.__name__, plant, expected_failure=failure, failing_test=driver.RARE.get(plant))
+        for plant, failure in driver.BUGS
+    ),
     *(Mutant(plant.__name__, plant, failing_test=test) for plant, test in found_by_tests.BUGS),
 )

@@ -1,4 +1,9 @@
-"""Check whether a mutant is detected, by each kind of checker."""
+"""Check whether a mutant is detected, by each kind of checker.
+
+Only a broken invariant, a failed assertion or differing output counts. Any other exception passes
+to the caller: a crash of the harness, or a mutant that no longer fits the product, does not show
+that a checker works.
+"""
 
 from __future__ import annotations
 
@@ -10,6 +15,7 @@ from typing import Final
 from harness.cores.dialogue import run_dialogue
 from harness.explorer import SCENARIOS, Explorer, search_all, with_leader
 from harness.mutants.mutant import Mutant, planted
+from harness.mutants.run_test import CAUGHT
 from harness.mutants.sessions import count_in_sessions, repeated_commands
 from harness.seeds import Failure
 from harness.server_simulator import simulate_servers
@@ -22,8 +28,6 @@ SEEDS_MAX: Final = 400
 _STATES_MAX: Final = 50_000
 # Seeds of whole servers, of two seconds each at most.
 _SERVER_SEEDS_MAX: Final = 40
-# A mutant that no longer fits the product raises these. That does not show that a checker works.
-_OUTDATED: Final = (AttributeError, NameError, TypeError)
 
 
 def caught_by_dialogue(mutant: Mutant, dialogue: str) -> bool:
@@ -36,9 +40,7 @@ def caught_by_dialogue(mutant: Mutant, dialogue: str) -> bool:
     with planted(mutant):
         try:
             return run_dialogue(dialogue) != dialogue
-        except _OUTDATED:
-            raise
-        except Exception:  # noqa: BLE001 - whatever a broken core raises
+        except AssertionError:
             return True
 
 
@@ -53,6 +55,9 @@ def caught_by_replicas(mutant: Mutant) -> str | None:
         try:
             simulate(count_in_sessions, repeated_commands)
         except AssertionError as error:
+            # `simulate` reports every exception as an `AssertionError`.
+            if not isinstance(error.__cause__, AssertionError | None):
+                raise
             return str(error)
     return None
 
@@ -69,9 +74,7 @@ def caught_by_link_check(mutant: Mutant) -> str | None:
     with planted(mutant):
         try:
             check()
-        except _OUTDATED:
-            raise
-        except Exception as error:  # noqa: BLE001 - whatever a broken transport raises
+        except AssertionError as error:
             return repr(error)
     return None
 
@@ -82,9 +85,7 @@ def caught_by_simulator(mutant: Mutant, seeds: Iterable[int]) -> Failure | None:
         for seed in seeds:
             try:
                 Cluster(seed).run(EVENTS)
-            except _OUTDATED:
-                raise
-            except Exception as error:  # noqa: BLE001 - whatever a broken core raises
+            except AssertionError as error:
                 return Failure(seed, f"{type(error).__name__}: {error}")
     return None
 
@@ -113,9 +114,13 @@ def caught_by_servers(mutant: Mutant) -> Failure | None:
 
 
 def caught_by_test(mutant: Mutant) -> str | None:
-    """Return the test that fails with this bug, or None if it passes. Runs in a new process."""
+    """Return the test that fails with this bug, or None if it passes. Runs in a new process.
+
+    Raises:
+        RuntimeError: the test did not run, or ended with an exception that is no failed assertion.
+    """
     command = [sys.executable, "-m", "harness.mutants.run_test", mutant.name]
     done = subprocess.run(command, capture_output=True, check=False, text=True)  # noqa: S603 - our own
-    has_failed = " failed" in done.stdout
-    assert done.returncode == int(has_failed), done.stdout + done.stderr
-    return mutant.failing_test if has_failed else None
+    if done.returncode not in {0, CAUGHT}:
+        raise RuntimeError(f"no assertion decided on {mutant.name}:\n{done.stdout}{done.stderr}")
+    return mutant.failing_test if done.returncode == CAUGHT else None

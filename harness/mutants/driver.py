@@ -88,3 +88,9 @@ BUGS: Final = (
     (unapplied_entries_stay_in_memory, ExpectedFailure("memory", _SLOW, "raft")),
 )
 """Each with the failure that the server simulator must report."""
+
+RARE: Final = {
+    answers_are_counted_from_the_end: "tests/raft/runtime/commands/test_proposals.py"
+    "::test_a_client_gets_the_result_of_its_own_entry",
+}
+"""The bugs that the simulator needs minutes for, each with a test that must find it at once."""

@@ -50,10 +50,14 @@ def panics_stop_every_replica(patch: Patch) -> None:
     patch.set(fsm_calls, "answer_of", answer_of)
 
 
+_TRANSFER: Final = "tests/raft/runtime/test_transfer.py"
 _APPLIER: Final = "tests/raft/runtime/commands/test_applier.py"
 
 BUGS: Final = (
-    (failed_transfers_are_definite, "tests/raft/runtime/test_transfer.py"),
+    (
+        failed_transfers_are_definite,
+        f"{_TRANSFER}::test_a_transfer_that_waited_for_another_one_ends_like_that_one",
+    ),
     (children_close_what_they_inherit, "tests/raft/storage/test_sqlite_fork.py"),
     (
         panics_stop_every_replica,

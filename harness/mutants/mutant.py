@@ -73,8 +73,8 @@ class Mutant(NamedTuple):
 def planted(mutant: Mutant) -> Generator[None]:
     """Plant the bug inside the block."""
     patch = Patch()
-    mutant.plant(patch)
     try:
+        mutant.plant(patch)
         yield
     finally:
         patch.undo()

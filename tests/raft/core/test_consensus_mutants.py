@@ -1,4 +1,4 @@
-"""Every planted bug must be caught by the dialogue or the simulator that it names.
+"""Every planted bug must be caught by each dialogue, simulator or test that it names.
 
 A checker that does not notice its bug proves nothing. `make mutants` prints a table.
 """
@@ -17,13 +17,13 @@ from harness.mutants.detection import (
     caught_by_replicas,
     caught_by_servers,
     caught_by_simulator,
+    caught_by_test,
 )
 
 pytestmark = pytest.mark.interpreted
 
 TESTDATA = Path(__file__).parent / "testdata"
 BY_NAME = {mutant.name: mutant for mutant in MUTANTS}
-TAKES_MINUTES = "answers_are_counted_from_the_end"
 
 
 def test_every_mutant_has_a_checker_that_must_catch_it() -> None:
@@ -56,13 +56,20 @@ def test_differing_replicas_reveal_the_mutant(mutant: Mutant) -> None:
 @pytest.mark.parametrize(
     "mutant",
     [
-        pytest.param(m, id=m.name, marks=[pytest.mark.soak] if m.name == TAKES_MINUTES else [])
+        pytest.param(m, id=m.name, marks=[pytest.mark.soak] if m.failing_test else [])
         for m in MUTANTS
         if m.expected_failure
     ],
 )
 def test_the_simulator_of_whole_servers_catches_the_mutant(mutant: Mutant) -> None:
+    """Those that take minutes have a test too, so that CI catches every mutant."""
     assert caught_by_servers(mutant) is not None
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mutant", [m for m in MUTANTS if m.failing_test], ids=lambda m: m.name)
+def test_an_assertion_of_a_test_catches_the_mutant(mutant: Mutant) -> None:
+    assert caught_by_test(mutant) is not None
 
 
 @pytest.mark.slow
@@ -84,6 +91,6 @@ def test_random_histories_catch_the_mutant(name: str, history: Callable[[int], o
         for seed in range(300):
             try:
                 history(seed)
-            except (AssertionError, IndexError):
+            except AssertionError:
                 return
     raise AssertionError("300 histories did not notice")

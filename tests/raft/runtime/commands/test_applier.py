@@ -260,8 +260,9 @@ async def test_a_panic_of_the_state_machine_is_the_result_of_its_command() -> No
     async with MemoryCluster(3, make_fsm=Panics) as cluster:
         leader = await cluster.leader()
         await leader.apply(b"1")
-        with pytest.raises(CommandError, match=r"Panic: called `Option::unwrap\(\)`"):
-            await leader.apply(b"bad")
+        (result,) = await asyncio.gather(leader.apply(b"bad"), return_exceptions=True)
+        assert isinstance(result, CommandError)
+        assert "Panic: called `Option::unwrap()`" in str(result)
         assert await leader.apply(b"2") == 2
         await cluster.converged()
         await cluster.stop(leader.id)

@@ -63,7 +63,8 @@ async def apply(parts: AnsweringParts, request: ForwardRequest) -> ForwardRespon
     """Replicate commands, and return the result or the error of each."""
     raft, commands = parts.raft, messages.decode_commands(request.body)
     calls = [raft.apply(data, timeout=timeout) for data, timeout in commands]
-    if len(calls) == 1:  # `gather` would add a task and three event-loop iterations
+    if len(calls) == 1:
+        # `gather` would add a task and three event-loop iterations (`bench/lone_command.py`).
         answers = [await _result_or_error(calls[0])]
     else:
         answers = await asyncio.gather(*calls, return_exceptions=True)

@@ -1,9 +1,8 @@
-"""What a node makes of the state machine that it is given: a class with types, or bytes.
+"""Prepare the state machine that a node is given, a class with types or an `FSM`, for its starts.
 
-Takes a state machine back to its initial state, so that a node can be started again.
-
-A start restores the latest snapshot and applies the log behind it. A state machine that still had
-the state of the earlier run would get those commands a second time.
+`GivenState` wraps it for the consensus server, and `TypedState` adds what a `StateMachine` needs.
+`SavedInitialState` resets it before a later start. That start applies the log again, so the state
+of the earlier run would get those commands a second time.
 """
 
 from __future__ import annotations
@@ -22,6 +21,12 @@ from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES
 from rafthttp.state.sessions.fsm import SessionFSM
+
+INITIAL_STATE_SIZE_BYTES_MAX: Final = 16 << 20
+"""The initial state is kept in memory. It is empty if the state machine gets everything from the
+log; this leaves room for default content."""
+
+_T = TypeVar("_T")
 
 
 class GivenState(NamedTuple):
@@ -81,13 +86,6 @@ class TypedState:
         self.calls = Calls(fsm, replicate, read_index, timeout)
         self.cluster = ClusterClient(fsm, self.calls)
         self.changes = Changes(fsm, read_index)
-
-
-INITIAL_STATE_SIZE_BYTES_MAX: Final = 16 << 20
-"""The initial state is kept in memory. It is empty if the state machine gets everything from the
-log; this leaves room for default content."""
-
-_T = TypeVar("_T")
 
 
 class SavedInitialState:

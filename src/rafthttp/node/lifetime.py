@@ -1,7 +1,8 @@
-"""Starts and stops a service in a task of its own, which no caller's cancellation reaches.
+"""The task that starts and stops a service, which no caller's cancellation reaches.
 
 If a `start` or `stop` is cancelled halfway, by a timeout or a second Ctrl-C, the task goes on until
-everything is closed, and the next call waits for it. Knows tasks; not what the service is.
+everything is closed, and the next call waits for it. What the service is made of is up to the
+caller: for a node, that is `Runner` (`parts.py`).
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ _log = logging.getLogger("rafthttp.tasks")
 
 
 class Lifetime:
-    """Runs a service from its start to its end.
+    """Owns the task that runs a service from its start to its end.
 
     Args:
         name: of the service, for error messages.

@@ -1,6 +1,6 @@
 """`Node`: one member of a cluster inside an application, from start to stop.
 
-This module documents the API. `runner` starts and stops the parts that do the work.
+This module documents the API. `parts.py` starts and stops the parts that do the work.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from rafthttp.node.given_state import GivenState, TypedState
 from rafthttp.node.membership.autopilot import AutopilotConfig
 from rafthttp.node.membership.health import ClusterHealth
 from rafthttp.node.monitoring.overview import Overview
-from rafthttp.node.parts import HAND_OVER_SECONDS, ID_ALONE, Arguments, Runner, RunningNode
+from rafthttp.node.parts import HAND_OVER_SECONDS, ID_ALONE, Arguments, NodeParts, Runner
 from rafthttp.node.settings import NodeSettings
 from rafthttp.node.stores import own_stores
 from rafthttp.node.web.asgi import Endpoint
@@ -630,7 +630,7 @@ class Node(Generic[M]):
         """Note that the web server waits for the current task before it opens its port."""
         self._start_up = StartUp(is_over)
 
-    def _for_call(self) -> RunningNode:
+    def _for_call(self) -> NodeParts:
         """Return the parts of the node, for a call that needs the cluster."""
         running = self._runner.check_running()
         if self._start_up is not None:

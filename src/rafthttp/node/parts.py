@@ -1,9 +1,9 @@
-"""Start and stop the parts of a `Node`.
+"""Create the parts of a `Node` at each start, and close them at each stop.
 
-This module connects the parts in the right order: stores, HTTP endpoint, transport, consensus
-server, membership, autopilot. An application can do the same by hand with the same parts.
-
-The parts of a node while it runs, and the tasks that work for it in the background.
+- `Runner` exists as long as its node. It starts the parts, each after those that it needs: stores,
+  HTTP endpoint, transport, consensus server, membership, autopilot.
+- `NodeParts` holds them from one start to the next stop.
+- `Lifetime` (`lifetime.py`) is the task in which `Runner` does that. It knows no parts.
 """
 
 from __future__ import annotations
@@ -14,10 +14,7 @@ from collections.abc import Callable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import (
-    Final,
-    Protocol,
-)
+from typing import Final, Protocol
 
 from rafthttp.http.incoming.handler import ForwardHandler, Handler
 from rafthttp.http.layer import Layer
@@ -59,6 +56,12 @@ HAND_OVER_SECONDS: Final = 1.0
 """How long a stop may wait until another member leads: the default election timeout. In a healthy
 cluster it takes milliseconds."""
 
+_FORWARD_EXTRA_BYTES: Final = 2 * BATCH_SIZE_BYTES_MAX
+"""A forwarded request may have envelopes and many small commands beside its largest command."""
+
+ID_ALONE: Final = ServerID("n1")
+"""Id of a node that runs alone and has neither an id nor an address."""
+
 _CHANGES: Final = "changes the membership"
 
 _FINISH_SECONDS_MAX: Final = 5.0
@@ -66,8 +69,54 @@ _FINISH_SECONDS_MAX: Final = 5.0
 this bound only keeps a defect from hanging the stop."""
 
 
+class _NodeOfParts(AnsweringNode, Protocol):
+    """What the parts need of a `Node`."""
+
+    config: Config
+    timeout: float
+
+
 @dataclass(frozen=True, slots=True)
-class RunningNode:
+class Arguments:
+    """The checked arguments of `Node`, from which every start begins."""
+
+    settings: NodeSettings
+    stores: Stores | None
+    connections: Connections
+    autopilot: AutopilotConfig
+    call_timeout: float
+
+
+class MemberSetup:
+    """How a node finds its members, and how they recognise each other: by a list and a secret."""
+
+    is_first_release = False
+
+    def complete(self, settings: NodeSettings, *, keeps_data: bool, is_typed: bool) -> NodeSettings:
+        """Add the environment to the arguments, and check them as `NodeSettings.check_complete`."""
+        settings = settings.with_environment()
+        settings.check_complete(keeps_data=keeps_data, is_typed=is_typed)
+        return settings
+
+    def connections(self, given: Connections) -> Connections:
+        """Return how the node reaches the others, and who may reach it."""
+        return given
+
+    async def membership(
+        self, config: Config, address: ServerAddress, settings: NodeSettings, stores: Stores
+    ) -> Membership:
+        """Return what makes the node a member."""
+        return await Membership.open(config, address, settings.members or (), stores)
+
+    async def identity(
+        self, server_id: ServerID, settings: NodeSettings, tasks: Supervisor
+    ) -> Identity | None:
+        """Return what signs the node's requests. Without it, `authorize` is the only gate."""
+        return await open_identity(server_id, settings, tasks)
+
+
+@dataclass(frozen=True, slots=True)
+class NodeParts:
     """The parts of a node between one start and the next stop. They belong to one event loop."""
 
     loop: asyncio.AbstractEventLoop
@@ -140,76 +189,8 @@ class RunningNode:
         )
 
 
-async def _finish(tasks: Supervisor) -> None:
-    """Wait for the tasks that end with the server, but not for ever."""
-    if not tasks.tasks:
-        return
-    _, left = await asyncio.wait(tasks.tasks, timeout=_FINISH_SECONDS_MAX)
-    for task in left:
-        _log.error(
-            "the task that %s had not ended %g s after the server, and was cancelled. This is a"
-            " defect of raft-http; nothing is lost",
-            task.get_name(),
-            _FINISH_SECONDS_MAX,
-        )
-    await tasks.close()
-
-
-_FORWARD_EXTRA_BYTES: Final = 2 * BATCH_SIZE_BYTES_MAX
-"""A forwarded request may have envelopes and many small commands beside its largest command."""
-
-ID_ALONE: Final = ServerID("n1")
-"""Id of a node that runs alone and has neither an id nor an address."""
-
-
-class _NodeOfParts(AnsweringNode, Protocol):
-    """What the parts need of a `Node`."""
-
-    config: Config
-    timeout: float
-
-
-@dataclass(frozen=True, slots=True)
-class Arguments:
-    """The checked arguments of `Node`, from which every start begins."""
-
-    settings: NodeSettings
-    stores: Stores | None
-    connections: Connections
-    autopilot: AutopilotConfig
-    call_timeout: float
-
-
-class MemberSetup:
-    """How a node finds its members, and how they recognise each other: by a list and a secret."""
-
-    is_first_release = False
-
-    def complete(self, settings: NodeSettings, *, keeps_data: bool, is_typed: bool) -> NodeSettings:
-        """Add the environment to the arguments, and check them as `NodeSettings.check_complete`."""
-        settings = settings.with_environment()
-        settings.check_complete(keeps_data=keeps_data, is_typed=is_typed)
-        return settings
-
-    def connections(self, given: Connections) -> Connections:
-        """Return how the node reaches the others, and who may reach it."""
-        return given
-
-    async def membership(
-        self, config: Config, address: ServerAddress, settings: NodeSettings, stores: Stores
-    ) -> Membership:
-        """Return what makes the node a member."""
-        return await Membership.open(config, address, settings.members or (), stores)
-
-    async def identity(
-        self, server_id: ServerID, settings: NodeSettings, tasks: Supervisor
-    ) -> Identity | None:
-        """Return what signs the node's requests. Without it, `authorize` is the only gate."""
-        return await open_identity(server_id, settings, tasks)
-
-
 class Runner:
-    """Owns everything of a node that changes with a start or a stop.
+    """Starts and stops the parts of one node, any number of times.
 
     Attributes:
         arguments: those of the node.
@@ -217,8 +198,8 @@ class Runner:
         running: the parts of the node, or None while it does not run.
         is_mounted: whether an application starts the jobs, after its own start-up.
         start_error: why a request could not start the node, or None.
-        admission: may be replaced before the first start.
-        lifetime: starts and stops the node.
+        admission: a `MemberSetup`, which may be replaced before the first start.
+        lifetime: the task that runs each start and stop.
     """
 
     def __init__(
@@ -237,12 +218,12 @@ class Runner:
         self._initial_state = SavedInitialState(state.fsm)
         self._was_started = False
         self.settings = arguments.settings
-        self.running: RunningNode | None = None
+        self.running: NodeParts | None = None
         self.is_mounted = False
         self.start_error: str | None = None
         self.admission = MemberSetup()
         self.hands_over = True
-        """See `RunningNode`. It is false for `rafthttp serve --hand-over 0`."""
+        """See `NodeParts`. It is false for `rafthttp serve --hand-over 0`."""
         self.lifetime = Lifetime(self._name, self._start, self._hand_over)
 
     @property
@@ -261,13 +242,13 @@ class Runner:
             " with daphne in INSTALLED_APPS, and its test clients never do"
         )
 
-    def parts(self) -> RunningNode:
+    def parts(self) -> NodeParts:
         """Return the parts of the running node, or raise `ShutdownError`."""
         if self.running is None:
             raise ShutdownError(self.why_not_running())
         return self.running
 
-    def check_running(self) -> RunningNode:
+    def check_running(self) -> NodeParts:
         """Return the parts of the running node, for a call from this event loop.
 
         Raises:
@@ -411,10 +392,10 @@ class Runner:
         leader_client: LeaderClient,
         membership: Membership,
         tasks: Supervisor,
-    ) -> RunningNode:
+    ) -> NodeParts:
         """Create the parts that need a running server."""
         config, typed = self._node.config, self._typed
-        return RunningNode(
+        return NodeParts(
             loop=asyncio.get_running_loop(),
             raft=raft,
             layer=layer,
@@ -492,3 +473,18 @@ def _find_marks(stores: Stores) -> list[LogLandmark]:
         return find_marks(stores.log, snapshots[0].index if snapshots else 0)
     except StorageError:  # the server reports it, or does not need these entries
         return []
+
+
+async def _finish(tasks: Supervisor) -> None:
+    """Wait for the tasks that end with the server, but not for ever."""
+    if not tasks.tasks:
+        return
+    _, left = await asyncio.wait(tasks.tasks, timeout=_FINISH_SECONDS_MAX)
+    for task in left:
+        _log.error(
+            "the task that %s had not ended %g s after the server, and was cancelled. This is a"
+            " defect of raft-http; nothing is lost",
+            task.get_name(),
+            _FINISH_SECONDS_MAX,
+        )
+    await tasks.close()

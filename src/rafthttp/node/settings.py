@@ -1,9 +1,8 @@
 """What differs from member to member: its id, its address, the list, the data and the secret.
 
-Each of them is an argument of `Node`, or else comes from an environment variable that is read when
-the node starts. So a module that creates a `Node` can be imported anywhere.
-
-Open the secret file by which a node proves to other members who it is.
+Each of them is an argument of `Node`, or else comes from an environment variable. The variables and
+the secret file are read when the node starts, so a module that creates a `Node` can be imported
+anywhere.
 """
 
 from __future__ import annotations
@@ -175,36 +174,6 @@ class NodeSettings:
             )
 
 
-def _warn_of_env_file() -> None:
-    """Warn if the list of members is only in `.env`, which pydantic-settings does not export."""
-    with suppress(OSError):
-        path = Path(".env")
-        if path.is_file() and re.search(
-            r"(?m)^ *(export )?RAFTHTTP_MEMBERS *= *['\"]?[\w\[]",
-            path.read_text("utf-8-sig", "replace"),
-        ):
-            _log.warning(
-                "%s has RAFTHTTP_MEMBERS, but the environment has not, so this node runs alone. To"
-                " use the file, run uvicorn with --env-file .env, or call load_dotenv()",
-                path.absolute(),
-            )
-
-
-def _is_local(address: ServerAddress, trust: Sequence[str]) -> bool:
-    """Return whether a member is on this machine, or is trusted without a secret."""
-    host = split_address(address)[0]
-    try:
-        ip = ip_address(host)
-    except ValueError:
-        return host.rstrip(".").lower() == "localhost"
-    return ip.is_loopback or any(ip in network for network in parse_networks(trust))
-
-
-def _path(value: str | Path | None) -> Path | None:
-    """Return a path, or None for an empty setting."""
-    return parse_file_path(value) if value and unquoted(str(value)) else None
-
-
 async def open_identity(server_id: ServerID, settings: NodeSettings, tasks: Supervisor) -> Identity:
     """Read the members' secret, and follow its changes until `tasks` is closed.
 
@@ -238,3 +207,33 @@ async def open_identity(server_id: ServerID, settings: NodeSettings, tasks: Supe
 
     tasks.keep("follows the secret file", lambda: follow(path, lines, change))
     return identity
+
+
+def _warn_of_env_file() -> None:
+    """Warn if the list of members is only in `.env`, which pydantic-settings does not export."""
+    with suppress(OSError):
+        path = Path(".env")
+        if path.is_file() and re.search(
+            r"(?m)^ *(export )?RAFTHTTP_MEMBERS *= *['\"]?[\w\[]",
+            path.read_text("utf-8-sig", "replace"),
+        ):
+            _log.warning(
+                "%s has RAFTHTTP_MEMBERS, but the environment has not, so this node runs alone. To"
+                " use the file, run uvicorn with --env-file .env, or call load_dotenv()",
+                path.absolute(),
+            )
+
+
+def _is_local(address: ServerAddress, trust: Sequence[str]) -> bool:
+    """Return whether a member is on this machine, or is trusted without a secret."""
+    host = split_address(address)[0]
+    try:
+        ip = ip_address(host)
+    except ValueError:
+        return host.rstrip(".").lower() == "localhost"
+    return ip.is_loopback or any(ip in network for network in parse_networks(trust))
+
+
+def _path(value: str | Path | None) -> Path | None:
+    """Return a path, or None for an empty setting."""
+    return parse_file_path(value) if value and unquoted(str(value)) else None

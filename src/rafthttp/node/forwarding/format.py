@@ -1,8 +1,8 @@
 """The bodies of commands and reads that a member forwards to the leader.
 
-This module knows msgpack and errors. `forwarder` puts commands into requests, and
-`forward_endpoint` answers them. Commands share a request for the sake of speed only: each has its
-own timeout and its own answer, and one that cannot be decoded does not affect the others.
+This module knows msgpack and errors. `batches.py` puts commands into requests, and
+`operations/members.py` answers them. Commands share a request for the sake of speed only: each has
+its own timeout and its own answer, and one that cannot be decoded does not affect the others.
 
 Request for operation `apply`: msgpack `[1, [milliseconds, ...], [command, ...]]`.
 Request for operation `read_index`: `[1, milliseconds]`.

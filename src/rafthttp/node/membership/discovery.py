@@ -1,11 +1,10 @@
-"""Ask the listed servers who they are until it is clear which cluster this server belongs to.
+"""Ask the listed servers who they are, to find this server's cluster or to notice a second one.
 
-`formation.py` has the rules; this module asks, again and again, and knows the time.
+A server without state asks until its cluster is clear. `formation.py` has the rules; this module
+asks, again and again, and knows the time.
 
-Look for a second cluster, while a server is the only voter although its list has others.
-
-That is so after a restore or a recovery. Raft dials nobody then, so it would not notice that the
-listed servers have kept their old data, or were restored or recovered, too.
+After a restore or a recovery, a server is the only voter although its list has others. Raft dials
+nobody then, so the server asks whether they have kept their old data, or have a cluster, too.
 """
 
 from __future__ import annotations
@@ -43,6 +42,9 @@ EMPTY_SECONDS: Final = 3.0
 has dialled it: even without a leader, voters campaign within two timeouts of one second. The time
 grows with a longer election timeout."""
 
+_ANNOUNCE_SECONDS: Final = 2.0
+"""Between two rounds of the only voter."""
+
 
 async def find_cluster(
     layer: Layer,
@@ -75,21 +77,6 @@ async def find_cluster(
             reason += f"; it cannot reach its own address ({itself.result()})"
         on_wait(reason)
         await asyncio.sleep(PAUSE_SECONDS * random.uniform(0.5, 1.5))  # noqa: S311 - no secret
-
-
-async def ask(layer: Layer, address: ServerAddress) -> Introduction | str:
-    """Return what a server says of itself, or in words why it says nothing."""
-    try:
-        said = await layer.introduce(address, ANSWER_SECONDS)
-        if said:
-            return Introduction.unpack(said)
-    except (PeerUnreachableError, ValueError) as error:
-        return str(error)
-    # A trusted host without an introduction: a member in Go. Its owner has formed the cluster.
-    return Introduction(ServerID(""), address, "", Stage.MEMBER, ())
-
-
-_ANNOUNCE_SECONDS: Final = 2.0
 
 
 def is_only_voter(raft: Raft) -> bool:
@@ -128,6 +115,18 @@ async def announce(raft: Raft, layer: Layer, others: Sequence[ServerAddress]) ->
     while is_only_voter(raft):
         await _ask_all(layer, others)
         await asyncio.sleep(_ANNOUNCE_SECONDS)
+
+
+async def ask(layer: Layer, address: ServerAddress) -> Introduction | str:
+    """Return what a server says of itself, or in words why it says nothing."""
+    try:
+        said = await layer.introduce(address, ANSWER_SECONDS)
+        if said:
+            return Introduction.unpack(said)
+    except (PeerUnreachableError, ValueError) as error:
+        return str(error)
+    # A trusted host without an introduction: a member in Go. Its owner has formed the cluster.
+    return Introduction(ServerID(""), address, "", Stage.MEMBER, ())
 
 
 async def _ask_all(layer: Layer, others: Sequence[ServerAddress]) -> list[Introduction | str]:

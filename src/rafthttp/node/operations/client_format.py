@@ -2,7 +2,7 @@
 
 A body is msgpack `[seconds, [kind, field, ...]]`: how long the member may take, and one of the
 requests below. A later release may add fields at the end. The response is that of one forwarded
-command (`forward_messages`). Every request may be sent again, to any member.
+command (`forwarding/format.py`). Every request may be sent again, to any member.
 """
 
 from __future__ import annotations

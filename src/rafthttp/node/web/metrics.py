@@ -21,7 +21,7 @@ from prometheus_client.metrics_core import (
 from prometheus_client.registry import Collector
 
 from rafthttp.node.monitoring.jobs_and_locks import JobSummary, LockSummary, summarize
-from rafthttp.node.parts import RunningNode
+from rafthttp.node.parts import NodeParts
 from rafthttp.raft.core.reasons import RoleCause
 from rafthttp.raft.errors import Outcome, one_line
 from rafthttp.raft.runtime.reporting.metrics import BOUNDS, Histogram
@@ -42,7 +42,7 @@ _NAMED_WAIT_SECONDS: Final = 1.0
 class NodeCollector(Collector):
     """Collects the metrics of a node, on any thread. A node that does not run has none."""
 
-    def __init__(self, running: Callable[[], RunningNode | None]) -> None:
+    def __init__(self, running: Callable[[], NodeParts | None]) -> None:
         self._running = running
 
     def collect(self) -> list[Metric]:
@@ -70,7 +70,7 @@ def _is_current(loop: asyncio.AbstractEventLoop) -> bool:
         return False
 
 
-def _gauges(running: RunningNode) -> Iterator[Metric]:
+def _gauges(running: NodeParts) -> Iterator[Metric]:
     raft, reporter = running.raft, running.monitor.reporter
     metrics, servers = raft.metrics(), list(raft.get_configuration().configuration)
     threshold = raft.reloadable_config().snapshot_threshold
@@ -91,7 +91,7 @@ def _gauges(running: RunningNode) -> Iterator[Metric]:
     yield _gauge("build_info", "The release of raft-http.", "version", {reporter.version: 1})
 
 
-def _leader_gauges(running: RunningNode) -> Iterator[Metric]:
+def _leader_gauges(running: NodeParts) -> Iterator[Metric]:
     raft, health = running.raft, running.autopilot.health()
     if health is None:
         return
@@ -108,7 +108,7 @@ def _leader_gauges(running: RunningNode) -> Iterator[Metric]:
     yield _gauge("leader_last_contact_seconds", "Time since a member replied.", "peer", silence)
 
 
-def _counters(running: RunningNode) -> Iterator[Metric]:
+def _counters(running: NodeParts) -> Iterator[Metric]:
     metrics, requests = running.raft.metrics(), running.requests
     for name, text, value in (
         ("apply", "Commands that were called on this node.", requests.commands),
@@ -126,7 +126,7 @@ def _counters(running: RunningNode) -> Iterator[Metric]:
     yield _histogram("fsm_apply_batch", "Applying one batch of entries.", metrics.fsm_apply_batch)
 
 
-def _jobs_and_locks(running: RunningNode) -> Iterator[Metric]:
+def _jobs_and_locks(running: NodeParts) -> Iterator[Metric]:
     if (coordination := running.coordination) is not None:
         jobs, locks = summarize(coordination.cluster.state, coordination.jobs.status(), time.time())
         yield from (one for one in (*_job_gauges(jobs), *_lock_gauges(locks)) if one.samples)

@@ -12,7 +12,7 @@ from typing import Final
 from rafthttp.http.messages import Response, text_response
 from rafthttp.http.probes import HEALTH
 from rafthttp.node.membership.discovery import is_only_voter
-from rafthttp.node.parts import RunningNode
+from rafthttp.node.parts import NodeParts
 from rafthttp.raft.errors import NotLeaderError, RaftError
 from rafthttp.raft.types import State
 
@@ -21,7 +21,7 @@ READ_SECONDS: Final = 1.0
 by default; a healthy node needs milliseconds."""
 
 
-async def answer_probe(path: str, running: RunningNode | None, why_not_running: str) -> Response:
+async def answer_probe(path: str, running: NodeParts | None, why_not_running: str) -> Response:
     """Answer a probe.
 
     Args:
@@ -38,7 +38,7 @@ async def answer_probe(path: str, running: RunningNode | None, why_not_running: 
     return text_response(200, "ok") if obstacle is None else text_response(503, obstacle)
 
 
-def _why_not_healthy(running: RunningNode) -> str | None:
+def _why_not_healthy(running: NodeParts) -> str | None:
     raft = running.raft
     if raft.failure is not None:
         return f"{raft.id} has stopped, and must be started again: {raft.failure}"
@@ -47,7 +47,7 @@ def _why_not_healthy(running: RunningNode) -> str | None:
     return running.tasks.failure
 
 
-async def _why_not_ready(running: RunningNode) -> str | None:
+async def _why_not_ready(running: NodeParts) -> str | None:
     raft = running.raft
     obstacle = running.membership.obstacle
     if obstacle is not None:

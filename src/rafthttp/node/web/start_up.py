@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any, Final
 
 from rafthttp.node.membership.discovery import is_only_voter
-from rafthttp.node.parts import RunningNode
+from rafthttp.node.parts import NodeParts
 from rafthttp.raft.errors import UnknownLeaderError
 
 _log: Final = logging.getLogger("rafthttp.node")
@@ -45,7 +45,7 @@ class StartUp:
         self._timer: asyncio.TimerHandle | None = None
         _current.set(self)
 
-    def check(self, running: RunningNode) -> None:
+    def check(self, running: NodeParts) -> None:
         """Refuse a call of the current task if it cannot end before the start-up does.
 
         Raises:
@@ -66,7 +66,7 @@ class StartUp:
             _log.warning(text, name, _REASON)
 
 
-def _needs_port(running: RunningNode) -> bool:
+def _needs_port(running: NodeParts) -> bool:
     raft = running.raft
     if running.handler.first_request_at is not None or raft.leader_with_id() is not None:
         return False

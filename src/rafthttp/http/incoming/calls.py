@@ -13,9 +13,11 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final, TypeAlias
 
+from rafthttp.http.headers import Headers
 from rafthttp.http.incoming.asgi import STOP_SECONDS
 from rafthttp.http.incoming.budgets import CallBudget
-from rafthttp.http.messages import NOTHING_DONE, ForwardResponse
+from rafthttp.http.messages import NOTHING_DONE, ForwardRequest, ForwardResponse
+from rafthttp.http.security.access import Principal
 from rafthttp.http.streams.call_frames import (
     NAME_SIZE_BYTES,
     NOT_DONE,
@@ -47,17 +49,23 @@ _SILENCE_CHECK_SECONDS: Final = 0.05
 
 _NOT_KEPT: Final = (502, b"the stream was cut, and the answer is lost")
 
+_Forward: TypeAlias = Callable[[ForwardRequest], Awaitable[ForwardResponse]]
 _Answer: TypeAlias = Callable[[str, bytes], Awaitable[ForwardResponse]]
 
 
 class CallServer:
     """The call streams that other members have opened. End it with `close`.
 
+    Args:
+        budget: Bounds the calls in progress.
+        forward: Returns the function that answers calls, which may be replaced at any time.
+
     Attributes:
         send_receipt: Delivers a receipt to a member. Without it, no receipts are sent.
     """
 
-    def __init__(self, budget: CallBudget) -> None:
+    def __init__(self, budget: CallBudget, forward: Callable[[], _Forward | None]) -> None:
+        self._forward = forward
         self.send_receipt: Callable[[ServerID, Receipt], Awaitable[None]] | None = None
         self._budget = budget
         self._streams: dict[_ServedStream, asyncio.Task[None]] = {}
@@ -68,8 +76,14 @@ class CallServer:
         """Whether another stream must be refused."""
         return len(self._streams) >= STREAMS_MAX
 
-    def serve(self, stream: Stream, answer: _Answer, timeout: float) -> None:
-        """Pass operation and body of each call to `answer`. It has `timeout` seconds to arrive."""
+    def serve(self, stream: Stream, headers: Headers, principal: Principal, timeout: float) -> None:
+        """Answer the calls on a stream with this handshake. Each must arrive within `timeout`."""
+
+        def answer(op: str, body: bytes) -> Awaitable[ForwardResponse]:
+            forward = self._forward()
+            assert forward is not None, "without it, no call stream is accepted"
+            return forward(ForwardRequest(op, headers, body, principal))
+
         served = _ServedStream(stream, self._budget, timeout)
         task = start_task(self._run(served, answer))
         self._streams[served] = task

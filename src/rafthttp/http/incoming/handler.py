@@ -184,7 +184,7 @@ class Handler:
         self._unanswered: set[ChangeRequest] = set()
         self._timeouts = Timeouts()
         self._budgets = {role: CallBudget(forwards_max, forward_size_bytes_max) for role in Role}
-        self.call_streams = CallServer(self._budgets[Role.MEMBER])
+        self.call_streams = CallServer(self._budgets[Role.MEMBER], lambda: self.forward)
 
     # -- for the server's owner
 
@@ -404,12 +404,8 @@ class Handler:
         accept, headers = check_stream_request(request, self._ping_seconds), request.headers
         if self.call_streams.is_full:
             raise self._busy("too many call streams are open")
-
-        def answer(op: str, body: bytes) -> Awaitable[ForwardResponse]:
-            assert self.forward is not None, "checked by _dispatch"
-            return self.forward(ForwardRequest(op, headers, body, principal))
-
-        self.call_streams.serve(self._open(request, accept, CONFIRMATION), answer, self.timeout)
+        stream = self._open(request, accept, CONFIRMATION)
+        self.call_streams.serve(stream, headers, principal, self.timeout)
 
     async def _change(self, purpose: Purpose, request: Request, fields: dict[str, str]) -> Response:
         """Wait until `handle_change_requests` has made a membership change."""

@@ -26,7 +26,7 @@ from harness.waiting import until
 from rafthttp import Node, StateMachine, command
 from rafthttp.http import ForwardRequest, ForwardResponse
 from rafthttp.node.forwarding.format import APPLY, decode_commands, encode_answers
-from rafthttp.node.operations import members
+from rafthttp.node.operations import table
 
 
 class _Counter(StateMachine):
@@ -37,7 +37,7 @@ class _Counter(StateMachine):
         self.count += 1
 
 
-async def _always_gather(parts: members.AnsweringParts, request: ForwardRequest) -> ForwardResponse:
+async def _always_gather(parts: table.AnsweringParts, request: ForwardRequest) -> ForwardResponse:
     commands = decode_commands(request.body)
     calls = [parts.raft.apply(data, timeout=timeout) for data, timeout in commands]
     answers = await asyncio.gather(*calls, return_exceptions=True)
@@ -60,8 +60,8 @@ async def measure(count: int, pairs: int) -> str:
         assert others is not None
 
         async def run(*, has_branch: bool) -> float:
-            operation = members.apply if has_branch else _always_gather
-            apply = partial(members.answer, operation, leader._runner.parts)
+            operation = table.apply if has_branch else _always_gather
+            apply = partial(table.answer_member, operation, leader._runner.parts)
             handler.forward = lambda request: (apply if request.op == APPLY else others)(request)
             begin = time.process_time()
             for _ in range(count):

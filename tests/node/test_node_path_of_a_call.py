@@ -21,7 +21,7 @@ from rafthttp.http import ForwardRequest
 
 SOURCE = Path(rafthttp.__file__).parent
 MARK = "follow this text"
-FILES_MAX = 15
+FILES_MAX = 14
 PATIENT = Config(heartbeat_timeout=5.0, election_timeout=5.0, leader_lease_timeout=5.0)
 
 
@@ -74,6 +74,6 @@ async def test_a_call_on_a_follower_crosses_few_files():
         await until(lambda: follower.is_member and follower.leader)
         await follower.call(Note.write, "opens the session and the stream")
         files = await files_before_raft_apply(follower)
-    assert (files[0], files[-1]) == ("node/node.py", "node/operations/members.py")
+    assert (files[0], files[-1]) == ("node/node.py", "node/operations/table.py")
     assert "http/incoming/calls.py" in files
     assert len(files) <= FILES_MAX, files

@@ -1,7 +1,7 @@
 """The bodies of commands and reads that a member forwards to the leader.
 
 This module knows msgpack and errors. `batches.py` puts commands into requests, and
-`operations/members.py` answers them. Commands share a request for the sake of speed only: each has
+`operations/table.py` answers them. Commands share a request for the sake of speed only: each has
 its own timeout and its own answer, and one that cannot be decoded does not affect the others.
 
 Request for operation `apply`: msgpack `[1, [milliseconds, ...], [command, ...]]`.

@@ -1,33 +1,61 @@
 """The table from the operation of a forwarded request to the function that answers it.
 
 `Handler` has checked that the sender may use the operation (`http/incoming/admission.py`).
+The short operations of members are below the table; `forwarding/format.py` defines their bodies. A
+request is never forwarded any further: if this server does not lead, the member that asked tries
+the next leader itself.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Protocol
+from typing import Any, Protocol
 
 from rafthttp.http.incoming.handler import ForwardHandler, ForwardRequest, ForwardResponse
-from rafthttp.http.streams.call_frames import RECEIPT
+from rafthttp.http.messages import NOTHING_DONE
+from rafthttp.http.streams.call_frames import RECEIPT, Receipt
 from rafthttp.node.agreement import STATE, Agreement, answer_state_request
+from rafthttp.node.forwarding import format as messages
 from rafthttp.node.forwarding.format import APPLY, READ_INDEX
+from rafthttp.node.forwarding.requests import LeaderClient
 from rafthttp.node.given_state import TypedState
-from rafthttp.node.monitoring.poll import REPORT
-from rafthttp.node.operations import administrators, members
+from rafthttp.node.monitoring.poll import REPORT, Monitor
+from rafthttp.node.operations import administrators
 from rafthttp.node.operations.backups import Backups
 from rafthttp.node.operations.client_format import CALL
 from rafthttp.node.operations.clients import CalledNode, ClientEndpoint
+from rafthttp.raft.errors import RaftError, ShutdownError
+from rafthttp.raft.raft import Raft
 
 
 class AnsweringNode(administrators.AdministeredNode, CalledNode, Protocol):
     """What the operations need of a `Node`."""
 
 
+class AnsweringParts(Protocol):
+    """What these requests need of a running node."""
+
+    @property
+    def raft(self) -> Raft:
+        """The consensus server."""
+        ...
+
+    @property
+    def leader_client(self) -> LeaderClient:
+        """Has the streams that wait for a receipt."""
+        ...
+
+    @property
+    def monitor(self) -> Monitor:
+        """Makes the node's report."""
+        ...
+
+
 def operation_table(
     node: AnsweringNode,
-    parts: Callable[[], members.AnsweringParts],
+    parts: Callable[[], AnsweringParts],
     backups: Backups,
     typed: TypedState | None,
     agreement: Callable[[], Agreement | None],
@@ -42,10 +70,10 @@ def operation_table(
         agreement: returns None while the node starts or stops.
     """
     table: dict[str, ForwardHandler] = {
-        APPLY: partial(members.answer, members.apply, parts),
-        READ_INDEX: partial(members.answer, members.read_index, parts),
-        RECEIPT: partial(members.answer, members.take_receipt, parts),
-        REPORT: partial(members.answer, members.report, parts),
+        APPLY: partial(answer_member, apply, parts),
+        READ_INDEX: partial(answer_member, read_index, parts),
+        RECEIPT: partial(answer_member, take_receipt, parts),
+        REPORT: partial(answer_member, report, parts),
         "leave": partial(administrators.answer, administrators.leave, node),
         "overview": partial(administrators.answer, administrators.overview, node),
         "transfer": partial(administrators.answer, administrators.transfer, node),
@@ -56,9 +84,78 @@ def operation_table(
     if typed is not None:
         table[CALL] = ClientEndpoint(node, typed.fsm, typed.calls).answer
         table[STATE] = partial(answer_state_request, typed.fsm, agreement)
-    unknown = partial(members.answer, members.refuse_unknown, parts)
+    unknown = partial(answer_member, refuse_unknown, parts)
 
     def answer(request: ForwardRequest) -> Awaitable[ForwardResponse]:
         return table.get(request.op, unknown)(request)
 
     return answer
+
+
+async def answer_member(
+    operation: Callable[[AnsweringParts, ForwardRequest], Awaitable[ForwardResponse]],
+    parts: Callable[[], AnsweringParts],
+    request: ForwardRequest,
+) -> ForwardResponse:
+    """Run one of the operations below, and turn its refusal into a response.
+
+    Args:
+        operation: answers the request.
+        parts: returns the parts of the node, or raises `ShutdownError` if it does not run.
+        request: from another member.
+    """
+    try:
+        return await operation(parts(), request)
+    except messages.ForwardFormatError as error:  # nothing was proposed
+        return ForwardResponse(400, str(error).encode())
+    except ShutdownError as error:
+        return ForwardResponse(503, str(error).encode(), NOTHING_DONE)
+
+
+async def apply(parts: AnsweringParts, request: ForwardRequest) -> ForwardResponse:
+    """Replicate commands, and return the result or the error of each."""
+    raft, commands = parts.raft, messages.decode_commands(request.body)
+    calls = [raft.apply(data, timeout=timeout) for data, timeout in commands]
+    if len(calls) == 1:
+        # `gather` would add a task and three event-loop iterations (`bench/lone_command.py`).
+        answers = [await _result_or_error(calls[0])]
+    else:
+        answers = await asyncio.gather(*calls, return_exceptions=True)
+    return ForwardResponse(200, messages.encode_answers(answers))
+
+
+async def read_index(parts: AnsweringParts, request: ForwardRequest) -> ForwardResponse:
+    """Return the index that a linearizable read must include."""
+    timeout = messages.decode_read_index(request.body)
+    try:
+        index = await parts.raft.confirm_read_index(timeout=timeout)
+    except RaftError as error:
+        return ForwardResponse(200, messages.encode_answers([error]))
+    parts.raft.flush_commit()  # the follower that asked waits until it hears of this commit
+    return ForwardResponse(200, messages.encode_answers([index]))
+
+
+async def take_receipt(parts: AnsweringParts, request: ForwardRequest) -> ForwardResponse:
+    """Learn from a leader what became of the commands on a stream that was cut."""
+    receipt = Receipt.unpack(request.body)
+    if receipt is None:
+        raise messages.ForwardFormatError("the receipt is too short")
+    parts.leader_client.calls.take_receipt(receipt)
+    return ForwardResponse(200)
+
+
+async def report(parts: AnsweringParts, _: ForwardRequest) -> ForwardResponse:
+    """Return this member's report, for another member's overview."""
+    return parts.monitor.answer()
+
+
+async def refuse_unknown(_: AnsweringParts, request: ForwardRequest) -> ForwardResponse:
+    """Refuse an operation that this node lacks. By the 400, later releases know an earlier one."""
+    raise messages.ForwardFormatError(f"the operation {request.op[:40]!r} is unknown")
+
+
+async def _result_or_error(call: Awaitable[Any]) -> Any:
+    try:
+        return await call
+    except Exception as error:  # noqa: BLE001 - it is the answer
+        return error

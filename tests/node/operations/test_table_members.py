@@ -11,7 +11,7 @@ from rafthttp import CommandError, Leader, Outcome, ServerAddress, ServerID
 from rafthttp.http import ForwardRequest, ForwardResponse, Principal
 from rafthttp.http.headers import Headers
 from rafthttp.node.forwarding import format as messages
-from rafthttp.node.operations import members
+from rafthttp.node.operations import table
 from rafthttp.raft import LeadershipLostError
 from rafthttp.raft.errors import DifferentLeaderError
 
@@ -51,7 +51,7 @@ def request(op: str, body: bytes) -> ForwardRequest:
 
 
 async def answer(raft: FakeRaft, op: str, body: bytes) -> ForwardResponse:
-    operation = {messages.APPLY: members.apply, messages.READ_INDEX: members.read_index}[op]
+    operation = {messages.APPLY: table.apply, messages.READ_INDEX: table.read_index}[op]
     return await operation(SimpleNamespace(raft=raft), request(op, body))
 
 

@@ -104,10 +104,7 @@ class LogTable:
 
     def insert(self, packed: Sequence[Row]) -> None:
         """Insert new rows."""
-        for first, term, entries, head_crc, data_crc, sizes, data in packed:
-            # For `bytes`, sqlite3 would first search for an adapter, which costs more than a copy.
-            values = (first, term, entries, head_crc, data_crc, bytearray(sizes), bytearray(data))
-            self._connection.execute(_INSERT, values)
+        self._connection.executemany(_INSERT, packed)
         self._wal.wrote_rows(packed)
 
     def clear(self) -> None:

@@ -253,15 +253,8 @@ class SqliteStore:
 
     def _append(self, packed: list[rows.Row]) -> None:
         """Commit a write that only adds rows."""
-        if len(packed) > 1:
-            with self._transaction():
-                self._log.insert(packed)
-        else:
-            # One statement is a transaction by itself, and releases the interpreter less often.
-            try:
-                self._log.insert(packed)
-            except BaseException as error:  # noqa: BLE001 - raised again
-                self._fail_write(error)
+        with self._transaction():
+            self._log.insert(packed)
         self._committed(self._state, self._first, packed[-1].last, packed[-1].term)
 
     def _rewrite(self, write: LogWrite, packed: list[rows.Row]) -> None:

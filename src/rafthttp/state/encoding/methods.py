@@ -206,11 +206,9 @@ class Method:
             bound = self.bind(*args, **kwargs)
         except TypeError as error:
             self._raise_for(args, kwargs, error)
-        at = 0
-        for value in astuple(bound):
+        for at, value in enumerate(astuple(bound)):
             if type(value) not in self._free[at]:
                 break
-            at += 1  # noqa: SIM113 - `enumerate` is slower, and each call comes here
         else:
             try:
                 return self._plain_head + _encode_scalars(bound)

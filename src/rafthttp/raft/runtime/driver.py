@@ -283,7 +283,6 @@ class Driver:
 
     def _turn(self) -> None:
         self._turn_handle = None
-        self.applier.resume()  # a slow disk postpones entries only until the next turn
         if self.closed:
             return
         try:
@@ -369,10 +368,7 @@ class Driver:
             self._abort(ready.aborted_from)
         if ready.configuration_changed:
             self.notifier.configuration(self.core.configuration)
-        if ready.apply is not None and ready.replies and self._durable_index < self.core.last_index:
-            # The leader waits for the write and the reply, so they go before the state machine.
-            self.applier.postpone(ready.apply[1])
-        elif ready.apply is not None:
+        if ready.apply is not None:
             self.applier.advance(ready.apply[1])
         for read in ready.reads:
             self._reads.confirmed(read.read, read.read_index)
@@ -431,7 +427,6 @@ class Driver:
             self._turn()
         elif self.pending.queued:
             self.wake()  # the queued commands may have waited for this write
-        self.applier.resume()
 
     def on_write_failed(self, seq: int, error: Exception) -> None:
         """Stop using the disk after a failed write, and tell the core."""

@@ -84,16 +84,6 @@ class Applier:
     def advance(self, to: Index) -> None:
         """Apply everything up to `to`, which is committed."""
         self._target = max(self._target, to)
-        self.resume()
-
-    def postpone(self, to: Index) -> None:
-        """Like `advance`, but begin only at `resume`, unless a reader waits."""
-        self._target = max(self._target, to)
-        if self._waiters:
-            self.resume()
-
-    def resume(self) -> None:
-        """Apply what was postponed."""
         if self.applied < self._target and self._slice is None and self._task is None:
             self._run()
 
@@ -145,7 +135,6 @@ class Applier:
             raise self._closed_with.with_traceback(None)
         future = self._loop.create_future()
         heapq.heappush(self._waiters, (index, next(self._count), future))
-        self._loop.call_soon(self.resume)
         await future
 
     def close(self, error: RaftHttpError) -> None:

@@ -3,8 +3,8 @@
     python -m bench.compare [--main] [--quick] [--only TEXT] [--directory DIR]
 
 For each row, the peer and both builds of raft-http get a load in turn. The measurements of
-`bench/figures` follow. The results are written to `build/bench`, as `results.json`, `results.md`
-and `results.svg`. Copy what is worth keeping to `docs/performance.md` and `docs/performance.svg`.
+`bench/figures` follow. The results are written to `build/bench`: all details as `results.json` and
+`results.md`, and for `docs` the tables as `performance.md` and the picture as `performance.svg`.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from bench import report
+from bench.figures import failover, flush, idle, snapshot
 from bench.figures.figure import Measure
 from bench.pairs import compare
 from bench.peers import go, ours, pysyncobj_cluster, services
@@ -42,11 +43,16 @@ FIGURES = (
     "wide_area",
 )
 RESULTS = Path(__file__).parents[1] / "build" / "bench"
-MAIN_FIGURES = ("flush", "dial", "typed_calls")
-NOT_QUICK = ("growth", "failover", "locks_and_jobs")
+MAIN_FIGURES: dict[str, Measure] = {
+    "flush": flush.measure,
+    "snapshot": snapshot.measure,
+    "failover": failover.measure_briefly,
+    "idle": lambda _, directory: idle.measure(True, directory),
+}
+NOT_QUICK = ("growth", "locks_and_jobs")
 
-MEMORY = "memory, 64 B, against Go"
-FSYNC = "fsync, 64 B, against Go + boltdb"
+MEMORY = "commits in memory, against Go"
+FSYNC = "commits to disk, against Go with boltdb"
 
 
 class Table(NamedTuple):
@@ -67,7 +73,7 @@ MAIN_TABLES = (
     Table(FSYNC, _fsync, go.make("Go", bolt=True), {1: 2.0, 64: 3.0, 512: 4.0}),
     Table(MEMORY, _memory, go.make("Go", bolt=False), {1: 1.0, 64: 1.5, 512: 1.5}),
     Table(
-        "PUT /kv over HTTP, fsync, against etcd",
+        "PUT /kv, against etcd",
         partial(services.serve, script="kv_put.lua"),
         services.etcd("etcd", "etcd_put.lua"),
         {1: 1.3, 64: 2.0, 256: 2.0},
@@ -82,7 +88,7 @@ MAIN_TABLES = (
         "a FastAPI route on the leader books a seat, against Redis",
         partial(services.seats, client=_book),
         services.redis("Redis", _book),
-        {1: 0.8, 64: 1.5},
+        {1: 0.8, 64: None},
     ),
     Table(
         "a FastAPI route on a follower books a seat, against Redis",
@@ -108,26 +114,26 @@ TABLES = (
     Table(f"{MEMORY} tuned", _memory, go.make("Go", bolt=False, tuned=True), {64: 1.5, 512: 1.1}),
     Table(f"{FSYNC} tuned", _fsync, go.make("Go", bolt=True, tuned=True), {64: 3.0, 512: 2.0}),
     Table(
-        "fsync, 1 KiB, against Go + boltdb",
+        "commits of 1 KiB to disk, against Go with boltdb",
         _fsync,
         go.make("Go", bolt=True),
         {1: 1.2, 64: 2.0, 512: 2.0},
         size_bytes=1024,
     ),
     Table(
-        "fsync, 64 B, against PySyncObj (no fsync)",
+        "commits to disk, against PySyncObj (no fsync)",
         _fsync,
         pysyncobj_cluster.make("PySyncObj", journal=True),
         {1: 0.7, 64: 10.0, 512: 10.0},
     ),
     Table(
-        "fsync, 64 B, against PySyncObj called from threads (no fsync)",
+        "commits to disk, against PySyncObj called from threads (no fsync)",
         _fsync,
         pysyncobj_cluster.make("PySyncObj", journal=True, threads=True),
         {1: 0.7, 64: 10.0, 512: 10.0},
     ),
     Table(
-        "memory, 64 B, against plain Python without uvloop",
+        "commits in memory, against plain Python without uvloop",
         _memory,
         _memory("asyncio", uvloop=False),
         {1: None, 64: None, 512: None},
@@ -159,8 +165,8 @@ def compare_all(arguments: argparse.Namespace, sections: report.Sections) -> Non
 
 def measure_all(arguments: argparse.Namespace, sections: report.Sections) -> None:
     """Make the measurements of `bench/figures`."""
-    for name, measure in figures():
-        if arguments.only not in name or (arguments.main and name not in MAIN_FIGURES):
+    for name, measure in MAIN_FIGURES.items() if arguments.main else figures():
+        if arguments.only not in name:
             continue
         print(name, flush=True)
         if arguments.quick and name in NOT_QUICK:
@@ -184,7 +190,9 @@ def main(arguments: argparse.Namespace) -> None:
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
-    parser.add_argument("--main", action="store_true", help="measure only the main rows")
+    parser.add_argument(
+        "--main", action="store_true", help="measure only what docs/performance.md shows"
+    )
     parser.add_argument(
         "--quick", action="store_true", help="run each comparison once, and briefly"
     )

@@ -1,8 +1,7 @@
-"""Write the results of the benchmarks as JSON, as Markdown tables, and as a plot."""
+"""Write the results of the benchmarks as JSON, and as Markdown tables with all details."""
 
 from __future__ import annotations
 
-import importlib
 import json
 import platform
 import sqlite3
@@ -14,6 +13,7 @@ from importlib.metadata import version
 from pathlib import Path
 from typing import Any
 
+from bench import page
 from bench.figures.figure import Figure
 from bench.pairs import Comparison, Run, median
 
@@ -22,7 +22,7 @@ def environment() -> dict[str, str]:
     """Return the versions that the results depend on."""
     return {
         "python": platform.python_version(),
-        "machine": platform.machine(),
+        "machine": page.machine(),
         "sqlite": sqlite3.sqlite_version,
         **{name: version(name) for name in ("raft-http", "msgpack", "uvicorn", "uvloop")},
     }
@@ -155,60 +155,22 @@ class Sections:
         print(section.markdown, flush=True)
 
     def write(self) -> None:
-        """Write `results.json`, `results.md` and `results.svg`."""
+        """Write `results.json` and `results.md`, and `performance.md` and `performance.svg`."""
         found = [self._found[title] for title in self._titles if title in self._found]
         data = {"environment": environment(), "sections": [asdict(each) for each in found]}
         self._directory.mkdir(parents=True, exist_ok=True)
         (self._directory / "results.json").write_text(json.dumps(data, indent=1) + "\n")
-        text = "\n".join([_summary(found), *(each.markdown for each in found)])
+        text = "\n".join(each.markdown for each in found)
         (self._directory / "results.md").write_text(f"{_environment_line()}\n\n{text}")
+        rows = [row for each in found for row in each.data.get("rows", ())]
+        summaries = [line for each in found for line in each.data.get("summary", ())]
+        (self._directory / "performance.md").write_text(page.markdown(rows, summaries))
         try:
-            plot(found, self._directory / "results.svg")
+            if rows:
+                page.plot(rows, self._directory / "performance.svg")
         except ImportError:
             print("no plot: matplotlib is not installed", file=sys.stderr)
 
 
-def _summary(sections: Sequence[Section]) -> str:
-    """Return all ratios in one table, as `docs/performance.md` has it."""
-    lines = ["| rate, as a multiple of the peer's | clients | interpreted | compiled | goal |"]
-    lines.append("|---|---|---|---|---|")
-    for section in sections:
-        if rows := section.data.get("rows"):
-            plain = [row for row in rows if row["ours"] == "interpreted"]
-            columns = (
-                [str(row["load"]["clients"]) for row in plain],
-                [f"{row['ratio']:.2f}" for row in plain],
-                [f"{row['ratio']:.2f}" for row in rows if row["ours"] == "compiled"],
-                [f"{row['goal']:g}" for row in plain if row["goal"] is not None],
-            )
-            lines.append(f"| {section.title} | {' | '.join(map(' / '.join, columns))} |")
-    return "\n".join(lines) + "\n"
-
-
 def _environment_line() -> str:
     return "Measured with " + ", ".join(f"{name} {of}" for name, of in environment().items()) + "."
-
-
-def plot(sections: Sequence[Section], path: Path) -> None:
-    """Plot the ratios as bars on a logarithmic axis. At 1, both are equally fast."""
-    matplotlib: Any = importlib.import_module("matplotlib")
-    matplotlib.use("svg")
-    matplotlib.rcParams["svg.hashsalt"] = "results"
-    matplotlib.rcParams["svg.fonttype"] = "none"  # text as text takes a tenth of the bytes
-    pyplot: Any = importlib.import_module("matplotlib.pyplot")
-    rows = [row for section in sections for row in section.data.get("rows", ())]
-    labels = [f"{row['title']}, {row['load']['clients']}, {row['ours']}" for row in rows]
-    ratios = [row["ratio"] for row in rows]
-    errors = [
-        [row["ratio"] - min(*row["ratios"], row["ratio"]) for row in rows],
-        [max(*row["ratios"], row["ratio"]) - row["ratio"] for row in rows],
-    ]
-    figure, axes = pyplot.subplots(figsize=(9, 0.22 * len(rows) + 1.2), layout="constrained")
-    axes.barh(labels, ratios, xerr=errors, color="#4477aa", ecolor="#444444")
-    goals = [(at, row["goal"]) for at, row in enumerate(rows) if row["goal"] is not None]
-    axes.plot([goal for _, goal in goals], [at for at, _ in goals], "|", color="#cc3311", ms=14)
-    axes.axvline(1, color="#444444", linewidth=0.8)
-    axes.set_xscale("log")
-    axes.set_xlabel("commits a second, ratio to the peer (red: the goal)")
-    axes.invert_yaxis()
-    figure.savefig(path, metadata={"Date": None})

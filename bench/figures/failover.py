@@ -21,7 +21,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from bench.figures.figure import Figure, Line, main, spread
+from bench.figures.figure import Figure, Line, main, spread, summary
 from bench.peers import members
 from bench.peers.base import MissingPeerError
 from bench.peers.members import COUNT, Members, Service
@@ -212,12 +212,22 @@ def lines_of(subject: Subject, *, has_goal: bool) -> list[Line]:
 
 def measure(quick: bool, directory: Path | None) -> Figure:
     """Measure raft-http and the other systems in turn."""
-    rounds = 1 if quick else 3
-    ours = Subject("ours", members.Serve, 3 if quick else 17, 1 if quick else 4)
-    peers = [
-        Subject("Go", members.Go, 1 if quick else 4, 0 if quick else 2),
-        Subject("etcd", members.Etcd, 1 if quick else 4, 0 if quick else 2),
-    ]
+    if quick:
+        return _measure(1, (3, 1), (1, 0), directory)
+    return _measure(3, (17, 4), (4, 2), directory)
+
+
+def measure_briefly(quick: bool, directory: Path | None) -> Figure:
+    """Measure one round, which is enough for the medians."""
+    return measure(quick, directory) if quick else _measure(1, (11, 3), (3, 3), directory)
+
+
+def _measure(
+    rounds: int, own: tuple[int, int], others: tuple[int, int], directory: Path | None
+) -> Figure:
+    """`own` and `others` say how often a round kills a leader, and how often it stops one."""
+    ours = Subject("ours", members.Serve, *own)
+    peers = [Subject("Go", members.Go, *others), Subject("etcd", members.Etcd, *others)]
     missing: dict[str, str] = {}
     for _ in range(rounds):
         ours.go_round(directory)
@@ -232,7 +242,13 @@ def measure(quick: bool, directory: Path | None) -> Figure:
     for subject in (ours, *peers):
         lines += lines_of(subject, has_goal=subject is ours)
     lines += ratios(ours, peers)
-    return Figure("Failover: the leader dies under writes", lines, list(missing.values()))
+    killed = {peer.name: peer.killed_ms for peer in peers}
+    stopped = {peer.name: peer.stopped_ms for peer in peers}
+    rows = [
+        summary("leader killed, until the next commit", "ms", ours.killed_ms, killed),
+        summary("leader frozen, until the next commit", "ms", ours.stopped_ms, stopped),
+    ]
+    return Figure("Failover: the leader dies under writes", lines, list(missing.values()), rows)
 
 
 def ratios(ours: Subject, peers: Sequence[Subject]) -> list[Line]:

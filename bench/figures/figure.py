@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import argparse
 import statistics
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -34,11 +34,17 @@ class Line:
 
 @dataclass(frozen=True)
 class Figure:
-    """A table with a title. `missing` names the systems that are not installed."""
+    """A table with a title.
+
+    Attributes:
+        missing: the systems that are not installed.
+        summary: the rows for `docs/performance.md`: what was measured, our median, the others'.
+    """
 
     title: str
     lines: Sequence[Line]
     missing: Sequence[str] = ()
+    summary: Sequence[tuple[str, str, str]] = ()
 
     def markdown(self) -> str:
         """Return the table. Missed goals are marked."""
@@ -59,6 +65,19 @@ def spread(values: Sequence[float], unit: str, digits: int = 3) -> str:
     if len(values) < 2:
         return median
     return f"{median} ({min(values):.{digits}g}-{max(values):.{digits}g}, n={len(values)})"
+
+
+def summary(
+    what: str, unit: str, ours: Sequence[float], others: Mapping[str, Sequence[float]]
+) -> tuple[str, str, str]:
+    """Return a row of `Figure.summary`. A system without values is left out."""
+
+    def median(values: Sequence[float]) -> str:
+        value = statistics.median(values)
+        return f"{value:,.0f} {unit}" if value >= 10 else f"{value:.2g} {unit}"
+
+    named = (f"{name} {median(values)}" for name, values in others.items() if values)
+    return what, median(ours), ", ".join(named)
 
 
 def main(measure: Measure) -> None:

@@ -19,12 +19,11 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from bench.figures.figure import Figure, Line, main, spread
+from bench.figures.figure import Figure, Line, main, spread, summary
 from bench.pairs import compare
 from bench.peers import ours
 from bench.peers.base import Load, Make, Sample
 
-GOAL: Final = 2.5
 FILE_BYTES: Final = 1 << 20
 
 
@@ -106,8 +105,11 @@ def measure(quick: bool, directory: Path | None) -> Figure:
         ratio = statistics.median(commits) / statistics.median(flushes)
         text = f"**{ratio:.1f}**: {spread(commits, 'ms')} / {spread(flushes, 'ms')}"
         data = {"commits_ms": commits, "flushes_ms": flushes}
-        lines.append(Line(f"p50 / p50, {row.ours}", text, f"≤ {GOAL:g}", ratio <= GOAL, data))
-    return Figure(title, lines)
+        lines.append(Line(f"p50 / p50, {row.ours}", text, data=data))
+    plain = lines[0].data
+    bare = {"a bare `fdatasync`": plain["flushes_ms"]}
+    row_of_page = summary("a commit to disk, one client", "ms", plain["commits_ms"], bare)
+    return Figure(title, lines, summary=[row_of_page])
 
 
 if __name__ == "__main__":

@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from bench import pairs
-from bench.figures.figure import Figure, Line, main, spread
+from bench.figures.figure import Figure, Line, main, spread, summary
 from bench.peers import go, members, ours
 from bench.peers.base import rss_bytes
 
@@ -144,7 +144,14 @@ def measure(quick: bool, directory: Path | None) -> Figure:
         for subject in subjects:
             observe([subject], 3.0, 15.0, directory)
     lines = [line for subject in subjects for line in lines_of(subject)]
-    return Figure("An idle cluster of three", lines, missing)
+    served, _, *peers = subjects
+    cpu = {peer.name: peer.leader_percent for peer in peers}
+    memory = {peer.name: peer.rss_mib for peer in peers}
+    rows = [
+        summary("an idle leader (`rafthttp serve`)", "% of a core", served.leader_percent, cpu),
+        summary("memory of an idle member", "MiB", served.rss_mib, memory),
+    ]
+    return Figure("An idle cluster of three", lines, missing, rows)
 
 
 if __name__ == "__main__":

@@ -27,7 +27,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, Protocol
 
-from bench.figures.figure import Figure, Line, main, spread
+from bench.figures.figure import Figure, Line, main, spread, summary
 from bench.peers.base import (
     LineProcess,
     MissingPeerError,
@@ -199,7 +199,9 @@ def measure(quick: bool, directory: Path | None) -> Figure:
             missing = [f"Go's snapshot: {error}"]
     lines = [*_rate_lines(ours, gos), *_memory_lines(ours, gos)]
     title = f"A snapshot of {SIZE_BYTES >> 20} MiB to a fresh follower"
-    return Figure(title, lines, missing)
+    rates, go_rates = ([each.mib_a_second for each in transfers] for transfers in (ours, gos))
+    what = f"a snapshot of {SIZE_BYTES >> 20} MiB to a new member"
+    return Figure(title, lines, missing, [summary(what, "MiB/s", rates, {"Go": go_rates})])
 
 
 def _transfer(start: Start, directory: Path | None) -> Transfer:

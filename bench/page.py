@@ -1,0 +1,91 @@
+"""Write the tables and the picture that `docs/performance.md` and the README show.
+
+They have plain Python beside the compiled package, and no goals. `report.py` writes the details.
+"""
+
+from __future__ import annotations
+
+import importlib
+import os
+import platform
+import re
+import time
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final, TypeAlias
+
+Row: TypeAlias = Mapping[str, Any]
+"""A `Comparison` as JSON."""
+
+_BUILDS: Final = {"interpreted": "plain Python", "compiled": "compiled"}
+_COLORS: Final = ("#4477aa", "#ee9944")
+
+
+def machine() -> str:
+    """Return the processor and the system, for example `2 cores of AMD EPYC, Linux`."""
+    model = re.search(r"^model name\s*: (.+)", Path("/proc/cpuinfo").read_text(), re.MULTILINE)
+    processor = model[1] if model else platform.machine()
+    return f"{len(os.sched_getaffinity(0))} cores of {processor}, {platform.system()}"
+
+
+def markdown(rows: Sequence[Row], summaries: Iterable[Sequence[str]]) -> str:
+    """Return the machine, the table of the rates, and that of `Figure.summary`."""
+    date, python = time.strftime("%B %Y"), platform.python_version()
+    parts = [f"Measured in {date} on {machine()}, with CPython {python} and uvloop.\n"]
+    if rows:
+        heads = ["rate, as a multiple of the other system's", "clients", *_BUILDS.values()]
+        titles = dict.fromkeys(row["title"] for row in rows)
+        parts.append(_table(heads, (_rates(title, rows) for title in titles)))
+    if others := list(summaries):
+        parts.append(_table(["median", "raft-http, plain Python", "others"], others))
+    return "\n".join(parts)
+
+
+def _rates(title: str, rows: Sequence[Row]) -> list[str]:
+    own = [row for row in rows if row["title"] == title]
+    clients = dict.fromkeys(str(row["load"]["clients"]) for row in own)
+    ratios = ([f"{row['ratio']:.2f}" for row in own if row["ours"] == build] for build in _BUILDS)
+    return [title, " / ".join(clients), *(" / ".join(each) or "not built" for each in ratios)]
+
+
+def _table(heads: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+    first, *rest = (f"| {' | '.join(cells)} |\n" for cells in (heads, *rows))
+    return "".join((first, "|---" * len(heads), "|\n", *rest))
+
+
+def plot(rows: Sequence[Row], path: Path) -> None:
+    """Plot the ratios on a logarithmic axis, as bars that begin at 1, where both are equally fast.
+
+    Raises:
+        ImportError: matplotlib is not installed.
+    """
+    matplotlib: Any = importlib.import_module("matplotlib")
+    matplotlib.use("svg")
+    matplotlib.rcParams["svg.hashsalt"] = "results"
+    matplotlib.rcParams["svg.fonttype"] = "none"  # text as text takes a tenth of the bytes
+    pyplot: Any = importlib.import_module("matplotlib.pyplot")
+    labels = list(dict.fromkeys(map(_label, rows)))
+    figure, axes = pyplot.subplots(figsize=(10, 0.36 * len(labels) + 1.2), layout="constrained")
+    for (build, name), color, shift in zip(_BUILDS.items(), _COLORS, (-0.2, 0.2), strict=True):
+        if own := [row for row in rows if row["ours"] == build]:
+            places = [labels.index(_label(row)) + shift for row in own]
+            widths = [row["ratio"] - 1 for row in own]
+            bars = axes.barh(places, widths, height=0.4, left=1, color=color, label=name)
+            axes.bar_label(bars, [f"{row['ratio']:.2f}" for row in own], padding=2, fontsize=8)
+    ratios = [1, *(row["ratio"] for row in rows)]
+    ticks = [0.125, 0.25, 0.5, 1, 2, 4, 8, 16]
+    axes.set_xscale("log", base=2)
+    axes.set_xticks(ticks, [f"{tick:g}" for tick in ticks])
+    axes.set_xlim(min(ratios) / 1.5, max(ratios) * 1.5)
+    axes.set_xlabel("rate, as a multiple of the other system's (above 1: faster)")
+    axes.set_yticks(range(len(labels)), labels)
+    axes.invert_yaxis()
+    axes.axvline(1, color="#444444", linewidth=0.8)
+    axes.legend(loc="lower right")
+    figure.savefig(path, metadata={"Date": None})
+    pyplot.close(figure)
+
+
+def _label(row: Row) -> str:
+    clients = row["load"]["clients"]
+    return f"{row['title']}: {clients} client{'' if clients == 1 else 's'}"

@@ -2,6 +2,7 @@
 
 The readers only take a whole head in the plain form that members send. For anything else they
 return None, and h11 decides. So they never refuse a message, and accept none that h11 would refuse.
+With h11 alone, a signed request or a dial takes half as much processor time again.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Answer the requests for single keys, `/kv/{key}`, as ASGI middleware.
 
-This is plain ASGI because Starlette's requests, responses and middleware took half of the processor
-time of such a request (docs/performance.md).
+This is plain ASGI because Starlette's requests, responses and middleware double the processor time
+of such a request. No request may leave a reference cycle, which keeps the garbage collector idle
+(tests/kv/test_app_garbage.py).
 """
 
 from __future__ import annotations

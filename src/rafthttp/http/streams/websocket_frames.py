@@ -3,6 +3,9 @@
 The stream is a plain byte stream: it is sent in binary messages of any size, and the limits between
 messages mean nothing. The subprotocol is `raft`. There is no compression, which would cost two
 thirds of the throughput. `websocket_stream.py` and `http/incoming/asgi_websocket.py` do the I/O.
+
+Whole binary messages are framed here, which takes about half the time that `websockets` needs. The
+library handles all other frames.
 """
 
 from __future__ import annotations

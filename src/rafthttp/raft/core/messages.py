@@ -1,6 +1,7 @@
 """The writes, requests and replies that the core asks its caller to carry out, in a `Ready`.
 
-They have indexes, terms and ids, but no bytes. Ranges include both ends.
+They have indexes, terms and ids, but no bytes. Ranges include both ends. Most are msgspec structs:
+a commit creates ten, and a named tuple takes three times as long to create.
 """
 
 from __future__ import annotations

@@ -40,7 +40,7 @@ need it to notice a dead leader's connection; a leader has timeouts of its own."
 
 UNSENT_BYTES_MAX: Final = 512 << 10
 """How many unsent bytes the kernel may buffer. By default it buffers megabytes, and an urgent
-message would wait behind them. With 128 KiB, sending over loopback took a quarter more CPU time."""
+message would wait behind them. With 128 KiB, sending over loopback takes a quarter more CPU."""
 
 # The socket options that this platform has.
 _OPTIONS: Final = [

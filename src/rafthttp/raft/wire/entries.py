@@ -4,8 +4,8 @@ An entry is encoded once: the same bytes go to the disk, to the cache and to eve
 entry is kept as it came if it has the form that a Go node writes; otherwise it is encoded again. So
 whatever is stored can be sent to a Go node.
 
-Measured with bench/wire_codec.py and commands of 64 bytes: encoding takes 0.17 µs per entry,
-decoding an inbound one 0.65 µs.
+With commands of 64 bytes, encoding takes 0.17 µs per entry, and decoding an inbound one 0.65 µs
+(bench/wire_codec.py).
 """
 
 from __future__ import annotations

@@ -32,7 +32,7 @@ HELD_SIZE_BYTES_MAX: Final = 64 << 10
 
 HEAD_SIZE_BYTES_MAX: Final = 64 << 10
 """Largest request head, and largest trailer with chunk heads; uvicorn's limit for h11. With
-httptools it has none: 140 MB of header fields took 2.9 GB of memory and blocked a follower."""
+httptools it has none: 140 MB of header fields take 2.9 GB of memory and block a follower."""
 
 PIPELINED_MAX: Final = 64
 PIPELINED_SIZE_BYTES_MAX: Final = 1 << 20
@@ -387,7 +387,7 @@ class _UvicornConnection:
     """The object in `scope["extensions"]`; implements `asgi.Connection`.
 
     It has no reference to the scope that contains it. Otherwise each request would leave a
-    reference cycle, and the garbage collector took a fifth of a busy service's time for those.
+    reference cycle, and collecting those takes a fifth of a busy service's time.
     """
 
     __slots__ = ("_protocol",)

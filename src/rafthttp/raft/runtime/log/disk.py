@@ -102,7 +102,8 @@ class ThreadDiskQueue:
 
     Passing a write to the thread takes about 50 µs. All writes that arrive during a flush share the
     next one (group commit). The event loop never waits for the disk: if it hangs, the core notices
-    the age of the write at its next tick (S74).
+    the age of the write at its next tick (S74). Flushing on the event loop would save two wake-ups,
+    but a stalled disk would then stop the application and cost leadership.
     """
 
     def __init__(

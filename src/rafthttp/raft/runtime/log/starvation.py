@@ -3,10 +3,13 @@
 CPython takes the interpreter from a running thread 5 ms after another thread has asked for it. The
 waiting thread has to ask again whenever the running one released the interpreter in between, as an
 event loop does in each iteration. A loop that runs callbacks of a millisecond without a pause can
-therefore block the disk thread for seconds (0 to 35 flushes a second, some only after 38 s), and
-the leader steps down although its disk is well. If no write was completed for a while and the loop
-was busy all the time, the event loop therefore sleeps for a moment (bench/figures/busy_loop.py). An
-idle loop beside a slow disk never sleeps here.
+therefore block the disk thread for half a minute, and the leader steps down although its disk is
+well. If no write was completed for a while and the loop was busy all the time, the event loop
+therefore sleeps for a moment (bench/figures/busy_loop.py). An idle loop beside a slow disk never
+sleeps here.
+
+A shorter `sys.setswitchinterval` is no remedy: beside short callbacks it changes nothing, and it
+makes a request to the key-value service cost up to half as much processor time again.
 """
 
 from __future__ import annotations

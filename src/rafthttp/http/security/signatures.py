@@ -10,11 +10,11 @@ This module computes and compares. `identity.py` decides which nonces are fresh.
 
 from __future__ import annotations
 
+import hmac
 import re
 from binascii import b2a_base64
 from functools import lru_cache
 from hashlib import sha256
-from hmac import compare_digest
 from typing import Final
 
 from rafthttp.http.headers import HeaderFields, Headers
@@ -49,28 +49,20 @@ _SIGNATURE: Final = re.compile(r"(?:^|, *)raft=(:[A-Za-z0-9+/]{43}=:)(?:$|, *)")
 
 
 class SigningKey:
-    """A secret that is ready to sign, and the role of those who have it.
+    """A secret that is ready to sign, and the role of those who have it."""
 
-    This is HMAC with the two padded keys hashed in advance (RFC 2104 §4). The module `hmac` takes
-    much longer to copy that state than to hash a message.
-    """
-
-    __slots__ = ("_inner", "_outer", "role")
+    __slots__ = ("_keyed", "role")
 
     def __init__(self, secret: str, role: Role = Role.MEMBER) -> None:
         self.role = role
-        key, size = secret.encode("utf-8"), sha256().block_size
-        block = (key if len(key) <= size else sha256(key).digest()).ljust(size, b"\0")
-        self._inner = sha256(bytes(byte ^ 0x36 for byte in block))
-        self._outer = sha256(bytes(byte ^ 0x5C for byte in block))
+        self._keyed = hmac.new(secret.encode("utf-8"), digestmod="sha256")
 
     def sign(self, text: str) -> str:
         """Return the HMAC-SHA256 of a text, as a header shows it (RFC 9421 §3.3.3)."""
-        inner, outer = self._inner.copy(), self._outer.copy()
+        code = self._keyed.copy()
         # Latin-1 is what headers are on the wire; a signer never sends more than ASCII.
-        inner.update(text.encode("latin-1", "replace"))
-        outer.update(inner.digest())
-        return f":{b2a_base64(outer.digest(), newline=False).decode()}:"
+        code.update(text.encode("latin-1", "replace"))
+        return f":{b2a_base64(code.digest(), newline=False).decode()}:"
 
 
 class Signature:
@@ -186,7 +178,7 @@ def _check(keys: list[SigningKey], names: str, lines: str, headers: Headers) -> 
         lines = f'{lines}"{name}": {value}\n'
     text, signature = f'{lines}"@signature-params": {parameters}', shown[1]
     for key in keys:
-        if compare_digest(key.sign(text), signature):
+        if hmac.compare_digest(key.sign(text), signature):
             return Signature(server_id, nonce, fields, signature, key)
     return None
 

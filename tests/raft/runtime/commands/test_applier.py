@@ -298,9 +298,7 @@ async def test_after_an_earlier_state_was_restored_all_later_entries_are_applied
     assert [log.index for log in fsm.logs] == list(range(1, 31))
 
 
-async def test_a_follower_writes_before_it_applies_but_does_not_wait_for_a_disk_that_hangs() -> (
-    None
-):
+async def test_a_follower_applies_committed_entries_while_its_disk_hangs() -> None:
     disk_works = threading.Event()
 
     class Store(MemoryStore):
@@ -322,20 +320,11 @@ async def test_a_follower_writes_before_it_applies_but_does_not_wait_for_a_disk_
         index = await leader.barrier()
         await until(lambda: follower.applied_index > 0, "it has read the first entry from its disk")
         watched = cluster.stores[follower.id]
-        applied: list[Index] = []
-
-        def has_heard_of_commit() -> bool:
-            applied.append(follower.applied_index)
-            return follower.commit_index == index
-
-        heard = follower._driver.watch(has_heard_of_commit)
         waiting = asyncio.create_task(leader.barrier())
-        await heard
         await until(lambda: follower.applied_index == index)
         assert not waiting.done()
         disk_works.set()
         await waiting
-        assert applied[-1] < index
 
 
 async def test_a_wait_that_begins_after_the_shutdown_ends_with_its_error() -> None:

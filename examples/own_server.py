@@ -55,16 +55,17 @@ async def main(name: str, address: str, data_dir: str, *members: str) -> None:
     raft = await Raft.start(Config(own.id), Printer(), store, None, NetworkTransport(layer))
     changes = asyncio.create_task(http.handle_change_requests(raft, handler.requests()))
     try:
-        if members:
-            await layer.join(own.id, members, timeout=30)
-        elif is_new:
+        if is_new and not members:
             await raft.bootstrap_cluster(Configuration((own,)))
+        elif own not in raft.get_configuration().configuration.voters:
+            await layer.join(own.id, members, timeout=30)
         while not stop.is_set():
             with suppress(RaftError):  # only the leader takes commands
                 await raft.apply(f"a tick of {name}".encode())
             await asyncio.sleep(0.5)
         if leave.is_set():
-            await layer.leave(own.id, members or [address], timeout=30)
+            present = [one.address for one in raft.get_configuration().configuration]
+            await layer.leave(own.id, present, timeout=30)
     finally:
         await raft.shutdown(hand_over=1)  # closes transport, layer, handler and store
         await changes  # it ends with the handler

@@ -36,12 +36,13 @@ def test_members_join_replicate_leave_and_stop(tmp_path):
         for headers in ({}, {"X-Token": "theirs"}):
             assert httpx.delete(url, headers=headers, trust_env=False).status_code == 401
 
+        n1.stop(signal.SIGUSR1)  # the leader, through which the others have joined
+        wait_for_more(n3)
         n3.stop(signal.SIGUSR1)
-        n2.stop(signal.SIGUSR1)
-        wait_for_more(n1)  # alone, it has a quorum only if both have left
-        n1.stop()
-        again = terminal.start(commands[0])
-        wait_until(lambda: len(applied(again)) > len(applied(n1)), "it goes on from its log")
+        wait_for_more(n2)  # alone, it has a quorum only if both have left
+        n2.stop()
+        again = terminal.start(commands[1])
+        wait_until(lambda: len(applied(again)) > len(applied(n2)), "it goes on from its log")
         again.stop()
         for server in (n1, n2, n3, again):
             assert server.process.returncode == 0, server.log.read_text()

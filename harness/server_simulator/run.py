@@ -38,7 +38,7 @@ HEAL_SECONDS: Final = 25.0
 """How long the cluster may take to be complete again.
 
 Most runs need a second. But if a snapshot's stream was left half-open, its sender waits for 10 s
-(`runtime.send_snapshot`), and that may happen twice.
+(`runtime.snapshots.send`), and that may happen twice.
 """
 _STOP_SECONDS: Final = 20.0
 _LOOK_SECONDS: Final = 0.01

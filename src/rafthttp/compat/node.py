@@ -134,7 +134,7 @@ def mount(_: object, node: Node[Any], /, app: Starlette, path: str | None = None
     path = node.path if path is None else path
     if not node.path.endswith(path) or not path.startswith("/"):
         raise ConfigError(f"cannot mount at {path!r}: the node's path is {node.path!r}")
-    endpoint = _Application(node)
+    endpoint = _OverriddenEndpoint(node)
     app.router.routes += [Route(path, endpoint=endpoint), WebSocketRoute(path, endpoint=endpoint)]
     return app
 
@@ -154,7 +154,7 @@ class _Endpoint:
             await serve(handle, scope, receive, send)
 
 
-class _Application(_Endpoint):
+class _OverriddenEndpoint(_Endpoint):
     """Calls `Node.asgi`, which a subclass may have overridden with a method."""
 
     async def __call__(self, scope: Any, receive: Any, send: Any) -> None:

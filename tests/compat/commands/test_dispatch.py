@@ -17,7 +17,7 @@ from harness.servers.ports import free_ports
 from harness.servers.processes import command, run_cli, serve_cluster
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import cli
-from rafthttp.cli.service.serve import WITHOUT_LIST
+from rafthttp.cli.table import WITHOUT_LIST
 from rafthttp.compat.commands import dispatch as commands
 
 # Prints a command line for each option of each command, and what the old parser makes of it.
@@ -213,10 +213,11 @@ def test_nodes_with_a_token_restart_without_flags_and_later_get_a_list(start, ru
     assert run("leave", two, "--token-file", "wrong", *tls)[0] == 1
 
     first.send_signal(signal.SIGHUP)
-    second.terminate()
-    assert second.wait(TIMEOUT_SECONDS) == 0
-    second = serve("n2", two)
-    wait_for_voters(run, 2, two, *token)
+    for flags in ((), ("--no-sessions",)):
+        second.terminate()
+        assert second.wait(TIMEOUT_SECONDS) == 0
+        second = serve("n2", two, *flags)
+        wait_for_voters(run, 2, two, *token)
     wait_until(lambda: run("transfer", one, "--to", "n2", *token)[1] == "n2 leads\n", "n2 leads")
     assert run("leave", one, *token)[:2] == (0, "n1 has left its cluster and stops\n")
     assert first.wait(TIMEOUT_SECONDS) == 0
@@ -232,6 +233,7 @@ def test_nodes_with_a_token_restart_without_flags_and_later_get_a_list(start, ru
     wait_for_voters(run, 2, two, *token)
     assert run("kv", "get", "k", "--url", one, *token)[:2] == (0, "v")
     assert not list(tmp_path.glob(f"n[12]/{WITHOUT_LIST}"))
+    assert "internal error" not in (tmp_path / "log").read_text()
 
 
 @pytest.mark.slow

@@ -54,8 +54,8 @@ def serve(options: Namespace) -> int:
     if options.bootstrap and options.join:
         raise CommandFailedError("--bootstrap begins a cluster, --join enters one: give only one")
     if not options.bootstrap and not options.join:
-        code: int = options.run(options)
-        return code
+        is_marked = options.data_dir and os.path.exists(options.data_dir / WITHOUT_LIST)
+        return serve_again(options) if is_marked else run_node(options)
     flag = "--bootstrap" if options.bootstrap else "--join"
     warn(flag, _LIST)
     if options.members:

@@ -1,11 +1,9 @@
-"""The methods, arguments and names that `KVClient` had in the first release.
-
-That class imports this module, and passes itself as `client`.
-"""
+"""The methods, arguments and names that `KVClient` had in the first release."""
 
 from __future__ import annotations
 
-from typing import Any, Final, TypedDict
+from collections.abc import Awaitable, Sequence
+from typing import Any, Final, Protocol, TypedDict
 from urllib.parse import urlsplit
 
 import httpx
@@ -22,6 +20,21 @@ _COMMANDS: Final[dict[str, tuple[object, str]]] = {
     "KEY_SIZE_BYTES_MAX": (KEY_SIZE_BYTES_MAX, "import it from rafthttp.kv.model"),
     "check_key": (lambda key: check_key(key).encode(), "import it from rafthttp.kv.model"),
 }
+
+
+class _KVClient(Protocol):
+    """What this module needs of `KVClient`, which imports it."""
+
+    _timeout: float
+
+    @property
+    def urls(self) -> Sequence[str]: ...
+
+    async def status(self) -> dict[str, Any]: ...
+
+    def _read(self, key: str, consistency: Consistency) -> Awaitable[httpx.Response]: ...
+
+    async def _call(self, method: str, url: str, **options: Any) -> httpx.Response: ...
 
 
 class _Left(TypedDict):
@@ -51,7 +64,7 @@ def consistency_of(stale: bool) -> Consistency:
     return Consistency.STALE if stale else Consistency.LINEARIZABLE
 
 
-async def get_with_digest(client: Any, key: str, stale: bool) -> tuple[bytes, str] | None:
+async def get_with_digest(client: _KVClient, key: str, stale: bool) -> tuple[bytes, str] | None:
     """Return the value, and the SHA-256 that the node has calculated of it."""
     deprecated("KVClient.get_with_digest", "write KVClient.get, and etag(value) for its SHA-256")
     response = await client._read(key, Consistency.STALE if stale else Consistency.LINEARIZABLE)
@@ -60,14 +73,14 @@ async def get_with_digest(client: Any, key: str, stale: bool) -> tuple[bytes, st
     return response.content, response.headers.get("etag", "").strip('"')
 
 
-async def leave(client: Any) -> dict[str, Any]:
+async def leave(client: _KVClient) -> dict[str, Any]:
     """Ask the node of the first URL, and no other, to leave its cluster."""
     deprecated("KVClient.leave", "write rafthttp.http.Administrator.leave, or run `rafthttp leave`")
     response = await _post(client, client.urls[0], "/leave", {})
     return {**answers.decode(_Left, response), **response.json()}
 
 
-async def transfer(client: Any, to: str | None) -> dict[str, Any]:
+async def transfer(client: _KVClient, to: str | None) -> dict[str, Any]:
     """Ask the leader to let another member lead, and return that member."""
     deprecated(
         "KVClient.transfer",
@@ -82,12 +95,10 @@ async def transfer(client: Any, to: str | None) -> dict[str, Any]:
     return dict(answers.decode(_Transferred, response)["leader"])
 
 
-async def _post(client: Any, url: str, path: str, params: dict[str, str]) -> httpx.Response:
+async def _post(client: _KVClient, url: str, path: str, params: dict[str, str]) -> httpx.Response:
     """Send a request once, and raise `ServiceError` unless it succeeds."""
     try:
-        response: httpx.Response = await client._call(
-            "POST", url + path, params=params, timeout=client._timeout
-        )
+        response = await client._call("POST", url + path, params=params, timeout=client._timeout)
     except httpx.RequestError as error:
         text = f"{url}: {answers.sentence(error)}"
         raise ServiceError(text, outcome=answers.outcome_of(error)) from error

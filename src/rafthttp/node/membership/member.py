@@ -151,8 +151,9 @@ class Membership:
         self._raft, self._layer, self._transport, self._timeout = raft, layer, transport, timeout
         self._tasks = tasks
         self.notes.write_through(raft)
-        self._finder = MemberFinder(raft, layer, transport, introduction, self._takes_part)
-        tasks.keep("looks for the other members", self._finder.run, is_needed=False)
+        if layer._handler.identity is not None:  # only members that sign can ask who another is
+            self._finder = MemberFinder(raft, layer, transport, introduction, self._takes_part)
+            tasks.keep("looks for the other members", self._finder.run, is_needed=False)
         latest = raft.get_configuration()
         if not self.has_state:
             work = self._find_cluster(introduction)

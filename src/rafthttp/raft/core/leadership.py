@@ -145,7 +145,7 @@ class Leadership:
 
         It is false while the state machine restores a user's snapshot, and after it until an entry
         behind the snapshot is committed: the other servers may go on without the snapshot
-        (`Snapshots.on_restored`).
+        (`SnapshotEvents.on_restored`).
         """
         server = self._server
         return (

@@ -6,9 +6,9 @@ instead goes by the time at which responses *arrive*, as hashicorp/raft's Leader
 
 With a lease (Raft thesis §6.4.1), a read needs no round. The lease depends on a promise: after a
 voter has heard a leader, it votes for no other server for one heartbeat timeout
-(`Server.promised_until_ns`). So if a quorum responded to heartbeats that were sent at time t, no
-other leader can be elected until t plus that timeout. The only exception is a leadership transfer,
-which the leader begins itself:
+(`ServerState.promised_until_ns`). So if a quorum responded to heartbeats that were sent at time t,
+no other leader can be elected until t plus that timeout. The only exception is a leadership
+transfer, which the leader begins itself:
 
 1. Leader a sends TimeoutNow to b. From now on b may campaign with a flag that makes voters grant
    their vote although they hear a. So b may lead and commit at any time.

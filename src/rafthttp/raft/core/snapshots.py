@@ -25,8 +25,8 @@ may be lost, as any entry may (ADR 11 has the argument):
    because its own commit index is higher, the entry would count as replicated but be on one disk.
 
 So if a log begins with a snapshot from elsewhere, this server acknowledges nothing below that
-snapshot until something after it is committed (`Server.begins_unconfirmed`). Until then, the log
-gives way to a snapshot of a later term, even one with a lower index. No log holds both, because
+snapshot until something after it is committed (`ServerState.begins_unconfirmed`). Until then, the
+log gives way to a snapshot of a later term, even one with a lower index. No log holds both, because
 terms never decrease along a log.
 """
 
@@ -41,7 +41,7 @@ from rafthttp.raft.core.role import RoleChanges
 from rafthttp.raft.errors import ConfigurationChangeError
 from rafthttp.raft.types import Configuration, Index, ServerID, State, Term
 
-# Identifies a user's restore in `Server.installing`; RPCs are numbered from 1.
+# Identifies a user's restore in `ServerState.installing`; RPCs are numbered from 1.
 _RESTORE: Final = 0
 
 

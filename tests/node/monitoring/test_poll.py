@@ -1,0 +1,35 @@
+"""What a member concludes from an answer that is not the report it asked for."""
+
+import pytest
+
+from harness.servers.typed_nodes import Empty
+from rafthttp import Leader, Node, ShutdownError
+from rafthttp.http import ForwardResponse
+
+OTHER = Leader("n2", "127.0.0.1:2")
+
+
+@pytest.fixture
+def node():
+    return Node(Empty, id="n1")
+
+
+@pytest.mark.parametrize(
+    ("status", "error"),
+    [(503, "answers n1 with status 503: why"), (400, None), (405, None), (200, None)],
+)
+async def test_a_member_that_knows_no_reports_counts_as_heard(node, status, error):
+    async with node:
+        monitor = node._runner.running.monitor
+        assert monitor._receive(OTHER, ForwardResponse(status, b"why\n"), 0.0) == error
+        assert ("n2" in monitor._heard) is (error is None)
+
+
+async def test_the_report_of_another_server_is_not_kept(node):
+    async with node:
+        monitor = node._runner.running.monitor
+        error = monitor._receive(OTHER, monitor.answer(), 0.0)
+        assert error == "another server, n1, answers at its address"
+        assert "n2" not in monitor._heard
+    with pytest.raises(ShutdownError, match="n1 was stopped"):
+        await monitor.overview(None, None)

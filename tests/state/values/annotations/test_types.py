@@ -1,0 +1,50 @@
+"""An alias of the statement `type` is checked like the type that it names."""
+
+from dataclasses import dataclass
+from typing import TypeVar
+
+import pytest
+from typing_extensions import TypeAliasType
+
+from harness.portraits import assert_same
+from harness.typed_members import Members
+from rafthttp import StateMachine, command
+
+T = TypeVar("T")
+
+
+@dataclass
+class Seat:
+    row: int
+
+
+# The statement itself needs Python 3.12.
+Seats = TypeAliasType("Seats", list[Seat])
+Quoted = TypeAliasType("Quoted", list["Seat"])
+ByName = TypeAliasType("ByName", dict[str, T], type_params=(T,))
+Tree = TypeAliasType("Tree", Seat | list["Tree"])
+
+
+@pytest.mark.parametrize(
+    ("alias", "given", "expected", "wrong"),
+    [
+        (Seats, [{"row": 1}], [Seat(1)], ["a"]),
+        (Quoted, [{"row": 1}], [Seat(1)], ["a"]),
+        (ByName[Seat], {"a": {"row": 1}}, {"a": Seat(1)}, {"a": "b"}),
+        (Tree, [Seat(1), [Seat(2)]], [Seat(1), [Seat(2)]], "a"),
+    ],
+)
+def test_an_alias_converts_refuses_and_keeps(alias, given, expected, wrong):
+    class Hall(StateMachine):
+        kept: list[alias]
+
+        @command
+        def keep(self, value: alias) -> None:
+            self.kept.append(value)
+
+    members = Members(Hall)
+    members.call(Hall.keep, given)
+    with pytest.raises(TypeError, match="value"):
+        members.call(Hall.keep, wrong)
+    for member in (members.first, members.first.restarted()):
+        assert_same(member.state.kept, [expected])

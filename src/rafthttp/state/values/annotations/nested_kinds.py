@@ -82,10 +82,6 @@ class _ContainerKind(Kind):
         """Return the shape (`Kind.shape`)."""
         return [[self.tag, *(part.shape(names) for part in self.parts)]]
 
-    def accepts(self, value: Any) -> bool:
-        """Return whether the value is an instance."""
-        return isinstance(value, self.origin)
-
     def inside(self, value: Any, check: Check) -> Any:
         """Check the items (`Kind.inside`)."""
         key = (id(value), id(self.parts[-1]) if self.parts else 0)

@@ -1,0 +1,47 @@
+"""An administrator learns whether a change that failed may still happen."""
+
+import pytest
+
+from rafthttp.http.administrator import Administrator
+from rafthttp.http.headers import Headers
+from rafthttp.http.outgoing.connection import ClientResponse
+from rafthttp.raft.errors import ForwardError, MembershipError, Outcome, PeerUnreachableError
+
+MEMBER = "127.0.0.1:1"
+
+
+class ScriptedMember:
+    """Stands for the connections, and always answers alike."""
+
+    def __init__(self, response):
+        self.response, self.asked = response, []
+
+    async def call(self, address, *_, **__):
+        self.asked.append(address)
+        if isinstance(self.response, Exception):
+            raise self.response
+        return self.response
+
+
+def administrator(response):
+    made = Administrator(["0123456789abcdef" * 2], dial=None)
+    made._client = ScriptedMember(response)
+    return made
+
+
+@pytest.mark.parametrize(
+    "response", [PeerUnreachableError("too late"), ClientResponse(504, Headers(()), b"too late")]
+)
+async def test_a_request_without_a_final_answer_has_an_unknown_outcome(response):
+    with pytest.raises(ForwardError, match="too late") as caught:
+        await administrator(response).leave(MEMBER, 60)
+    assert caught.value.outcome is Outcome.UNKNOWN
+
+
+async def test_a_transfer_follows_two_redirects_at_most():
+    asking = administrator(
+        ClientResponse(308, Headers([("Location", "http://127.0.0.1:2/raft")]), b"")
+    )
+    with pytest.raises(MembershipError, match="answered 308"):
+        await asking.transfer(MEMBER, None, 60)
+    assert asking._client.asked == [MEMBER, "127.0.0.1:2", "127.0.0.1:2"]

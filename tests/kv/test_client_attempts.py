@@ -1,0 +1,61 @@
+"""What the client sends next after a page, a lost answer, or a refused session."""
+
+import httpx
+import pytest
+
+from rafthttp import Outcome
+from rafthttp.kv.client import KVClient, ServiceError
+from rafthttp.kv.idempotency import HEADER
+
+DONE = 204, None
+OPENED = 201, {"session": 32 * "a"}
+
+
+def refusal(status):
+    return status, {"error": "refused", "outcome": "definite", "leader": None}
+
+
+class Scripted(KVClient):
+    """Gets the given answers, each a status and a body or an error, and finds no other members."""
+
+    def __init__(self, *answers):
+        super().__init__(["http://127.0.0.1:1"], timeout=60)
+        self.answers, self.requests = list(answers), []
+
+    async def _send(self, request):
+        if request.url.path == "/status":
+            return httpx.Response(503, request=request)
+        self.requests.append(request)
+        if isinstance(answer := self.answers.pop(0), Exception):
+            answer.request = request
+            raise answer
+        return httpx.Response(answer[0], json=answer[1], request=request)
+
+
+async def test_a_list_goes_on_behind_the_last_key_of_each_page():
+    keys = [{"key": key, "size": 1} for key in "ab"]
+    pages = (200, {"keys": keys[:1], "next": "a"}), (200, {"keys": keys[1:], "next": None})
+    async with Scripted(*pages) as client:
+        assert [info.key async for info in client.list(consistency="stale")] == ["a", "b"]
+    assert [one.url.params.get("after") for one in client.requests] == [None, "a"]
+    assert {one.url.params["consistency"] for one in client.requests} == {"stale"}
+
+
+@pytest.mark.parametrize("status", [403, 410])
+async def test_a_refusal_after_a_lost_answer_is_unknown_and_gets_no_new_id(status):
+    async with Scripted(DONE, OPENED, httpx.ReadError("lost"), refusal(status)) as client:
+        await client.put("first", b"")
+        with pytest.raises(ServiceError, match="refused") as raised:
+            await client.put("second", b"")
+    assert raised.value.outcome is Outcome.UNKNOWN
+    lost, repeated = client.requests[2:]
+    assert lost.headers[HEADER] == repeated.headers[HEADER]
+
+
+async def test_a_write_has_a_key_of_its_own_if_no_session_opens():
+    async with Scripted(DONE, refusal(429), DONE) as client:
+        assert await client.put("first", b"")
+        assert await client.put("second", b"")
+    first, opening, second = client.requests
+    assert opening.url.path == "/sessions"
+    assert first.headers[HEADER] != second.headers[HEADER]

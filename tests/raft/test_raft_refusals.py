@@ -116,3 +116,12 @@ async def test_a_cancellation_at_the_end_of_a_batch_stops_the_server():
             await leader.apply(b"a")
         assert caught.value.outcome is Outcome.UNKNOWN
         assert "the state machine raised CancelledError" in str(leader.failure)
+
+
+async def test_a_call_from_a_thread_without_a_loop_says_how_to_make_it():
+    raft = await start(Recorder())
+    try:
+        with pytest.raises(RuntimeError, match=r"use asyncio\.run_coroutine_threadsafe"):
+            await asyncio.to_thread(raft.apply(b"a").send, None)
+    finally:
+        await raft.shutdown()

@@ -46,3 +46,10 @@ def test_a_description_that_would_be_too_large_to_read_is_not_written(tmp_path, 
     with pytest.raises(StorageError, match="its configuration is too large"):
         sink.close()
     assert not files(tmp_path)
+
+
+def test_a_snapshot_whose_description_has_grown_too_large_is_not_listed(tmp_path, monkeypatch):
+    begun(FileSnapshotStore(tmp_path)).close()
+    assert len(FileSnapshotStore(tmp_path).list()) == 1
+    monkeypatch.setattr("rafthttp.raft.storage.snapshot_files.META_SIZE_BYTES_MAX", 10)
+    assert not FileSnapshotStore(tmp_path).list()

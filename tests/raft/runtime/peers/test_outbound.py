@@ -13,6 +13,7 @@ from rafthttp.raft.types import Configuration, Server, State
 from rafthttp.raft.wire.records import (
     AppendEntriesResponse,
     RequestPreVoteResponse,
+    RequestVoteRequest,
     RequestVoteResponse,
     RPCHeader,
     TimeoutNowRequest,
@@ -89,3 +90,14 @@ async def test_only_the_leader_can_ask_a_server_to_take_over():
     async with server_beside(Agreeing()) as (_, transport):
         with pytest.raises(RemoteError, match="not from the leader of this server"):
             await transport.timeout_now(OWN, TimeoutNowRequest(HEADER), 60)
+
+
+async def test_a_vote_for_a_sender_without_an_id_is_a_vote_for_the_member_at_its_address():
+    class Silent(Agreeing):
+        def on_request_pre_vote(self, request, rpc):
+            rpc.fail("not now")
+
+    async with server_beside(Silent()) as (_, transport):
+        for header in (RPCHeader(2), HEADER):  # a second candidate would get no vote in this term
+            request = RequestVoteRequest(header, 5, OTHER.address, 9, 4, leadership_transfer=True)
+            assert (await transport.request_vote(OWN, request, 60)).granted

@@ -38,9 +38,9 @@ async def credentials() -> dict[str, str]:
 
 
 async def main(name: str, address: str, data_dir: str, *members: str) -> None:
-    stop, leave = asyncio.Event(), asyncio.Event()
-    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
-    asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, lambda: (leave.set(), stop.set()))
+    signals: list[int] = []
+    for number in (signal.SIGTERM, signal.SIGUSR1):
+        asyncio.get_running_loop().add_signal_handler(number, signals.append, number)
 
     handler, app = http.Handler(authorize=authorize), web.Application()
     http.AiohttpEndpoint(handler).mount(app, "/raft")  # beside the application's routes
@@ -59,11 +59,11 @@ async def main(name: str, address: str, data_dir: str, *members: str) -> None:
             await raft.bootstrap_cluster(Configuration((own,)))
         elif own not in raft.get_configuration().configuration.voters:
             await layer.join(own.id, members, timeout=30)
-        while not stop.is_set():
+        while not signals:
             with suppress(RaftError):  # only the leader takes commands
                 await raft.apply(f"a tick of {name}".encode())
             await asyncio.sleep(0.5)
-        if leave.is_set():
+        if signal.SIGUSR1 in signals:
             present = [one.address for one in raft.get_configuration().configuration]
             await layer.leave(own.id, present, timeout=30)
     finally:

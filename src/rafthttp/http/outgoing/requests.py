@@ -420,9 +420,10 @@ class MemberClient:
         member in Go, it would count as having state, and never get a signed request again. The same
         holds for middleware that refuses the Host header with 400.
         """
+        body = response.body.lower()
         return (
             response.status == 400
-            and b"upgrade" in response.body.lower()
+            and (b"upgrade" in body or not any(word in body for word in (b"host", b"<html")))
             and SIGNATURE_HEADER not in response.headers
             and self._identity is not None
             and self._identity.trusts(ip_address(connection.client))

@@ -106,12 +106,12 @@ $(COMPILED)/.built: $(CHECKERS) $(shell find src -name '*.py')
 	$(PIP_INSTALL) --no-deps --target $(COMPILED) build/dist/*-cp3*.whl
 	@touch $@
 
-test-compiled: compiled  ## run the quick tests in TESTS (raft, state and testing) with build/compiled
+test-compiled: compiled  ## run the quick tests in TESTS (raft, state, testing and compat) with build/compiled
 	PYTHONPATH="$(CURDIR)/$(COMPILED)" $(BIN)/python -c \
 		'from rafthttp import raft; assert raft.IS_COMPILED, raft.__file__'
 	PYTHONPATH="$(CURDIR)/$(COMPILED)" RAFTHTTP_DIST=build/dist RAFTHTTP_INTEROP_GO="$(CURDIR)/$(INTEROP)" \
 		$(BIN)/python -m pytest -m 'not slow and not soak and not interpreted' -k 'not tar.gz and not none-any' \
-		$(if $(JOBS),-n $(JOBS)) $(or $(TESTS),tests/release/check_dist.py tests/raft tests/state tests/testing)
+		$(if $(JOBS),-n $(JOBS)) $(or $(TESTS),tests/release/check_dist.py tests/raft tests/state tests/testing tests/compat)
 
 dist: $(CHECKERS)  ## build the source distribution and all wheels into dist, and run a cluster with each
 	$(BIN)/python -m tools.dist dist

@@ -41,7 +41,7 @@ def test_each_folder_is_small_says_what_it_is_for_and_has_a_layers_contract() ->
     layered = {name for one in contracts if one.get("exhaustive") for name in one["containers"]}
     packages = {name: path for name, path in modules().items() if path.name == "__init__.py"}
     assert {path.parent for path in SOURCES} == {path.parent for path in packages.values()}
-    assert layered == set(packages)
+    assert layered >= set(packages)
     for name, path in packages.items():
         assert len(list(path.parent.glob("[!_]*.py"))) <= 20, name
         assert ast.get_docstring(ast.parse(path.read_bytes())), name

@@ -42,13 +42,15 @@ _DONE: Final = b"\x00\xc0"
 """As long as every answer of that service, so that the table reaches its limits when it did."""
 
 
-class _OldTable(SessionTable):
-    """Reads the second number of a request's envelope as its `lowest`."""
-
-    def _request(
-        self, key: bytes, sequence: int, lowest: int, fingerprint: int
-    ) -> AnswerSlot | bytes | Exception:
-        return super()._request(key, sequence, (sequence - lowest) << 32 | fingerprint, 0)
+def _decide(table: SessionTable, log: Log) -> object:
+    """Do as `SessionTable.decide`, but read the second number of a request as its `lowest`."""
+    if len(log.data) >= envelope.ENVELOPE_SIZE_BYTES:
+        _, version, kind, key, sequence, lowest = envelope.HEAD.unpack_from(log.data)
+        if (version, kind) == (envelope.VERSION, envelope.REQUEST):
+            if log.appended_at_ns != table.last_ns:
+                table._advance_clock(log.appended_at_ns)
+            return table._request(key, sequence, lowest, 0)
+    return table.decide(log.data, log.appended_at_ns)
 
 
 class OldState:
@@ -56,7 +58,7 @@ class OldState:
 
     def __init__(self) -> None:
         self.values: dict[str, bytes] = {}
-        self.table = _OldTable()
+        self.table = SessionTable()
 
     def restore(self, source: BinaryIO) -> None:
         """Replace the state by that of a snapshot.
@@ -86,7 +88,7 @@ class OldState:
         """
         data = log.data
         if data.startswith(envelope.MAGIC):
-            decided = self.table.decide(data, log.appended_at_ns)
+            decided = _decide(self.table, log)
             if not isinstance(decided, AnswerSlot):
                 return
             self.table.remember(decided, _DONE)
@@ -116,9 +118,9 @@ def decode_command(data: bytes) -> tuple[str, bytes | None] | None:
     return None
 
 
-def read_snapshot_head(source: BinaryIO) -> _OldTable | None:
+def read_snapshot_head(source: BinaryIO) -> SessionTable | None:
     """Read up to the number of keys. Return the sessions, or None for another format."""
-    table, begin = _OldTable(), read_up_to(source, len(_TABLE_BEGIN))
+    table, begin = SessionTable(), read_up_to(source, len(_TABLE_BEGIN))
     if begin == _TABLE_BEGIN:
         if not _read_table(source, table):
             return None

@@ -13,6 +13,7 @@ import pytest
 from harness.servers.processes import ServeCluster
 from harness.servers.served_nodes import served_nodes
 from harness.servers.table import SERVERS
+from harness.waiting import wait_until
 
 pytestmark = pytest.mark.process
 
@@ -35,8 +36,7 @@ def test_half_open_connections_leave_room_for_clients_and_members(cluster: Serve
                 for node in cluster.nodes:
                     answer = httpx.put(f"{node.url}/kv/k{number}", content=b"x", timeout=5)
                     assert answer.status_code == 204, (node.id, answer.text)
-        status = cluster.status(leader)
-        assert status is not None
+        status = wait_until(lambda: cluster.status(leader), "the leader answers")
         assert (status["state"], status["term"]) == ("leader", term)
 
 

@@ -85,7 +85,7 @@ def test_a_node_whose_log_is_gone_while_its_snapshots_are_there_does_not_start(
     """S62: it has forgotten its votes."""
     cluster = clusters(1, OPTIONS)
     node = cluster.start_all()
-    put(cluster, node, 1, 50)
+    put(cluster, node, 1, 85)  # the first snapshot may be that of entry 40 exactly
     wait_for_snapshot(cluster, node)
     node.kill()
     for path in node.data_dir.glob("raft.*"):

@@ -207,12 +207,11 @@ class MemberClient:
             try:
                 await receiver.established
             except HandshakeError as refusal:
-                if not proof or self._is_signed(proof, handshake):
+                if not proof or refusal.status is None or self._is_signed(proof, handshake):
                     raise
-                # The next dial first asks who is at this address, and reports what answers.
-                self._forget(address, receiver_id)
-                if refusal.status is None:
-                    raise
+                if refusal.status != 426:  # which asks for the other carrier
+                    # The next dial first asks who is at this address, and reports what answers.
+                    self._forget(address, receiver_id)
                 answer = ClientResponse(refusal.status, handshake.response_headers, handshake.body)
                 raise HandshakeError(
                     self._foreign(address, answer, is_upgrade=True),

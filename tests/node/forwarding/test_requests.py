@@ -228,11 +228,14 @@ async def test_64_clients_get_every_answer_while_leaders_fail() -> None:
         async def stop_leaders() -> None:
             counted = members[4].fsm.commands
             for member in members[:2]:
-                await make_leader(members, member)
-                before = len(counted)
-                await until(lambda b=before: len(counted) > b + 50, "writes go on")  # type: ignore[misc] # mypy infers no lambda with defaults
-                member.relay.lose(20)
-                await until(lambda m=member: m.relay.lost > 0, "some answers are lost")  # type: ignore[misc] # likewise
+                while not member.relay.lost:  # after a split vote, another candidate may depose it
+                    await make_leader(members, member)
+                    before = len(counted)
+                    await until(lambda b=before: len(counted) > b + 50, "writes go on")
+                    member.relay.lose(20)
+                    await until(
+                        lambda m=member: m.relay.lost or not _leads(m.node), "some answers are lost"
+                    )
                 await member.node.stop(hand_over=0)
                 await until(lambda: any(_leads(m.node) for m in members), "another leads")
             is_over.set()

@@ -22,6 +22,7 @@ from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.http.validation import parse_path
 from rafthttp.node.connections import Connections
 from rafthttp.node.given_state import GivenState, TypedState
+from rafthttp.node.member_process.in_thread import MemberThread
 from rafthttp.node.membership.autopilot import AutopilotConfig
 from rafthttp.node.membership.health import ClusterHealth
 from rafthttp.node.monitoring.overview import Overview
@@ -34,6 +35,9 @@ from rafthttp.node.web.lifespan import Lifespan
 from rafthttp.node.web.mount import Mount, mount
 from rafthttp.node.web.probes import answer_probe
 from rafthttp.node.web.start_up import StartUp
+from rafthttp.node.web.wsgi import WsgiFront
+from rafthttp.node.workers.host import Host
+from rafthttp.node.workers.origin import Origin
 from rafthttp.public_names import accepts_first_release
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ConfigError, RaftError, ShutdownError
@@ -56,6 +60,8 @@ from rafthttp.state.sessions.client import ClientSession
 from rafthttp.state.sessions.envelope import Payload, SessionRequest
 
 if TYPE_CHECKING:
+    from wsgiref.types import WSGIApplication
+
     from prometheus_client.registry import Collector
     from typing_extensions import TypeVar as TypeVarWithDefault
 
@@ -115,6 +121,9 @@ class Node(Generic[M]):
         autopilot: when a server that joins gets its vote, and whether dead servers are removed.
         timeout: seconds for one handshake, one forwarded request or one change of membership.
         call_timeout: seconds for a command or a read with all its attempts; by default `timeout`.
+        workers: whether the web server may have any number of workers. The member then runs in a
+            process of its own, which imports the module that creates this node. By default from
+            RAFTHTTP_WORKERS; `wsgi` turns it on.
 
     Attributes:
         state: this process's copy of the state. It may be behind: see `read`.
@@ -147,6 +156,7 @@ class Node(Generic[M]):
         autopilot: AutopilotConfig | None = None,
         timeout: Duration = 10.0,
         call_timeout: Duration | None = None,
+        workers: bool | None = None,
     ) -> None:
         timeout = seconds_of(timeout, "timeout")
         call_timeout = _seconds(call_timeout, "call_timeout")
@@ -189,6 +199,15 @@ class Node(Generic[M]):
         self.job: Final = Jobs(None if self._typed is None else self._typed.cluster, self.lock)
         """Declares a function that runs on one process of the cluster at a time."""
         arguments = Arguments(settings, stores, connections, autopilot, self._call_timeout)
+        self._host = Host(
+            Origin.note(self),
+            settings,
+            workers=workers,
+            is_typed=self._typed is not None,
+            job_modules=self.job.modules,
+        )
+        self._thread = MemberThread(self)
+        self._host.run_on_thread = self._thread.keep_running
         self._runner = Runner(self, arguments, given, self._typed, self.job)
         self._first_request = FirstRequest(self._runner, self.path, self.stop)
         self._start_up: StartUp | None = None
@@ -233,6 +252,30 @@ class Node(Generic[M]):
 
     async def __aexit__(self, *_: object) -> None:
         await self.stop()
+
+    def __enter__(self) -> Self:
+        """Run the member on a thread of this process, for `Client(node)` in a test."""
+        self._thread.enter()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._thread.exit()
+
+    def wsgi(self, app: WSGIApplication) -> WSGIApplication:
+        """Add this node to a WSGI application, and return the application to serve.
+
+            app.wsgi_app = node.wsgi(app.wsgi_app)  # Flask
+            application = node.wsgi(get_wsgi_application())  # Django
+
+        The first request starts the member process of this host. Views call it with
+        `Client(node)`. A `RaftError` is answered with 503, or with 504 if its outcome is unknown.
+
+        Raises:
+            ConfigError: the node cannot have workers, or `app` is no WSGI application.
+        """
+        self._host.check()
+        self._host.workers = True
+        return WsgiFront(app, self._host, self.path)
 
     def mount(self, app: App, path: str | None = None) -> App:
         """Add this node to an ASGI application, and return the application to serve.

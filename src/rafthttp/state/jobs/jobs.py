@@ -68,6 +68,7 @@ class Jobs:
         self._cluster = cluster
         self._take_lock = take_lock
         self._jobs: dict[str, Job] = {}
+        self._modules: dict[str, None] = {}
         self._node_tasks = Supervisor("this node")
         self._keeper: LockKeeper | None = None
         self._shared: Shared | None = None
@@ -183,6 +184,7 @@ class Jobs:
         def declare(function: Any) -> Any:
             own_name = name_of(function)
             self._add(Job(name or own_name, function, schedule, ttl_seconds, retry, seconds))
+            self._modules[getattr(function, "__module__", None) or __name__] = None
             return function
 
         return declare if function is None else declare(function)
@@ -196,6 +198,10 @@ class Jobs:
             status_of(job, state, now, member, self._locks.get(name))
             for name, job in self._jobs.items()
         ]
+
+    def modules(self) -> list[str]:
+        """Return the names of the modules that have declared jobs."""
+        return list(self._modules)
 
     def attach(self, tasks: Supervisor, keeper: LockKeeper) -> None:
         """Take the supervisor and the locks of the node, each time that it starts."""

@@ -1,0 +1,1 @@
+"""The process that runs the member of a host for any number of workers."""

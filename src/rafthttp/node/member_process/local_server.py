@@ -1,0 +1,97 @@
+"""`LocalServer`: accepts connections at the member's Unix socket, and sorts them by first byte."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import struct
+import sys
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from typing import Final, TypeAlias
+
+from rafthttp.node.workers.place import Place
+from rafthttp.raft.storage.private_files import FILE_MODE
+from rafthttp.raft.support.supervisor import Supervisor
+
+Serve: TypeAlias = Callable[[socket.socket, list[int]], Awaitable[None]]
+"""Serves a connection that does not block, behind its first byte. It owns the descriptors that
+came with that byte. The connection is closed when it returns, unless it was detached."""
+
+_BACKLOG: Final = 1024
+
+
+class LocalServer:
+    """Listens from its creation until `close`.
+
+    Args:
+        place: has the path. Create this only while the node runs, and so has the data directory.
+        services: by first byte.
+        owner: the id of the node, for the log.
+    """
+
+    def __init__(self, place: Place, services: Mapping[bytes, Serve], owner: str) -> None:
+        self._path = place.socket
+        self._services = services
+        self._tasks = Supervisor(owner)
+        self._path.unlink(missing_ok=True)
+        self._listening = socket.socket(socket.AF_UNIX)
+        self._listening.bind(os.fspath(self._path))
+        self._path.chmod(FILE_MODE)  # nobody can connect before `listen`
+        self._listening.listen(_BACKLOG)
+        self._listening.setblocking(False)
+        self._tasks.keep("accepts local connections", self._accept)
+
+    async def stop_accepting(self) -> None:
+        """Remove the socket. Connections go on. Idempotent."""
+        await self._tasks.stop("accepts local connections")
+        if self._listening.fileno() >= 0:
+            self._path.unlink(missing_ok=True)
+            self._listening.close()
+
+    async def close(self) -> None:
+        """End all connections, too. Idempotent."""
+        await self.stop_accepting()
+        await self._tasks.close()
+
+    async def _accept(self) -> None:
+        loop = asyncio.get_running_loop()
+        while True:
+            sock, _ = await loop.sock_accept(self._listening)
+            self._tasks.start("serves a local connection", self._serve(sock))
+
+    async def _serve(self, sock: socket.socket) -> None:
+        with sock, suppress(ConnectionError):
+            if not _is_own_user(sock):
+                return
+            kind, descriptors = await _first_byte(sock)
+            if (serve := self._services.get(kind)) is not None:
+                await serve(sock, descriptors)
+            else:
+                for descriptor in descriptors:
+                    os.close(descriptor)
+
+
+def _is_own_user(sock: socket.socket) -> bool:
+    """Ask the kernel who has connected. Elsewhere than on Linux, the socket's mode is the guard."""
+    if sys.platform != "linux":
+        return True
+    _, user, _ = struct.unpack("iII", sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
+    return bool(user == os.geteuid())
+
+
+async def _first_byte(sock: socket.socket) -> tuple[bytes, list[int]]:
+    loop = asyncio.get_running_loop()
+    while True:
+        with suppress(BlockingIOError):
+            kind, descriptors, _, _ = socket.recv_fds(sock, 1, 1)
+            for descriptor in descriptors:
+                os.set_inheritable(descriptor, False)
+            return kind, descriptors
+        readable = asyncio.Event()
+        loop.add_reader(sock.fileno(), readable.set)
+        try:
+            await readable.wait()
+        finally:
+            loop.remove_reader(sock.fileno())

@@ -1,0 +1,1 @@
+"""What a web server's worker does to find, start and use the member process of its host."""

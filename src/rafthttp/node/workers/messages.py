@@ -1,0 +1,105 @@
+"""How a conversation on the member's local socket begins.
+
+The first byte says what the connection is for. A reload may bring another release of raft-http to
+one end, so a message only ever gains fields, and these have defaults.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import struct
+from typing import Final, TypeVar
+
+import msgspec
+
+PASSED: Final = b"P"
+"""Comes with the socket of a request to the node's paths."""
+CLIENT: Final = b"C"
+"""The calls of a `Client` follow."""
+WORKER: Final = b"W"
+"""`Hello` and `Welcome` follow. The worker is attached until the connection ends."""
+SUCCESSOR: Final = b"N"
+"""The same from a new member process. If the old one is outdated, it then stops."""
+
+_LENGTH: Final = struct.Struct(">I")
+
+_T = TypeVar("_T")
+
+
+class Hello(msgspec.Struct, frozen=True):
+    """What a worker says of itself.
+
+    Attributes:
+        pid: its process id.
+        born: when it created its node, in seconds since 1970.
+        origin: a digest of where its code is, and of its settings.
+        master: the process that would replace it, if there is one.
+        has_copy: whether it keeps a copy of the state, and runs the jobs.
+    """
+
+    pid: int
+    born: float
+    origin: bytes
+    master: int | None
+    has_copy: bool
+
+
+class Welcome(msgspec.Struct, frozen=True):
+    """The member's answer to `Hello`.
+
+    Attributes:
+        pid: its process id.
+        is_outdated: whether the worker has newer code or settings.
+    """
+
+    pid: int
+    is_outdated: bool
+
+
+def framed(value: object) -> bytes:
+    """Return a message with its length in front."""
+    data = msgspec.msgpack.encode(value)
+    return _LENGTH.pack(len(data)) + data
+
+
+def read_frame(sock: socket.socket, kind: type[_T]) -> _T:
+    """Read one message from a blocking socket, and nothing behind it.
+
+    Raises:
+        OSError: the connection has ended, or the message cannot be read.
+    """
+
+    def exactly(size: int) -> bytearray:
+        data = bytearray()
+        while len(data) < size:
+            data += _some(sock.recv(size - len(data)))
+        return data
+
+    return _decode(exactly(_LENGTH.unpack(exactly(_LENGTH.size))[0]), kind)
+
+
+async def receive_frame(sock: socket.socket, kind: type[_T]) -> _T:
+    """Do the same as `read_frame`, with a socket that does not block."""
+    loop = asyncio.get_running_loop()
+
+    async def exactly(size: int) -> bytearray:
+        data = bytearray()
+        while len(data) < size:
+            data += _some(await loop.sock_recv(sock, min(size - len(data), 1 << 18)))
+        return data
+
+    return _decode(await exactly(_LENGTH.unpack(await exactly(_LENGTH.size))[0]), kind)
+
+
+def _some(piece: bytes) -> bytes:
+    if not piece:
+        raise ConnectionResetError("the other process has closed the connection")
+    return piece
+
+
+def _decode(data: bytearray, kind: type[_T]) -> _T:
+    try:
+        return msgspec.msgpack.decode(data, type=kind)
+    except msgspec.MsgspecError as error:
+        raise ConnectionError(f"a message of the other process cannot be read: {error}") from None

@@ -1,0 +1,83 @@
+"""Note which module creates a node, so that the member process can create it again."""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+import weakref
+from typing import Any, Final
+
+import msgspec
+
+from rafthttp.raft.errors import ConfigError
+
+_nodes: Final[weakref.WeakValueDictionary[tuple[str, int], Any]] = weakref.WeakValueDictionary()
+"""By the file that has created them, and their number in it."""
+
+_COUNT: Final = "__rafthttp_nodes__"
+"""The variable in which a module counts its nodes."""
+
+
+class Origin(msgspec.Struct, frozen=True):
+    """Where a node was created.
+
+    Attributes:
+        module: the name of the module.
+        file: its real path; empty if it has none.
+        number: how many nodes that module had created before.
+        function: the function that created the node; None at the top of the module.
+        born: the time of that, in seconds since 1970.
+    """
+
+    module: str
+    file: str
+    number: int
+    function: str | None
+    born: float
+
+    @classmethod
+    def note(cls, node: object) -> Origin:
+        """Return the origin of a node, whose constructor calls this."""
+        frame = sys._getframe(1)
+        while frame.f_back is not None and (
+            str(frame.f_globals.get("__name__")).partition(".")[0] in ("rafthttp", "typing")
+            or (frame.f_code.co_name == "__init__" and frame.f_locals.get("self") is node)
+        ):
+            frame = frame.f_back
+        names, name = frame.f_globals, frame.f_code.co_name
+        file = os.path.realpath(names["__file__"]) if names.get("__file__") else ""
+        module = str(names.get("__name__"))
+        if name != "<module>":
+            return cls(module, file, 0, name, time.time())
+        number = names[_COUNT] = names.get(_COUNT, -1) + 1
+        _nodes[file, number] = node
+        return cls(module, file, number, None, time.time())
+
+    def check(self) -> None:
+        """Raise `ConfigError` if another process could not create the node again."""
+        if self.function is not None:
+            raise ConfigError(
+                f"this node is created in the function {self.function} of {self.module}. With"
+                " workers, the member process imports its module: write `node = Node(...)` at the"
+                " top of a module, outside of all functions"
+            )
+        if not self.file:
+            raise ConfigError(
+                "this node is not created in a file. With workers, the member process imports its"
+                " module: write `node = Node(...)` in a module, and import it from there"
+            )
+
+    def find(self) -> Any:
+        """Return the node, once its module was imported.
+
+        Raises:
+            ConfigError: the import has not created it.
+        """
+        node = _nodes.get((self.file, self.number))
+        if node is None:
+            raise ConfigError(
+                f"importing {self.file} has not created the node. Write `node = Node(...)` at the"
+                ' top of the module, not under `if __name__ == "__main__":` or another condition'
+            )
+        return node

@@ -1,0 +1,9 @@
+"""The command line of the Django project."""
+
+import os
+
+from django.core.management import execute_from_command_line
+
+if __name__ == "__main__":
+    os.environ.setdefault("DJANGO_SETTINGS_MODULE", "django_settings")
+    execute_from_command_line()

@@ -1,0 +1,58 @@
+"""Find, pause and kill the processes of a host.
+
+A member process outlives its parent, so the tree of processes does not show whose it is. But each
+host has a directory of its own, and all its processes work in that directory.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Generator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import psutil
+
+from harness.waiting import wait_until
+
+
+def working_in(directory: Path) -> dict[int, str]:
+    """Return the command lines of the running processes in a directory or below it, by pid."""
+    found: dict[int, str] = {}
+    for pid in psutil.pids():
+        with suppress(psutil.Error, OSError):
+            process = psutil.Process(pid)
+            if pid != os.getpid() and Path(process.cwd()).is_relative_to(directory):
+                found[pid] = " ".join(process.cmdline())
+    return found
+
+
+def is_running(pid: int) -> bool:
+    """Return whether a process exists, and is no zombie."""
+    try:
+        return psutil.Process(pid).status() != psutil.STATUS_ZOMBIE
+    except psutil.NoSuchProcess:
+        return False
+
+
+def kill(*pids: int) -> None:
+    """Send SIGKILL to processes, and wait until they have ended."""
+    _send(signal.SIGKILL, pids)
+    wait_until(lambda: not any(map(is_running, pids)), f"the processes {pids} end")
+
+
+@contextmanager
+def paused(*pids: int) -> Generator[None]:
+    """Stop processes with SIGSTOP for a block."""
+    _send(signal.SIGSTOP, pids)
+    try:
+        yield
+    finally:
+        _send(signal.SIGCONT, pids)
+
+
+def _send(number: signal.Signals, pids: tuple[int, ...]) -> None:
+    for pid in pids:
+        with suppress(ProcessLookupError):
+            os.kill(pid, number)

@@ -1,0 +1,25 @@
+"""The hosts of the harness notice a process that is left, and end it."""
+
+import subprocess
+import sys
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from harness.hosts import Hosts, single
+from harness.waiting import wait_until
+
+pytestmark = pytest.mark.process
+
+
+def test_a_process_that_is_left_fails_the_test_and_is_killed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("harness.hosts.host.wait_until", partial(wait_until, timeout=0.1))
+    hosts = Hosts(tmp_path, single(), size=1, starts=False)
+    waits = [sys.executable, "-c", "input()"]
+    with subprocess.Popen(waits, cwd=hosts[0].code, stdin=subprocess.PIPE) as left:
+        with pytest.raises(AssertionError, match=f"left processes running: {{{left.pid}"), hosts:
+            pass
+        assert left.wait() == -9

@@ -2,7 +2,7 @@
 
 If a `start` or `stop` is cancelled halfway, by a timeout or a second Ctrl-C, the task goes on until
 everything is closed, and the next call waits for it. What the service is made of is up to the
-caller: for a node, that is `Runner` (`parts.py`).
+caller: for a node, that is `Runner` (`runner.py`).
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """`Node`: one member of a cluster inside an application, from start to stop.
 
-This module documents the API. `parts.py` starts and stops the parts that do the work.
+This module documents the API. `runner.py` starts and stops the parts that do the work.
 """
 
 from __future__ import annotations
@@ -20,13 +20,16 @@ from rafthttp.http.probes import probe_paths
 from rafthttp.http.security.access import Authorize, HeadersFactory
 from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.http.validation import parse_path
+from rafthttp.node.assembly import ID_ALONE, Arguments
 from rafthttp.node.connections import Connections
 from rafthttp.node.given_state import GivenState, TypedState
 from rafthttp.node.member_process.in_thread import MemberThread
 from rafthttp.node.membership.autopilot import AutopilotConfig
 from rafthttp.node.membership.health import ClusterHealth
 from rafthttp.node.monitoring.overview import Overview
-from rafthttp.node.parts import HAND_OVER_SECONDS, ID_ALONE, Arguments, NodeParts, Runner
+from rafthttp.node.parts import HAND_OVER_SECONDS
+from rafthttp.node.runner import Runner
+from rafthttp.node.serving import Serving
 from rafthttp.node.settings import NodeSettings
 from rafthttp.node.stores import own_stores
 from rafthttp.node.web.asgi import Endpoint
@@ -241,8 +244,8 @@ class Node(Generic[M]):
                 clients need not wait for an election. With 0 it does not try. With a bare `FSM`,
                 it first waits up to 5 s for the commands that other members have forwarded.
         """
-        if self._runner.running is not None:
-            self._runner.check_running()
+        if self._runner.serving is not None:
+            self._runner.for_call()
         self._first_request.give_up()
         await self._runner.lifetime.stop(seconds_of(hand_over, "hand_over"))
 
@@ -532,9 +535,9 @@ class Node(Generic[M]):
         Raises:
             MembershipError: the cluster refused, or did not do it within the timeout.
         """
-        running = self._runner.check_running()
+        serving = self._runner.for_call()
         seconds = _seconds(timeout)
-        await running.membership.leave(self.timeout if seconds is None else seconds)
+        await serving.leave(self.timeout if seconds is None else seconds)
 
     @refusable
     async def leadership_transfer(
@@ -550,13 +553,7 @@ class Node(Generic[M]):
             LeadershipTransferError: definite; see `Raft.leadership_transfer`.
             NotLeaderError: definite; this node does not lead.
         """
-        raft = self._runner.check_running().raft
-        if to is None:
-            return await raft.leadership_transfer(timeout=timeout)
-        target = ServerID(to)
-        server = raft.get_configuration().configuration.get(target)
-        address = ServerAddress("") if server is None else server.address
-        return await raft.leadership_transfer_to_server(target, address, timeout=timeout)
+        return await self._runner.for_call().transfer_leadership(to, _seconds(timeout))
 
     # -- status
 
@@ -601,20 +598,18 @@ class Node(Generic[M]):
     @property
     def leader(self) -> Leader | None:
         """The leader that this node knows; None also while the node does not run."""
-        running = self._runner.running
-        return None if running is None else running.raft.leader_with_id()
+        serving = self._runner.serving
+        return None if serving is None else serving.leader
 
     @property
     def joining(self) -> bool:
         """Whether this node is looking for its cluster, or is asking to be made a member."""
-        running = self._runner.running
-        return running is not None and running.membership.is_joining
+        return self._runner.standing().is_joining
 
     @property
     def join_error(self) -> str | None:
         """Why joining has not succeeded yet, or None."""
-        running = self._runner.running
-        return None if running is None else running.membership.error
+        return self._runner.standing().join_error
 
     @property
     def is_member(self) -> bool:
@@ -622,26 +617,22 @@ class Node(Generic[M]):
 
         False while the node does not run.
         """
-        running = self._runner.running
-        return running is not None and running.is_member
+        return self._runner.standing().is_member
 
     @property
     def has_left(self) -> bool:
         """Whether this node has left its cluster. It stays out until its data are deleted."""
-        running = self._runner.running
-        return running is not None and running.membership.notes.has_left(
-            running.raft.get_configuration()
-        )
+        return self._runner.standing().has_left
 
     @property
     def cluster_id(self) -> str | None:
         """Name of the cluster to which this node belongs, or belonged before it left."""
-        running = self._runner.running
-        return None if running is None else running.layer.cluster_id
+        return self._runner.standing().cluster_id
 
     def health(self) -> ClusterHealth | None:
         """Return the health of every member, or None if this node does not lead."""
-        return self._runner.health()
+        serving = self._runner.serving
+        return None if serving is None else serving.health()
 
     @refusable
     async def overview(self) -> Overview:
@@ -652,7 +643,7 @@ class Node(Generic[M]):
         Raises:
             ShutdownError: the node does not run.
         """
-        return await self._runner.check_running().overview()
+        return await self._runner.for_call().overview()
 
     @cached_property
     def collector(self) -> Collector:
@@ -664,7 +655,7 @@ class Node(Generic[M]):
     async def probe(self, request: Request) -> Response:
         """Answer `GET …/healthz` and `GET …/readyz`, for adapters to web servers."""
         return await answer_probe(
-            request.path, self._runner.running, self._runner.why_not_running()
+            request.path, self._runner.serving, self._runner.why_not_running()
         )
 
     # -- inside
@@ -673,15 +664,15 @@ class Node(Generic[M]):
         """Note that the web server waits for the current task before it opens its port."""
         self._start_up = StartUp(is_over)
 
-    def _for_call(self) -> NodeParts:
+    def _for_call(self) -> Serving:
         """Return the parts of the node, for a call that needs the cluster."""
-        running = self._runner.check_running()
+        serving = self._runner.for_call()
         if self._start_up is not None:
             if self._start_up.is_over():
                 self._start_up = None
             else:
-                self._start_up.check(running)
-        return running
+                self._start_up.check(serving, self._runner.settings.id)
+        return serving
 
     def _replicate(
         self, entry: bytes, timeout: float, key: str | SessionRequest | None, payload: Payload

@@ -7,7 +7,7 @@ from typing import Protocol
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import Request, Response
 from rafthttp.node.given_state import GivenState, TypedState
-from rafthttp.node.parts import Runner
+from rafthttp.node.runner import Runner
 from rafthttp.node.workers.host import Host
 
 

@@ -73,7 +73,7 @@ class Endpoint:
             await serve_lifespan(self._node.start, self._node.stop, receive, send)
             return
         # The probes of `admin_app` have other paths, and only report.
-        if self._first_request.is_due and scope["path"].endswith(self._own_paths):
+        if self._first_request.check_due() and scope["path"].endswith(self._own_paths):
             await self._first_request.start()
         handler = self._node.handler
         if is_probe(scope["path"]):

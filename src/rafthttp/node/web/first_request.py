@@ -16,7 +16,7 @@ from contextvars import Context
 from time import monotonic
 from typing import Final
 
-from rafthttp.node.parts import Runner
+from rafthttp.node.runner import Runner
 from rafthttp.node.web.access_log import without_routine_requests
 from rafthttp.raft.errors import RaftHttpError
 from rafthttp.raft.support.tasks import start_task
@@ -48,10 +48,9 @@ class FirstRequest:
         self._has_warned = False
         self._quiet_access_log = ExitStack()
 
-    @property
-    def is_due(self) -> bool:
-        """Whether a request must await `start`."""
-        if self._runner.running is not None:
+    def check_due(self) -> bool:
+        """Return whether a request must await `start`. On a new event loop, take charge again."""
+        if self._runner.serving is not None:
             return False
         if self._ended_loop is not None and self._ended_loop() is not asyncio.get_running_loop():
             self._is_in_charge, self._ended_loop, self._has_started = True, None, False
@@ -81,7 +80,7 @@ class FirstRequest:
         await self._wait()
         self.give_up()
         self._runner.start_error = None
-        running = self._runner.running
+        running = self._runner.serving
         return was_in_charge and running is not None and running.loop is asyncio.get_running_loop()
 
     async def _wait(self) -> None:

@@ -13,7 +13,7 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontext
 from typing import Any, Protocol, TypeAlias
 
 from rafthttp.http.incoming.asgi import Application, Receive, Scope, Send
-from rafthttp.node.parts import Runner
+from rafthttp.node.runner import Runner
 from rafthttp.node.web.access_log import without_routine_requests
 from rafthttp.node.web.first_request import FirstRequest
 

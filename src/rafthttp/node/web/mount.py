@@ -78,7 +78,7 @@ class Front:
         if scope["type"] == "lifespan":
             await mount.lifespan.serve(self.app, scope, receive, send)
             return
-        if mount.first_request.is_due:
+        if mount.first_request.check_due():
             await mount.first_request.start()
         if scope.get("path", "").endswith(self._endings) and self._serves(scope):
             await mount.endpoint(scope, receive, send)

@@ -14,8 +14,7 @@ from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final
 
-from rafthttp.node.membership.discovery import is_only_voter
-from rafthttp.node.parts import NodeParts
+from rafthttp.node.serving import Serving
 from rafthttp.raft.errors import UnknownLeaderError
 
 _log: Final = logging.getLogger("rafthttp.node")
@@ -45,32 +44,25 @@ class StartUp:
         self._timer: asyncio.TimerHandle | None = None
         _current.set(self)
 
-    def check(self, running: NodeParts) -> None:
+    def check(self, running: Serving, name: str | None) -> None:
         """Refuse a call of the current task if it cannot end before the start-up does.
 
         Raises:
             UnknownLeaderError: definite.
         """
-        if _current.get() is not self or not _needs_port(running):
+        if _current.get() is not self or not running.standing().needs_port:
             return
         if _waits_for(self._task, asyncio.current_task()):
             raise UnknownLeaderError(
-                f"{running.raft.id} cannot reach its cluster yet, and nothing was done: {_REASON}"
+                f"{name} cannot reach its cluster yet, and nothing was done: {_REASON}"
             )
         if self._timer is None:
-            self._timer = running.loop.call_later(_WARN_SECONDS, self._warn, running.raft.id)
+            self._timer = running.loop.call_later(_WARN_SECONDS, self._warn, name)
 
-    def _warn(self, name: str) -> None:
+    def _warn(self, name: str | None) -> None:
         if not self.is_over():
             text = "%s: a call waits for the cluster, and fails if the startup waits for it: %s"
             _log.warning(text, name, _REASON)
-
-
-def _needs_port(running: NodeParts) -> bool:
-    raft = running.raft
-    if running.handler.first_request_at is not None or raft.leader_with_id() is not None:
-        return False
-    return running.membership.is_restoring or not is_only_voter(raft)
 
 
 def _waits_for(waiter: Any, task: Any) -> bool:

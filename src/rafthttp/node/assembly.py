@@ -1,0 +1,302 @@
+"""Create the parts of a member, each after those that it needs.
+
+The order is: stores, HTTP endpoint, transport, consensus server, membership, autopilot. When they
+start and stop is up to `Runner` (`runner.py`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import AsyncExitStack
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Final, Protocol
+
+from rafthttp.http.incoming.handler import ForwardHandler, Handler
+from rafthttp.http.layer import Layer
+from rafthttp.http.security.identity import Identity
+from rafthttp.node.agreement import Agreement
+from rafthttp.node.connections import Connections
+from rafthttp.node.coordination import Coordination
+from rafthttp.node.forwarding.batches import BATCH_SIZE_BYTES_MAX
+from rafthttp.node.forwarding.requests import LeaderClient, Requests
+from rafthttp.node.given_state import GivenState, SavedInitialState, TypedState
+from rafthttp.node.membership.autopilot import Autopilot, AutopilotConfig
+from rafthttp.node.membership.formation import Introduction
+from rafthttp.node.membership.health import ClusterHealth
+from rafthttp.node.membership.member import Membership
+from rafthttp.node.monitoring.own_report import Reporter
+from rafthttp.node.monitoring.poll import Monitor
+from rafthttp.node.operations.backups import Backups
+from rafthttp.node.operations.table import AnsweringNode, operation_table
+from rafthttp.node.parts import NodeParts
+from rafthttp.node.settings import NO_ADDRESS, NodeSettings, open_identity
+from rafthttp.node.stores import SNAPSHOTS, Stores, as_only_process, open_stores
+from rafthttp.raft.config import Config
+from rafthttp.raft.errors import ReplicaFailedError, StorageError
+from rafthttp.raft.raft import Raft
+from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.transport.network import NetworkTransport
+from rafthttp.raft.types import ServerAddress, ServerID
+from rafthttp.state.jobs.jobs import Jobs
+from rafthttp.state.replica.stored_log import LogLandmark, check_marks, find_marks, refuse_format_0
+from rafthttp.state.sessions.first_log import convert_first_log
+from rafthttp.state.sessions.fsm import SessionFSM
+
+_FORWARD_EXTRA_BYTES: Final = 2 * BATCH_SIZE_BYTES_MAX
+"""A forwarded request may have envelopes and many small commands beside its largest command."""
+
+ID_ALONE: Final = ServerID("n1")
+"""Id of a node that runs alone and has neither an id nor an address."""
+
+
+class NodeOfParts(AnsweringNode, Protocol):
+    """What the parts need of a `Node`."""
+
+    config: Config
+    timeout: float
+
+
+@dataclass(frozen=True, slots=True)
+class Arguments:
+    """The checked arguments of `Node`, from which every start begins."""
+
+    settings: NodeSettings
+    stores: Stores | None
+    connections: Connections
+    autopilot: AutopilotConfig
+    call_timeout: float
+
+
+class MemberSetup:
+    """How a node finds its members, and how they recognise each other: by a list and a secret."""
+
+    is_first_release = False
+
+    def complete(self, settings: NodeSettings, *, keeps_data: bool, is_typed: bool) -> NodeSettings:
+        """Add the environment to the arguments, and check them as `NodeSettings.check_complete`."""
+        settings = settings.with_environment()
+        settings.check_complete(keeps_data=keeps_data, is_typed=is_typed)
+        return settings
+
+    def connections(self, given: Connections) -> Connections:
+        """Return how the node reaches the others, and who may reach it."""
+        return given
+
+    async def membership(
+        self, config: Config, address: ServerAddress, settings: NodeSettings, stores: Stores
+    ) -> Membership:
+        """Return what makes the node a member."""
+        return await Membership.open(config, address, settings.members or (), stores)
+
+    async def identity(
+        self, server_id: ServerID, settings: NodeSettings, tasks: Supervisor
+    ) -> Identity | None:
+        """Return what signs the node's requests. Without it, `authorize` is the only gate."""
+        return await open_identity(server_id, settings, tasks)
+
+
+class _Owner(Protocol):
+    """What the assembly needs of a `Runner`."""
+
+    arguments: Arguments
+    settings: NodeSettings
+    admission: MemberSetup
+    hands_over: bool
+    initial_state: SavedInitialState
+    running: NodeParts | None
+
+    def parts(self) -> NodeParts: ...
+
+    def publish(self, parts: NodeParts, stack: AsyncExitStack) -> None: ...
+
+    def end_changes(self) -> None: ...
+
+
+class Assembly:
+    """Starts the member of one node in this process, any number of times."""
+
+    def __init__(
+        self,
+        owner: _Owner,
+        node: NodeOfParts,
+        state: GivenState,
+        typed: TypedState | None,
+        jobs: Jobs,
+    ) -> None:
+        self._owner = owner
+        self._node = node
+        self._state = state
+        self._typed = typed
+        self._jobs = jobs
+
+    async def start(self, stack: AsyncExitStack, tasks: Supervisor) -> None:
+        """Start the parts, each after those that it needs. `stack` stops them in reverse order."""
+        owner = self._owner
+        connections = owner.admission.connections(self._owner.arguments.connections)
+        settings = owner.admission.complete(
+            self._owner.arguments.settings,
+            keeps_data=self._owner.arguments.stores is not None,
+            is_typed=bool(self._typed),
+        )
+        if settings.data_dir is None:
+            stack.enter_context(as_only_process())
+        address = settings.address or NO_ADDRESS
+        stack.push_async_callback(tasks.close)
+        if settings.tls is not None:
+            tasks.keep("follows the certificate files", settings.tls.follow)
+        async with AsyncExitStack() as on_failure:
+            stores, server_id = await self._open_stores(settings)
+            on_failure.callback(stores.close)
+            if self._typed and settings.data_dir and stores.snapshots:
+                kept = (stores.log, stores.snapshots, settings.data_dir / SNAPSHOTS)
+                await asyncio.to_thread(refuse_format_0, *kept)
+            await convert_first_log(self._state.fsm, stores.log, stores.snapshots)
+            owner.settings = replace(settings, id=server_id, address=address)
+            tasks.owner = server_id
+            config = replace(self._node.config, local_id=server_id)
+            membership = await owner.admission.membership(config, address, settings, stores)
+            identity = await owner.admission.identity(server_id, settings, tasks)
+
+            def introduction() -> Introduction:
+                return membership.introduction(handler.first_request_at)
+
+            handler, layer = connections.open(
+                identity,
+                address,
+                membership.notes.cluster_id,
+                settings.tls,
+                forward=self._open_answers(stores, stack),
+                introduction=lambda: introduction().pack(),
+                forward_size_bytes_max=config.entry_size_bytes_max + _FORWARD_EXTRA_BYTES,
+            )
+            handler.join_refusal = membership.join_refusal
+            transport = NetworkTransport(
+                layer, timeout=self._node.timeout, address_provider=connections.address_provider
+            )
+            on_failure.push_async_callback(transport.close)
+            leader_client = LeaderClient(
+                layer,
+                transport.address_of,
+                pending_bytes_max=config.pending_bytes_max,
+                applies_once=self._state.applies_once,
+            )
+            marks = [] if self._typed is None else await asyncio.to_thread(_find_marks, stores)
+            raft = await Raft.start(
+                config,
+                await self._prepared_fsm(stores),
+                stores.log,
+                stores.snapshots,
+                transport,
+                forward_read=leader_client.read_index,
+                serving=membership.has_state and not membership.is_restoring,
+            )
+            on_failure.pop_all()  # from now on the server closes its stores and its transport
+        if self._typed is not None:
+            try:
+                check_marks(self._typed.fsm, marks, raft.commit_index)
+            except ReplicaFailedError:
+                await raft.shutdown()
+                raise
+        handler.call_streams.send_receipt = partial(leader_client.send_receipt, raft)
+        parts = self._create_parts(
+            raft, handler, layer, transport, leader_client, membership, tasks
+        )
+        owner.publish(parts, stack)
+        parts.start_tasks(stack)
+        membership.start(raft, layer, transport, introduction, tasks, timeout=self._node.timeout)
+
+    async def _open_stores(self, settings: NodeSettings) -> tuple[Stores, ServerID]:
+        if self._owner.arguments.stores is not None:
+            return self._owner.arguments.stores, settings.id or ServerID(
+                settings.address or NO_ADDRESS
+            )
+        return await open_stores(
+            settings.data_dir, settings.id, ServerID(settings.address or ID_ALONE)
+        )
+
+    def _open_answers(self, stores: Stores, stack: AsyncExitStack) -> ForwardHandler:
+        """Return the function that answers forwarded requests."""
+        backups = Backups(self._node, stores.snapshots)
+        stack.callback(backups.close)
+        return operation_table(self._node, self._owner.parts, backups, self._typed, self._agreement)
+
+    def _agreement(self) -> Agreement | None:
+        running = self._owner.running
+        return None if running is None else running.agreement
+
+    def _health(self) -> ClusterHealth | None:
+        running = self._owner.running
+        return None if running is None else running.health()
+
+    def _create_parts(
+        self,
+        raft: Raft,
+        handler: Handler,
+        layer: Layer,
+        transport: NetworkTransport,
+        leader_client: LeaderClient,
+        membership: Membership,
+        tasks: Supervisor,
+    ) -> NodeParts:
+        """Create the parts that need a running server."""
+        config, typed = self._node.config, self._typed
+        return NodeParts(
+            loop=asyncio.get_running_loop(),
+            raft=raft,
+            layer=layer,
+            handler=handler,
+            membership=membership,
+            autopilot=Autopilot(raft, self._owner.arguments.autopilot, config.heartbeat_timeout),
+            leader_client=leader_client,
+            requests=Requests(
+                raft,
+                leader_client,
+                command_size_bytes_max=self._state.command_size_bytes_max(
+                    config.entry_size_bytes_max
+                ),
+                sessions=self._state.applies_once,
+                timeout=self._owner.arguments.call_timeout,
+            ),
+            monitor=Monitor(
+                raft,
+                layer,
+                transport.address_of,
+                Reporter(
+                    raft,
+                    self._health,
+                    handler.conflict,
+                    self._owner.settings.data_dir,
+                    lambda: typed is not None and typed.fsm.rules.is_format_1,
+                ),
+                tasks,
+            ),
+            end_streams=self._owner.end_changes,
+            tasks=tasks,
+            coordination=None
+            if typed is None
+            else Coordination(raft, typed.cluster, self._jobs, self._node.timeout),
+            agreement=None
+            if typed is None
+            else Agreement(raft, layer, transport.address_of, typed.fsm),
+            hands_over=self._owner.hands_over,
+        )
+
+    async def _prepared_fsm(self, stores: Stores) -> SessionFSM:
+        """Return the state machine in its initial state."""
+        if self._node.config.no_snapshot_restore_on_start:
+            # A state machine that keeps its state itself knows which entries it has applied.
+            self._state.fsm.begin(replayed_to=stores.log.last_index())
+        else:
+            self._state.fsm.begin(replayed_to=0)
+            await self._owner.initial_state.enter()
+        return self._state.fsm
+
+
+def _find_marks(stores: Stores) -> list[LogLandmark]:
+    """Read the log behind the newest snapshot."""
+    try:
+        snapshots = () if stores.snapshots is None else stores.snapshots.list()
+        return find_marks(stores.log, snapshots[0].index if snapshots else 0)
+    except StorageError:  # the server reports it, or does not need these entries
+        return []

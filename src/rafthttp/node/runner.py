@@ -1,0 +1,155 @@
+"""`Runner`: starts and stops the parts of a `Node`, and says why they do not run.
+
+It exists as long as its node. `Lifetime` (`lifetime.py`) is the task in which it works.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import AsyncExitStack
+
+from rafthttp.node.assembly import Arguments, Assembly, MemberSetup, NodeOfParts
+from rafthttp.node.coordination import Coordination
+from rafthttp.node.given_state import GivenState, SavedInitialState, TypedState
+from rafthttp.node.lifetime import Lifetime
+from rafthttp.node.parts import NodeParts
+from rafthttp.node.serving import Serving, Standing
+from rafthttp.raft.errors import ShutdownError
+from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.types import State
+from rafthttp.state.jobs.jobs import Jobs
+
+
+class Runner:
+    """Starts and stops the parts of one node, any number of times.
+
+    Attributes:
+        arguments: those of the node.
+        settings: those of the latest start; before the first one, those of the arguments.
+        serving: the parts of the node, or None while it does not run.
+        running: the same if the member runs in this process, and None in a worker.
+        is_mounted: whether an application starts the jobs, after its own start-up.
+        start_error: why a request could not start the node, or None.
+        admission: a `MemberSetup`, which may be replaced before the first start.
+        lifetime: the task that runs each start and stop.
+    """
+
+    def __init__(
+        self,
+        node: NodeOfParts,
+        arguments: Arguments,
+        state: GivenState,
+        typed: TypedState | None,
+        jobs: Jobs,
+    ) -> None:
+        self.arguments = arguments
+        self._typed = typed
+        self._jobs = jobs
+        self.initial_state = SavedInitialState(state.fsm)
+        self._was_started = False
+        self.settings = arguments.settings
+        self.serving: Serving | None = None
+        self.running: NodeParts | None = None
+        self.is_mounted = False
+        self.start_error: str | None = None
+        self.admission = MemberSetup()
+        self.hands_over = True
+        """See `NodeParts`. It is false for `rafthttp serve --hand-over 0`."""
+        self._assembly = Assembly(self, node, state, typed, jobs)
+        self.lifetime = Lifetime(self._name, self._start, self._hand_over)
+
+    @property
+    def _name(self) -> str:
+        return "the node" if self.settings.id is None else f"node {self.settings.id}"
+
+    def why_not_running(self) -> str:
+        """Return a sentence for those who call the node while it does not run."""
+        if self.start_error is not None:
+            return f"{self._name} could not start: {self.start_error}"
+        if self._was_started:
+            return f"{self._name} is not running: it was stopped"
+        return (
+            f"{self._name} is not running: it was never started. Serve the application that"
+            " `Node.mount` returns, or use `async with node:`. Django's runserver serves it only"
+            " with daphne in INSTALLED_APPS, and its test clients never do"
+        )
+
+    def parts(self) -> NodeParts:
+        """Return the parts of the member in this process, or raise `ShutdownError`."""
+        if self.running is None:
+            raise ShutdownError(self.why_not_running())
+        return self.running
+
+    def for_call(self) -> Serving:
+        """Return the parts of the running node, for a call from this event loop.
+
+        Raises:
+            ShutdownError: definite; the node does not run.
+            RuntimeError: the node runs on another event loop.
+        """
+        serving = self.serving
+        if serving is None:
+            raise ShutdownError(self.why_not_running())
+        if asyncio._get_running_loop() is not serving.loop:
+            raise RuntimeError(
+                f"{self._name} runs on another event loop, and nothing was done. Put the call or"
+                " the lock into an async def. Run that with async_to_sync in a Django view, with"
+                " anyio.from_thread.run in a FastAPI endpoint, with lock.from_thread in a job, and"
+                " with asyncio.run_coroutine_threadsafe on the node's loop in another thread"
+            )
+        return serving
+
+    def check_running(self) -> NodeParts:
+        """Do the same as `parts`, with the checks of `for_call`."""
+        self.for_call()
+        return self.parts()
+
+    def standing(self) -> Standing:
+        """Return how the member stands to its cluster, also while the node does not run."""
+        return Standing() if self.serving is None else self.serving.standing()
+
+    def publish(self, parts: NodeParts, stack: AsyncExitStack) -> None:
+        """Let the node use the parts of its member, until `stack` is closed."""
+        self.running = parts
+        self._serve(parts, stack)
+
+    def end_changes(self) -> None:
+        """End the responses that a web server would wait for."""
+        if self._typed is not None:
+            self._typed.changes.end()
+            self._typed.cluster.state.turns.wake_all()  # ends the requests of waiting clients
+
+    async def _start(self, stack: AsyncExitStack) -> None:
+        """Start the parts, and the jobs. `stack` stops them in reverse order."""
+        await self._assembly.start(stack, Supervisor(self._name, self._is_stopping))
+        stack.push_async_callback(self._abandon_work, self.for_call().coordination)
+        if not self.is_mounted:
+            self._jobs.start()
+
+    def _serve(self, serving: Serving, stack: AsyncExitStack) -> None:
+        self.serving, self._was_started = serving, True
+        stack.callback(self._forget_running)
+
+    async def _abandon_work(self, coordination: Coordination | None) -> None:
+        """End locks and jobs if no `stop` has done so, as when `asyncio.run` cancels the node."""
+        if coordination is not None:
+            coordination.locks.abandon()
+        await self._jobs.stop()
+
+    def _is_stopping(self) -> bool:
+        """Return whether the node or its server stops, which ends the background tasks."""
+        if self.lifetime.is_ending:
+            return True
+        raft = None if self.running is None else self.running.raft
+        return raft is not None and (raft.state is State.SHUTDOWN or raft.failure is not None)
+
+    def _forget_running(self) -> None:
+        self.serving = self.running = None
+        self.end_changes()
+        if self._typed is not None:
+            self._typed.cluster.end_waits(ShutdownError(f"{self._name} was stopped"))
+
+    async def _hand_over(self, seconds: float) -> None:
+        await self._jobs.stop()
+        if self.serving is not None:
+            await self.serving.prepare_stop(seconds)

@@ -1,0 +1,99 @@
+"""`Serving`: what `Node` needs of its running parts, wherever its member runs.
+
+`NodeParts` (`parts.py`) has the member in this process. `WorkerParts` (`workers/worker_parts.py`)
+has a copy of the state, and reaches a member process. `Node` documents the methods.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable
+from typing import Any, Protocol
+
+from msgspec import Struct
+
+from rafthttp.node.coordination import Coordination
+from rafthttp.node.membership.health import ClusterHealth
+from rafthttp.node.monitoring.overview import Overview
+from rafthttp.raft.types import Index, Leader
+from rafthttp.state.sessions.client import ClientSession
+from rafthttp.state.sessions.envelope import Payload, SessionRequest
+
+
+class Standing(Struct, frozen=True):
+    """How a member stands to its cluster. The defaults are those of a node that does not run.
+
+    Attributes:
+        needs_port: whether no call can succeed before the web server opens its port.
+    """
+
+    is_member: bool = False
+    is_joining: bool = False
+    join_error: str | None = None
+    has_left: bool = False
+    cluster_id: str | None = None
+    needs_port: bool = False
+
+
+class Requesting(Protocol):
+    """Brings commands and reads to the leader, as `Requests` does."""
+
+    def apply(
+        self,
+        command: bytes,
+        timeout: float | None,
+        request_id: str | bytes | SessionRequest | None,
+        request_payload: Payload,
+        /,
+    ) -> Awaitable[Any]:
+        """Replicate a command, and return the state machine's answer."""
+
+    def open_session(self, timeout: float | None, /) -> Awaitable[ClientSession]:
+        """Open a session."""
+
+    def read_index(self, timeout: float | None, /) -> Awaitable[Index]:
+        """Wait until a read of this process's copy is linearizable."""
+
+
+class Serving(Protocol):
+    """The parts of a node between one start and the next stop."""
+
+    @property
+    def loop(self) -> asyncio.AbstractEventLoop:
+        """The event loop that the parts belong to."""
+
+    @property
+    def requests(self) -> Requesting:
+        """Takes commands and reads."""
+
+    @property
+    def coordination(self) -> Coordination | None:
+        """The locks and jobs of this process; None with an `FSM`."""
+
+    @property
+    def leader(self) -> Leader | None:
+        """The leader that the member knows."""
+
+    def standing(self) -> Standing:
+        """Return how the member stands to its cluster."""
+
+    def health(self) -> ClusterHealth | None:
+        """Return the health of every member, or None if the member does not lead."""
+
+    async def overview(self) -> Overview:
+        """Ask all members for their reports."""
+
+    async def status_page(self) -> dict[str, Any]:
+        """Return the fields of the admin page `/status`."""
+
+    async def obstacle(self, *, must_be_ready: bool) -> str | None:
+        """Return why a probe fails, or None."""
+
+    async def leave(self, seconds: float) -> None:
+        """Ask the cluster to remove the member."""
+
+    async def transfer_leadership(self, to: str | None, seconds: float | None) -> Leader:
+        """Let another member lead."""
+
+    async def prepare_stop(self, seconds: float) -> None:
+        """Give back the locks and the leadership of this process, each within these seconds."""

@@ -14,7 +14,8 @@
         leader.start(uvicorn())               # on the same data directory
         leader.wait_ready()
 
-    Hosts(tmp_path, [uwsgi(), gunicorn(app=DJANGO), single(build(LAST_WITH_FORMAT_1))])
+    Hosts(tmp_path, [uwsgi(), gunicorn(app=DJANGO), single()])
+    Hosts(tmp_path, single(build(LAST_WITH_FORMAT_1)))  # a mixed cluster must begin like this
     Hosts(tmp_path, runserver(), size=1, has_settings=False)  # no RAFTHTTP_ variable
     with Hosts(tmp_path, flask_run(), size=1, starts=False) as (host,):  # edit first, then start
 
@@ -24,6 +25,12 @@ that process. After a failure it prints the output of all hosts.
 `servers.py` has the servers. `applications` has the Flask, Django and FastAPI applications; its
 `shared.py` lists their routes. This package needs the extra `test`, so its tests belong in
 `tests/process` or `tests/proxy`, which `make test` does not import.
+
+    with Load(hosts.others(leader)) as load:  # of `load.py`: writes and reads all the time
+        kill(leader.member())
+        load.wait_for_more()
+    assert load.failures() == []
+    check(load.calls, hosts)  # of `history.py`: each write is there once, no read was stale
 """
 
 from harness.hosts.cluster import Hosts

@@ -56,9 +56,9 @@ def uvicorn(*flags: str, app: str = FASTAPI, workers: int = 3) -> Server:
     return Server(_uvicorn(app, "--workers", str(workers), *flags), children, _WITH_WORKERS)
 
 
-def single(library: Library = TODAY, *flags: str) -> Server:
+def single(library: Library = TODAY, *flags: str, app: str = FASTAPI) -> Server:
     """Return uvicorn with the node inside its only process."""
-    return Server(_uvicorn(FASTAPI, *flags), 0, library=library)
+    return Server(_uvicorn(app, *flags), 0, library=library)
 
 
 def uwsgi(*flags: str, app: str = FLASK, workers: int = 3, socket: str = "--http-socket") -> Server:

@@ -103,6 +103,7 @@ def describe_process() -> dict[str, object]:
 
 def hold_the_gil(seconds: float) -> int:
     """Block all threads of this process, as a long call into C does. Return its pid."""
+    os.write(2, b"a request holds the GIL\n")
     ctypes.PyDLL(None).usleep(int(seconds * 1e6))
     return os.getpid()
 

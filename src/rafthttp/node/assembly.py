@@ -275,7 +275,13 @@ class Assembly:
             tasks=tasks,
             coordination=None
             if typed is None
-            else Coordination(raft, typed.cluster, self._jobs, self._node.timeout),
+            else Coordination(
+                raft.id,
+                lambda: raft.leader_with_id() is not None,
+                typed.cluster,
+                self._jobs,
+                self._node.timeout,
+            ),
             agreement=None
             if typed is None
             else Agreement(raft, layer, transport.address_of, typed.fsm),

@@ -1,22 +1,31 @@
-"""`Coordination`: the locks and jobs of a node, from one start to the next stop."""
+"""`Coordination`: the locks and jobs of a process, from one start to the next stop."""
 
 from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable
+from typing import Final
 
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import State
 from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.jobs.jobs import Jobs
+from rafthttp.state.jobs.status import JobStatus
 from rafthttp.state.locks.abandoned_claims import remove_abandoned_claims
 from rafthttp.state.locks.keeper import LockKeeper
 from rafthttp.state.locks.member_claims import MemberClaims
 
+_NOTED_SECONDS: Final = 5.0
+"""How long the status of a job is shown that a worker has reported. It does so every second."""
+
 
 class Coordination:
-    """Connects the locks and jobs of a node with its consensus server.
+    """Connects the locks and jobs of a process with its copy of the state.
 
     Args:
-        raft: the server of the node.
+        owner: the name under which people see the claims of this process.
+        has_leader: returns whether the member knows a leader.
         cluster: see below.
         jobs: see below.
         timeout: seconds for a command.
@@ -27,12 +36,20 @@ class Coordination:
         locks: those of this process.
     """
 
-    def __init__(self, raft: Raft, cluster: ClusterClient, jobs: Jobs, timeout: float) -> None:
-        self._raft = raft
+    def __init__(
+        self,
+        owner: str,
+        has_leader: Callable[[], bool],
+        cluster: ClusterClient,
+        jobs: Jobs,
+        timeout: float,
+    ) -> None:
+        self._has_leader = has_leader
         self.cluster = cluster
         self.jobs = jobs
-        self._claims = MemberClaims(cluster, raft.id)
-        self.locks = LockKeeper(self._claims, raft.id, timeout)
+        self._claims = MemberClaims(cluster, owner)
+        self.locks = LockKeeper(self._claims, owner, timeout)
+        self._noted: dict[str, tuple[float, JobStatus]] = {}
 
     def start(self, tasks: Supervisor) -> None:
         """Start the background tasks, which `tasks` must end before the server is shut down."""
@@ -41,23 +58,35 @@ class Coordination:
         tasks.keep(
             "asks the leader whose turn it is", lambda: self._claims.ask_for_turns(self._has_leader)
         )
-        self.cluster.state.turns.on_hand_over = self._announce
+
+    def start_leader_duties(self, raft: Raft, tasks: Supervisor) -> None:
+        """Do what a member does for the locks of all processes while it leads."""
+
+        def leads() -> bool:
+            return raft.state is State.LEADER
+
+        def announce() -> None:
+            """Let the followers apply a hand-over now. The next holder may wait on any of them."""
+            if leads():
+                raft.flush_commit()
+
+        self.cluster.state.turns.on_hand_over = announce
         tasks.keep(
             "removes abandoned claims",
-            lambda: remove_abandoned_claims(self.cluster, self._has_leader, self._leads),
+            lambda: remove_abandoned_claims(self.cluster, self._has_leader, leads),
         )
+
+    def note_jobs(self, jobs: Iterable[JobStatus]) -> None:
+        """Keep the status of jobs that only the workers have declared, as in their lifespan."""
+        until = time.monotonic() + _NOTED_SECONDS
+        self._noted.update((job.name, (until, job)) for job in jobs)
+
+    def job_status(self) -> list[JobStatus]:
+        """Return the status of each job of this process and its workers."""
+        now = time.monotonic()
+        self._noted = {name: noted for name, noted in self._noted.items() if noted[0] > now}
+        return [*self.jobs.status(), *(job for _, job in self._noted.values())]
 
     async def close(self, seconds: float) -> None:
         """Cancel the code that runs under locks, and give the locks back within these seconds."""
         await self.locks.close(seconds)
-
-    def _has_leader(self) -> bool:
-        return self._raft.leader_with_id() is not None
-
-    def _leads(self) -> bool:
-        return self._raft.state is State.LEADER
-
-    def _announce(self) -> None:
-        """Let the followers apply a hand-over now. The next holder may wait on any of them."""
-        if self._leads():
-            self._raft.flush_commit()

@@ -161,6 +161,7 @@ class NodeParts:
         self.autopilot.start(tasks)
         if self.coordination is not None:
             self.coordination.start(tasks)
+            self.coordination.start_leader_duties(self.raft, tasks)
         if self.agreement is not None:
             self.agreement.start(tasks)
 

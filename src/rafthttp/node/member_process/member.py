@@ -9,8 +9,10 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
+from functools import partial
 from typing import Final
 
+from rafthttp.node.member_process.calls import serve_question
 from rafthttp.node.member_process.clients import LocalClients
 from rafthttp.node.member_process.feed import Feeds
 from rafthttp.node.member_process.local_server import LocalServer
@@ -68,6 +70,7 @@ class Member:
             services = {
                 messages.PASSED: passed.serve,
                 messages.CLIENT: clients.serve,
+                messages.QUESTION: partial(serve_question, node),
                 messages.WORKER: self._serve_worker,
                 messages.SUCCESSOR: self._serve_successor,
             }

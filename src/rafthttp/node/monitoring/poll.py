@@ -119,7 +119,7 @@ class Monitor:
                 wait = _WAIT_SECONDS if is_watched else _FIRST_WAIT_SECONDS
                 overview = await self._make(wait, obstacle)
                 if coordination is not None:
-                    state, jobs = coordination.cluster.state, coordination.jobs.status()
+                    state, jobs = coordination.cluster.state, coordination.job_status()
                     overview = with_summaries(overview, *summarize(state, jobs, overview.time))
                 self._last = time.monotonic(), overview
             return overview

@@ -10,7 +10,7 @@ import asyncio
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import accumulate
-from typing import Final
+from typing import Final, TypeAlias
 
 from prometheus_client.metrics_core import (
     CounterMetricFamily,
@@ -38,6 +38,8 @@ _LOOP_SECONDS: Final = 5.0
 # Each name is a new series for Prometheus, so the short waits of a busy application get none.
 _NAMED_WAIT_SECONDS: Final = 1.0
 
+_PlainMetric: TypeAlias = tuple[str, str, str, list[tuple[str, dict[str, str], float]]]
+
 
 class NodeCollector(Collector):
     """Collects the metrics of a node, on any thread. A node that does not run has none."""
@@ -51,8 +53,7 @@ class NodeCollector(Collector):
         if running is None or not running.loop.is_running():
             return []
         if _is_current(running.loop):
-            parts = _gauges, _leader_gauges, _counters, _jobs_and_locks
-            return [metric for part in parts for metric in part(running)]
+            return _metrics(running)
 
         async def on_loop() -> list[Metric]:
             return self.collect()
@@ -61,6 +62,19 @@ class NodeCollector(Collector):
             return asyncio.run_coroutine_threadsafe(on_loop(), running.loop).result(_LOOP_SECONDS)
         except TimeoutError:
             return []
+
+
+def plain_metrics(running: NodeParts) -> list[_PlainMetric]:
+    """Return the metrics of a member as values that it can send to a worker."""
+    return [
+        (metric.name, metric.documentation, metric.type, [one[:3] for one in metric.samples])
+        for metric in _metrics(running)
+    ]
+
+
+def _metrics(running: NodeParts) -> list[Metric]:
+    parts = _gauges, _leader_gauges, _counters, _jobs_and_locks
+    return [metric for part in parts for metric in part(running)]
 
 
 def _is_current(loop: asyncio.AbstractEventLoop) -> bool:
@@ -128,7 +142,7 @@ def _counters(running: NodeParts) -> Iterator[Metric]:
 
 def _jobs_and_locks(running: NodeParts) -> Iterator[Metric]:
     if (coordination := running.coordination) is not None:
-        jobs, locks = summarize(coordination.cluster.state, coordination.jobs.status(), time.time())
+        jobs, locks = summarize(coordination.cluster.state, coordination.job_status(), time.time())
         yield from (one for one in (*_job_gauges(jobs), *_lock_gauges(locks)) if one.samples)
 
 

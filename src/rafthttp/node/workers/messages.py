@@ -21,6 +21,8 @@ WORKER: Final = b"W"
 """`Hello` and `Welcome` follow. The worker is attached until the connection ends."""
 SUCCESSOR: Final = b"N"
 """The same from a new member process. If the old one is outdated, it then stops."""
+QUESTION: Final = b"Q"
+"""One question of `questions.py` and its answer follow."""
 
 _LENGTH: Final = struct.Struct(">I")
 

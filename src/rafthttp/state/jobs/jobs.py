@@ -10,7 +10,7 @@ import asyncio
 import logging
 import math
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, KeysView
 from datetime import datetime
 from functools import partial
 from typing import Any, Final, Self, TypeAlias, TypeVar, overload
@@ -188,6 +188,11 @@ class Jobs:
             return function
 
         return declare if function is None else declare(function)
+
+    @property
+    def names(self) -> KeysView[str]:
+        """The names of the jobs that this process has declared."""
+        return self._jobs.keys()
 
     def status(self) -> list[JobStatus]:
         """Return the status of each job that this process has declared, by its own copy."""

@@ -1,0 +1,67 @@
+"""Answer the questions of workers (`workers/questions.py`) with the parts of the member."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from rafthttp.node.member_process.served import ServedNode
+from rafthttp.node.member_process.status import member_status
+from rafthttp.node.parts import NodeParts
+from rafthttp.node.workers import questions
+from rafthttp.node.workers.messages import framed, receive_frame
+from rafthttp.node.workers.questions import Answer, Failure, Question, decode, encode
+from rafthttp.raft.errors import Outcome, RaftHttpError, VersionError
+
+
+async def answer_call(node: ServedNode, name: str, body: bytes) -> bytes:
+    """Return the encoded `Answer` to a question. It has the errors of this package, too."""
+    try:
+        parts, question = node._runner.parts(), decode(body, Question)
+        _take_report(parts, question)
+        if name not in _ANSWERS:
+            raise VersionError(f"the member has another release of raft-http, without {name!r}")
+        value = await _ANSWERS[name](parts, question)
+    except RaftHttpError as error:
+        return encode(Answer(failure=Failure.of(error)))
+    return encode(Answer(value, status=member_status(parts)))
+
+
+async def serve_question(node: ServedNode, sock: socket.socket, _: list[int]) -> None:
+    """Answer `ask_blocking`."""
+    name, body = await receive_frame(sock, tuple[str, bytes])
+    answer = await answer_call(node, name, body)
+    await asyncio.get_running_loop().sock_sendall(sock, framed(answer))
+
+
+def _take_report(parts: NodeParts, question: Question) -> None:
+    """Count a worker's commands as the member's own, so that every worker has the same metrics."""
+    parts.requests.commands += question.commands
+    for outcome in Outcome:
+        parts.requests.failures[outcome] += question.failures.get(outcome.value, 0)
+    if parts.coordination is not None:
+        parts.coordination.note_jobs(question.jobs)
+
+
+async def _job_names(parts: NodeParts, _: Question) -> list[str]:
+    return [] if parts.coordination is None else list(parts.coordination.jobs.names)
+
+
+async def _metrics(parts: NodeParts, _: Question) -> object:
+    from rafthttp.node.web.metrics import plain_metrics  # a member that nobody scrapes is smaller
+
+    return plain_metrics(parts)
+
+
+_ANSWERS: Final[dict[str, Callable[[NodeParts, Question], Awaitable[object]]]] = {
+    questions.OVERVIEW: lambda parts, _: parts.overview(),
+    questions.STATUS_PAGE: lambda parts, _: parts.status_page(),
+    questions.PROBE: lambda parts, asked: parts.obstacle(must_be_ready=asked.must_be_ready),
+    questions.LEAVE: lambda parts, asked: parts.leave(asked.seconds or 0.0),
+    questions.TRANSFER: lambda parts, asked: parts.transfer_leadership(asked.to, asked.seconds),
+    questions.JOB_NAMES: _job_names,
+    questions.REPORT: lambda _, __: asyncio.sleep(0),
+    questions.METRICS: _metrics,
+}

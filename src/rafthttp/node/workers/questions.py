@@ -1,0 +1,138 @@
+"""What a worker asks its member beside commands and reads, and what the member reports unasked.
+
+All bodies are JSON: msgspec's own encoders refuse the surrogates that the id of a member in Go may
+have. The other end may be of another release, so a new field needs a default.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Any, Final, TypeVar
+
+import msgspec
+
+from rafthttp.node.membership.health import ClusterHealth
+from rafthttp.node.serving import Standing
+from rafthttp.node.workers.messages import QUESTION, framed, read_frame
+from rafthttp.node.workers.place import Place
+from rafthttp.raft import errors
+from rafthttp.raft.errors import MembershipError, Outcome, RaftError, RaftHttpError
+from rafthttp.raft.types import Leader, ServerAddress, ServerID
+from rafthttp.state.jobs.status import JobStatus
+
+OVERVIEW: Final = "overview"
+STATUS_PAGE: Final = "status_page"
+PROBE: Final = "probe"
+LEAVE: Final = "leave"
+TRANSFER: Final = "transfer"
+JOB_NAMES: Final = "job_names"
+REPORT: Final = "report"
+METRICS: Final = "metrics"
+
+_T = TypeVar("_T")
+
+
+class MemberStatus(msgspec.Struct, frozen=True):
+    """What a worker knows of its member without a question.
+
+    Attributes:
+        pid: the member's process id.
+        clock: when it made this status, by the host's `time.monotonic`.
+    """
+
+    pid: int
+    clock: float
+    id: ServerID
+    address: ServerAddress
+    leader: Leader | None
+    standing: Standing
+    health: ClusterHealth | None
+
+
+class Question(msgspec.Struct, frozen=True):
+    """The arguments of all questions. The member first adds what the worker reports.
+
+    Attributes:
+        seconds: the timeout of `LEAVE` or `TRANSFER`.
+        to: the next leader, for `TRANSFER`.
+        must_be_ready: for `PROBE`.
+        commands: how many commands the worker has called since its last report.
+        failures: how many of them raised a `RaftError`, by its outcome.
+        jobs: the status of the worker's jobs that the member's imports have not declared.
+    """
+
+    seconds: float | None = None
+    to: str | None = None
+    must_be_ready: bool = False
+    commands: int = 0
+    failures: dict[str, int] = {}
+    jobs: list[JobStatus] = []
+
+
+class Failure(msgspec.Struct, frozen=True):
+    """An error of this package, with the name of its class and its attributes."""
+
+    kind: str
+    text: str
+    outcome: Outcome = Outcome.DEFINITE
+    leader: Leader | None = None
+    status: int | None = None
+    server_id: ServerID | None = None
+    address: ServerAddress | None = None
+
+    @classmethod
+    def of(cls, error: RaftHttpError) -> Failure:
+        """Describe an error."""
+        kind = next(one.__name__ for one in type(error).__mro__ if hasattr(errors, one.__name__))
+        if isinstance(error, RaftError):
+            return cls(kind, str(error), error.outcome, error.leader)
+        if isinstance(error, MembershipError):
+            known = error.status, error.server_id, error.address
+            return cls(kind, str(error), Outcome.DEFINITE, None, *known)
+        return cls(kind, str(error))
+
+    def error(self) -> RaftHttpError:
+        """Return the error that was described."""
+        kind: type[RaftHttpError] = getattr(errors, self.kind, RaftError)
+        if issubclass(kind, RaftError):
+            return kind(self.text, outcome=self.outcome, leader=self.leader)
+        if issubclass(kind, MembershipError):
+            return kind(
+                self.text, status=self.status, server_id=self.server_id, address=self.address
+            )
+        return kind(self.text)
+
+
+class Answer(msgspec.Struct, frozen=True):
+    """The result of a question or its error, and the member's status after it."""
+
+    value: Any = None
+    failure: Failure | None = None
+    status: MemberStatus | None = None
+
+    def result(self) -> Any:
+        """Return the value, or raise the error."""
+        if self.failure is not None:
+            raise self.failure.error()
+        return self.value
+
+
+def encode(value: object) -> bytes:
+    """Return the body for a struct of this module."""
+    return json.dumps(msgspec.to_builtins(value)).encode()
+
+
+def decode(body: bytes, kind: type[_T]) -> _T:
+    """Undo `encode`."""
+    return msgspec.convert(json.loads(body), kind)
+
+
+def ask_blocking(place: Place, name: str, question: Question, seconds: float) -> Answer:
+    """Ask over a connection of its own, on any thread.
+
+    Raises:
+        OSError: there is no member, or it has not answered in time.
+    """
+    with place.connect(seconds) as sock:
+        sock.sendall(QUESTION + framed((name, encode(question))))
+        return decode(read_frame(sock, bytes), Answer)

@@ -8,20 +8,16 @@ from __future__ import annotations
 
 import asyncio
 import os
-import signal
+import re
 import socket
 import sys
 import tempfile
-from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import AsyncExitStack, suppress
-from dataclasses import dataclass, field
 from functools import partial
-from http.client import OK
+from http import HTTPStatus
 from pathlib import Path
 from typing import Final, Self
-
-import msgspec
 
 from rafthttp.http.administrator import Administrator
 from rafthttp.http.outgoing.dial import dial_tcp
@@ -29,54 +25,24 @@ from rafthttp.http.outgoing.requests import MemberClient
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.roles import Role, role_key
 from rafthttp.http.security.secret_files import read_lines, write_secret
-from rafthttp.http.validation import parse_address
-from rafthttp.node.agreement import STATE, WHOLE
 from rafthttp.node.membership.form_cluster import form_cluster
-from rafthttp.raft.errors import RaftHttpError
+from rafthttp.raft.errors import ConfigError, RaftHttpError
 from rafthttp.raft.support.durations import Duration, seconds_of
-from rafthttp.raft.support.tasks import start_task
-from rafthttp.state.replica.whole_state import WholeState
+from rafthttp.testing.comparison import NoMemberProcessError, are_equal, whole_state
+from rafthttp.testing.hosts import roles
+from rafthttp.testing.hosts.group import ProcessGroup
+from rafthttp.testing.hosts.member import Member
+from rafthttp.testing.hosts.reporting import FINDING
 from rafthttp.testing.member_relay import MemberRelay
 
-FINDING: Final = "MISTAKE IN THE APPLICATION: "
-"""Begins a line in which a member prints what its `Inspector` has found."""
-
-_OUTPUT_LINES: Final = 1000
 _FINDINGS_MAX: Final = 10
-_STOP_SECONDS: Final = 10.0
 _POLL_SECONDS: Final = 0.05
-
-
-@dataclass(slots=True)
-class Member:
-    """One process of the application.
-
-    Attributes:
-        id: its name in the cluster.
-        url: where to send requests to it.
-        app: what it serves, as `MODULE:ATTRIBUTE`.
-        environment: its own environment variables.
-        output: the last lines that it printed or logged.
-        paused: whether it was stopped with `TestCluster.pause`.
-    """
-
-    id: str
-    url: str
-    app: str
-    environment: dict[str, str]
-    output: deque[str] = field(default_factory=lambda: deque[str](maxlen=_OUTPUT_LINES))
-    paused: bool = False
-    process: asyncio.subprocess.Process | None = None
-    reading: asyncio.Task[None] | None = None
-
-    @property
-    def runs(self) -> bool:
-        """Whether its process runs, paused or not."""
-        return self.process is not None and self.process.returncode is None
+_CLIENT: Final = re.compile(r"client-(\d+)@")
+"""The name with which a `Client` signs has the id of its process."""
 
 
 class TestCluster:
-    """Runs an ASGI application as several members of a cluster, as long as its `async with` block.
+    """Runs an application as several members of a cluster, as long as its `async with` block.
 
         async with TestCluster("app:app", 3) as cluster:
             httpx.post(f"{cluster.url('n1')}/seats/A1?user=ann").raise_for_status()
@@ -84,13 +50,16 @@ class TestCluster:
             await cluster.ready()
             assert httpx.get(f"{cluster.url('n2')}/seats").json() == {"A1": "ann"}
 
-    Each member is a real process with a port and a data directory of its own. If the block ends
+    Each member is a real web server with a port and a data directory of its own: uvicorn for an
+    ASGI application, gunicorn for a WSGI application. If the block ends
     without an exception, the states of all members that run are compared (`compare`).
 
     Args:
-        app: the application or a function that makes it, as uvicorn takes it: `MODULE:ATTRIBUTE`.
+        app: the application or a function that makes it, as `MODULE:ATTRIBUTE`.
             A function can also be passed itself, if it stands at the top level of a module.
         size: how many members.
+        workers: how many workers each member's web server has. An ASGI application with one
+            worker runs as a single process.
         environment: further environment variables of all processes.
         ports: where the members serve. By default, free ports are found.
         on_output: called with the id of a member and each line that it prints.
@@ -107,13 +76,18 @@ class TestCluster:
         app: str | Callable[[], object],
         size: int = 3,
         *,
+        workers: int = 1,
         environment: Mapping[str, str] | None = None,
         ports: Iterable[int] = (),
         on_output: Callable[[str, str], None] | None = None,
     ) -> None:
+        if type(workers) is not int or workers < 1:
+            raise ConfigError(
+                f"workers is {workers!r}; it must be a whole number from 1, such as 3"
+            )
         self.members: dict[str, Member] = {}
         self.client_environment: dict[str, str] = {}
-        self._app, self._size = _target(app), size
+        self._app, self._size, self._workers = _target(app), size, workers
         self._environment = dict(environment or {})
         self._ports = list(ports)
         self._on_output = on_output
@@ -162,7 +136,7 @@ class TestCluster:
                 self.heal()
                 await self.compare()
             else:  # pytest shows this with the failure
-                sys.stderr.write("\n".join([*map(self._last_lines, self.members), ""]))
+                sys.stderr.write("\n".join([*map(Member.last_lines, self.members.values()), ""]))
         finally:
             await self.stop_all()
 
@@ -184,47 +158,80 @@ class TestCluster:
         member = self.members[member_id]
         if member.runs:
             raise RuntimeError(f"{member_id} is running")
+        if member.group is not None:
+            await member.group.kill()  # what a server has left that ended by itself
         member.app = _target(app) if app else member.app
-        member.process = process = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-m", "rafthttp.testing.application"),
-            *(member.app, member.url.rpartition(":")[2]),
-            env={
+        directory = Path(f"{member.environment['RAFTHTTP_DATA_DIR']}.processes")
+        port = member.url.rpartition(":")[2]
+        member.group = group = await ProcessGroup.start(
+            ["-m", "rafthttp.testing.hosts.application", member.app, port, str(self._workers)],
+            {
                 **os.environ,
                 "PYTHONPATH": os.pathsep.join(sys.path),  # so that it finds the same modules
                 **member.environment,
             },
-            stdin=asyncio.subprocess.PIPE,  # closes with this process, which ends the member
-            stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.STDOUT,
-            # Ctrl-C is for this process. If it dies, the system wakes and ends a paused member,
-            # which would not notice that its stdin is closed.
-            process_group=0,
+            directory,
+            partial(self._on_line, member),
         )
-        member.paused = False
-        member.reading = start_task(self._read(member, process))
+        member.process, member.reading, member.paused = group.server, group.reading, False
 
     async def kill(self, member_id: str) -> None:
-        """End a member's process as a crash does (SIGKILL)."""
-        self._send(member_id, signal.SIGKILL)
-        await self._ended(self.members[member_id])
+        """End all processes of a member as a crash of its host does (SIGKILL)."""
+        await self.members[member_id].running_group().kill()
+
+    async def kill_worker(self, member_id: str, position: int = 0) -> None:
+        """Kill one worker of a member. Its web server starts another, for which `ready` waits.
+
+        Args:
+            member_id: the member.
+            position: which of its `worker_pids`.
+
+        Raises:
+            RuntimeError: it has no such worker now.
+        """
+        member = self.members[member_id]
+        group, pids = member.running_group(), member.worker_pids
+        if not -len(pids) <= position < len(pids):
+            raise RuntimeError(
+                f"{member_id} has {len(pids)} workers now: wait until it is ready, or ask for more"
+                " workers. An ASGI application needs at least 2, or it is a single process"
+            )
+        await group.kill_one(roles.Role.WORKER, pids[position])
+
+    async def kill_member_process(self, member_id: str) -> None:
+        """Kill the member process alone. The workers start another, for which `ready` waits.
+
+        Raises:
+            RuntimeError: it has no member process now.
+        """
+        member = self.members[member_id]
+        group, pid = member.running_group(), member.member_pid
+        if pid is None:
+            raise RuntimeError(
+                f"{member_id} has no member process now: wait until it is ready. An ASGI"
+                " application has one only with several workers, or with Node(workers=True)"
+            )
+        await group.kill_one(roles.Role.MEMBER, pid)
 
     async def stop(self, member_id: str) -> None:
         """Stop a member as a service manager does (SIGTERM), and wait until it has ended."""
-        self._send(member_id, signal.SIGTERM)
-        await self._ended(self.members[member_id])
+        await self.members[member_id].running_group().stop()
 
     def pause(self, member_id: str) -> None:
-        """Let a member's process stand still, as an overloaded host would."""
-        self._send(member_id, signal.SIGSTOP)
+        """Let all processes of a member stand still, as an overloaded host would."""
+        self.members[member_id].running_group().pause()
         self.members[member_id].paused = True
 
     def resume(self, member_id: str) -> None:
         """Let a paused member go on."""
-        self._send(member_id, signal.SIGCONT)
+        self.members[member_id].running_group().resume()
         self.members[member_id].paused = False
 
     def partition(self, *member_ids: str) -> None:
-        """Cut these members off from all others. Clients still reach every member."""
+        """Cut these members and their workers off from all others.
+
+        Clients outside the cluster still reach every member.
+        """
         inside = set(member_ids)
         for one in self.members:
             for other in self.members:
@@ -238,7 +245,7 @@ class TestCluster:
         self._cut.clear()
 
     async def ready(self, *member_ids: str, timeout: Duration = 60.0) -> None:
-        """Wait until members have caught up with a leader; by default, all that run.
+        """Wait until members have all workers and have caught up; by default, all that run.
 
         Raises:
             TimeoutError: they have not in time. The text has the last lines that each one printed.
@@ -250,15 +257,15 @@ class TestCluster:
         try:
             async with asyncio.timeout(timeout):
                 while waiting:
-                    if await _is_ready(self.members[waiting[-1]].url):
+                    if await self._is_ready(self.members[waiting[-1]]):
                         waiting.pop()
                         continue
-                    self._check_runs(waiting[-1])
+                    self.members[waiting[-1]].check_runs()
                     await asyncio.sleep(_POLL_SECONDS)
         except TimeoutError:
             raise TimeoutError(
                 f"{', '.join(waiting)} did not get ready in {timeout:g} s\n"
-                + "\n".join(map(self._last_lines, self.members))
+                + "\n".join(map(Member.last_lines, self.members.values()))
             ) from None
 
     async def leader(self, timeout: Duration = 60.0) -> str:
@@ -300,19 +307,34 @@ class TestCluster:
         client = MemberClient("/raft", dial_tcp(), identity=Identity("test", secrets))
         try:
             async with asyncio.timeout(timeout):
-                while True:
-                    states = await asyncio.gather(*(_whole_state(client, one) for one in members))
-                    for _, state in states:  # the lines that they printed may not be read yet
-                        self._findings |= dict.fromkeys(state.findings if state else ())
-                    if self._findings:
-                        raise AssertionError("\n".join(list(self._findings)[:_FINDINGS_MAX]))
-                    if _are_equal(states):
-                        return
+                while not await self._are_equal(client, members):  # noqa: ASYNC110 - other processes
                     await asyncio.sleep(_POLL_SECONDS)
         except TimeoutError:
             raise TimeoutError(f"the members' logs were not equal within {timeout:g} s") from None
         finally:
             await client.close()
+
+    async def _are_equal(self, client: MemberClient, members: list[Member]) -> bool:
+        addresses = [one.environment["RAFTHTTP_ADDRESS"] for one in members]
+        try:
+            states = await asyncio.gather(*(whole_state(client, one) for one in addresses))
+        except NoMemberProcessError:
+            return False
+        for state in states:  # the lines that they printed may not be read yet
+            self._findings |= dict.fromkeys(state.findings if state else ())
+        if self._findings:
+            raise AssertionError("\n".join(list(self._findings)[:_FINDINGS_MAX]))
+        return are_equal([(one.id, state) for one, state in zip(members, states, strict=True)])
+
+    async def _is_ready(self, member: Member) -> bool:
+        workers = len(member.worker_pids)
+        status = await member.readiness()
+        if status == HTTPStatus.NOT_FOUND and workers:  # so the port is not another program's
+            raise RuntimeError(
+                f"{member.app} answers 404 at /raft/readyz: serve what node.wsgi(app) or"
+                " node.mount(app) returns"
+            )
+        return status == HTTPStatus.OK and (self._workers == 1 or workers >= self._workers)
 
     def _can_lead(self, member_id: str) -> bool:
         reached = [
@@ -323,118 +345,34 @@ class TestCluster:
         return member_id in reached and len(reached) > len(self.members) / 2
 
     def _is_cut(self, receiver: str, sender: str) -> bool:
+        if self._cut and (client := _CLIENT.match(sender)):  # a worker's client asks other hosts
+            hosts = (
+                one.id
+                for one in self.members.values()
+                if int(client[1]) in (*one.worker_pids, one.member_pid)
+            )
+            sender = next(hosts, sender)
         return (sender, receiver) in self._cut
 
-    def _check_runs(self, member_id: str) -> None:
-        member = self.members[member_id]
-        if not member.runs:
-            code = None if member.process is None else member.process.returncode
-            raise RuntimeError(f"{member_id} ended with {code}\n{self._last_lines(member_id)}")
-
-    def _last_lines(self, member_id: str) -> str:
-        return "\n".join(
-            f"{member_id}: {line}" for line in list(self.members[member_id].output)[-20:]
-        )
-
-    def _send(self, member_id: str, number: signal.Signals) -> None:
-        process = self.members[member_id].process
-        if process is None or process.returncode is not None:
-            raise RuntimeError(f"{member_id} is not running")
-        process.send_signal(number)
-
-    async def _read(self, member: Member, process: asyncio.subprocess.Process) -> None:
-        assert process.stdout is not None
-        while line := await process.stdout.readline():
-            text = line.decode("utf-8", "replace").rstrip()
-            member.output.append(text)
-            if finding := text.partition(FINDING)[2]:  # the application may have begun the line
-                self._findings[finding] = None
-            if self._on_output is not None:
-                self._on_output(member.id, text)
-        await process.wait()
-
-    async def _ended(self, member: Member) -> None:
-        if member.process is not None and member.reading is not None:
-            try:
-                async with asyncio.timeout(_STOP_SECONDS):
-                    await member.process.wait()
-            except TimeoutError:
-                member.process.kill()
-            await member.reading
+    def _on_line(self, member: Member, line: str) -> None:
+        member.output.append(line)
+        if finding := line.partition(FINDING)[2]:  # the application may have begun the line
+            self._findings[finding] = None
+        if self._on_output is not None:
+            self._on_output(member.id, line)
 
     async def _close(self) -> None:
-        for member in self.members.values():
-            if member.runs and member.process is not None:
-                with suppress(ProcessLookupError):
-                    member.process.send_signal(signal.SIGCONT)
-                    member.process.terminate()
-        await asyncio.gather(*map(self._ended, self.members.values()))
+        groups = [one.group for one in self.members.values() if one.group is not None]
+        for group in groups:
+            group.resume()
+        await asyncio.gather(*(group.stop() for group in groups))
         for relay in self._relays:
             await relay.close()
 
 
 def _target(app: str | Callable[[], object]) -> str:
-    """Return where uvicorn finds an application."""
+    """Return where a server finds an application."""
     return app if isinstance(app, str) else f"{app.__module__}:{app.__qualname__}"
-
-
-async def _whole_state(client: MemberClient, member: Member) -> tuple[str, WholeState | None]:
-    """Ask a member for the checksums of its state; None if it has no `StateMachine`."""
-    response = await client.call(
-        parse_address(member.environment["RAFTHTTP_ADDRESS"]),
-        "PUT",
-        f"op={STATE}",
-        WHOLE,
-        _STOP_SECONDS,
-        response_size_bytes_max=1 << 16,
-        keep_alive=False,
-    )
-    if response.status != OK:
-        return member.id, None
-    return member.id, msgspec.msgpack.decode(response.body, type=WholeState)
-
-
-def _are_equal(states: Sequence[tuple[str, WholeState | None]]) -> bool:
-    """Return whether all members have the same state; False if some lag.
-
-    Raises:
-        AssertionError: they have not, and never will.
-    """
-    known = {name: state for name, state in states if state is not None}
-    for name, state in known.items():
-        if state.failure is not None:
-            raise AssertionError(f"no snapshot can keep the state of {name}: {state.failure}")
-        if state.checksum != state.restored_checksum:
-            raise AssertionError(
-                f"{name} would have another state after a restart: a snapshot does not bring one of"
-                " its values back as it is"
-            )
-    if len({state.index for state in known.values()}) > 1:
-        return False
-    if len({state.checksum for state in known.values()}) > 1:
-        raise AssertionError(
-            "the members' states differ: a command must not use clocks, random numbers, files or"
-            " the order of a set. Their checksums: "
-            + ", ".join(f"{name} {state.checksum:08x}" for name, state in known.items())
-        )
-    return True
-
-
-async def _is_ready(url: str) -> bool:
-    """Ask a member whether it has caught up with a leader."""
-    host, _, port = url.removeprefix("http://").rpartition(":")
-    try:
-        async with asyncio.timeout(2):
-            reader, writer = await asyncio.open_connection(host, int(port))
-            try:
-                head = f"GET /raft/readyz HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n"
-                writer.write(head.encode())
-                status = await reader.readline()
-            finally:
-                writer.transport.abort()
-    except (OSError, TimeoutError):
-        return False
-    return status.split(b" ")[1:2] == [str(OK).encode()]
 
 
 def _free_ports(count: int) -> list[int]:

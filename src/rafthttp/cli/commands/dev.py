@@ -8,9 +8,8 @@ import os
 import shlex
 import signal
 import sys
-from collections.abc import Generator
+from collections.abc import Awaitable, Generator
 from contextlib import contextmanager, suppress
-from importlib.util import find_spec
 from typing import Final
 
 from rafthttp.cli.options import (
@@ -26,26 +25,28 @@ from rafthttp.testing.processes import TestCluster
 
 _COLOURS: Final = ("36", "33", "35", "32", "34", "31", "96", "93", "95")
 _KEYS: Final = """\
-  1, 2, 3   kill that process as a crash would, or start it again
+  1, 2, 3   kill that member as a crash would, or start it again
   p and 1   pause n1, as an overloaded host would, or let it go on
   q         stop all"""
+_KEYS_OF_WORKERS: Final = """\
+  w and 1   kill one worker of n1
+  m and 1   kill only the member process of n1"""
 
 
 def dev_options(parser: Parser) -> None:
     """Add the options."""
-    parser.argument("app", "MODULE:APP", "the application, as uvicorn takes it")
-    parser.option("--nodes", "COUNT", "how many processes", number_between(1, 9), 3)
+    parser.argument("app", "MODULE:APP", "an ASGI or WSGI application, or a function that makes it")
+    parser.option("--nodes", "COUNT", "how many members", number_between(1, 9), 3)
+    parser.option("--workers", "COUNT", "how many workers each has", number_between(1, 64), 1)
     parser.option("--port", "PORT", "the first one's port; the others follow", number, 8000)
 
 
 def dev(options: argparse.Namespace) -> None:
     """Run the command."""
-    if find_spec("uvicorn") is None:
-        raise CommandFailedError("the application is served by uvicorn: pip install uvicorn")
-    asyncio.run(_run(options.app, options.nodes, options.port))
+    asyncio.run(_run(options.app, options.nodes, options.port, options.workers))
 
 
-async def _run(app: str, nodes: int, port: int) -> None:
+async def _run(app: str, nodes: int, port: int, workers: int) -> None:
     """Run the application until `q`, Ctrl-C or SIGTERM."""
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
@@ -61,7 +62,9 @@ async def _run(app: str, nodes: int, port: int) -> None:
         sys.stdout.write(f"{name} {line}\n")
         sys.stdout.flush()
 
-    cluster = TestCluster(app, nodes, ports=range(port, port + nodes), on_output=show)
+    cluster = TestCluster(
+        app, nodes, workers=workers, ports=range(port, port + nodes), on_output=show
+    )
     starting = asyncio.create_task(cluster.__aenter__())
     stopped = asyncio.create_task(stop.wait())
     try:
@@ -101,23 +104,25 @@ def _keys(cluster: TestCluster, stop: asyncio.Event) -> Generator[None]:
     import termios
     import tty
 
-    for line in _KEYS.splitlines():
+    has_workers = cluster.members["n1"].member_pid is not None
+    *keys, last = _KEYS.splitlines()
+    for line in (*keys, *(_KEYS_OF_WORKERS.splitlines() if has_workers else ()), last):
         out(line)
     out()
-    pauses = False
+    previous = ""
     tasks: set[asyncio.Task[None]] = set()
 
     def on_key() -> None:
-        nonlocal pauses
+        nonlocal previous
         for key in os.read(sys.stdin.fileno(), 64).decode("ascii", "ignore"):
             if key == "q":
                 stop.set()
             elif f"n{key}" in cluster.members:
-                task = _act(cluster, f"n{key}", pauses=pauses)
+                task = _act(cluster, f"n{key}", previous)
                 if task is not None:
                     tasks.add(task)
                     task.add_done_callback(tasks.discard)
-            pauses = key == "p"
+            previous = key
 
     loop = asyncio.get_running_loop()
     before = termios.tcgetattr(sys.stdin)
@@ -130,12 +135,19 @@ def _keys(cluster: TestCluster, stop: asyncio.Event) -> Generator[None]:
         termios.tcsetattr(sys.stdin, termios.TCSADRAIN, before)
 
 
-def _act(cluster: TestCluster, member_id: str, *, pauses: bool) -> asyncio.Task[None] | None:
+def _act(cluster: TestCluster, member_id: str, key: str) -> asyncio.Task[None] | None:
+    """Act on the number of a member, which was pressed after `key`."""
     member = cluster.members[member_id]
     if not member.runs:
         out(f"starting {member_id}")
         return asyncio.create_task(cluster.start(member_id))
-    if not pauses:
+    if key == "w":
+        out(f"killing a worker of {member_id}")
+        return asyncio.create_task(_or_say_why(cluster.kill_worker(member_id)))
+    if key == "m":
+        out(f"killing the member process of {member_id}")
+        return asyncio.create_task(_or_say_why(cluster.kill_member_process(member_id)))
+    if key != "p":
         out(f"killing {member_id}")
         return asyncio.create_task(cluster.kill(member_id))
     if member.paused:
@@ -145,3 +157,10 @@ def _act(cluster: TestCluster, member_id: str, *, pauses: bool) -> asyncio.Task[
         out(f"pausing {member_id}")
         cluster.pause(member_id)
     return None
+
+
+async def _or_say_why(action: Awaitable[None]) -> None:
+    try:
+        await action
+    except RuntimeError as error:
+        out(str(error))

@@ -19,6 +19,9 @@ from rafthttp.state.replica.snapshots import trial
 reporter: Callable[[str], None] | None = None
 """If it is set, every node that is created afterwards has an `Inspector` that calls it."""
 
+OF_COMMAND: Final = "the command "
+"""Begins a finding that every copy makes."""
+
 _QUICK_SECONDS: Final = 0.005
 """A check that takes less is always made."""
 _PAUSE_FACTOR: Final = 4
@@ -114,7 +117,7 @@ class Inspector:
             names = [f"{label} at log index {at}" for label, at in commands.items()]
             names[_NAMES_MAX:] = ["another one"] if len(names) > _NAMES_MAX else []
             self._report(
-                f"the command {' or '.join(names)} has made a value that no snapshot can keep, in"
+                f"{OF_COMMAND}{' or '.join(names)} has made a value that no snapshot can keep, in"
                 f" {failure}"
             )
 

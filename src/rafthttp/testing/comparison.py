@@ -1,0 +1,68 @@
+"""Compare the states of the members of a `TestCluster`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from http import HTTPStatus
+from typing import Final
+
+import msgspec
+
+from rafthttp.http.outgoing.requests import MemberClient
+from rafthttp.http.validation import parse_address
+from rafthttp.node.agreement import STATE, WHOLE
+from rafthttp.state.replica.whole_state import WholeState
+
+_ANSWER_SECONDS: Final = 10.0
+
+
+class NoMemberProcessError(Exception):
+    """The host has no member process now. Its workers are starting one."""
+
+
+async def whole_state(client: MemberClient, address: str) -> WholeState | None:
+    """Ask a member for the checksums of its state; None if it has no `StateMachine`.
+
+    Raises:
+        NoMemberProcessError: ask again later.
+    """
+    response = await client.call(
+        parse_address(address),
+        "PUT",
+        f"op={STATE}",
+        WHOLE,
+        _ANSWER_SECONDS,
+        response_size_bytes_max=1 << 16,
+        keep_alive=False,
+    )
+    if response.status == HTTPStatus.SERVICE_UNAVAILABLE:
+        raise NoMemberProcessError
+    if response.status != HTTPStatus.OK:
+        return None
+    return msgspec.msgpack.decode(response.body, type=WholeState)
+
+
+def are_equal(states: Sequence[tuple[str, WholeState | None]]) -> bool:
+    """Return whether all members have the same state; False if some lag.
+
+    Raises:
+        AssertionError: they have not, and never will.
+    """
+    known = {name: state for name, state in states if state is not None}
+    for name, state in known.items():
+        if state.failure is not None:
+            raise AssertionError(f"no snapshot can keep the state of {name}: {state.failure}")
+        if state.checksum != state.restored_checksum:
+            raise AssertionError(
+                f"{name} would have another state after a restart: a snapshot does not bring one of"
+                " its values back as it is"
+            )
+    if len({state.index for state in known.values()}) > 1:
+        return False
+    if len({state.checksum for state in known.values()}) > 1:
+        raise AssertionError(
+            "the members' states differ: a command must not use clocks, random numbers, files or"
+            " the order of a set. Their checksums: "
+            + ", ".join(f"{name} {state.checksum:08x}" for name, state in known.items())
+        )
+    return True

@@ -1,0 +1,1 @@
+"""One host of a `TestCluster`: its web server, the workers and the member process."""

@@ -1,0 +1,59 @@
+"""Serve one application, for `TestCluster` and `rafthttp dev`, with the server that fits it.
+
+    python -m rafthttp.testing.hosts.application MODULE:ATTRIBUTE PORT WORKERS [SERVER]
+
+Only the application itself shows which server it needs. A master must not keep the threads and
+connections of that import, so it begins again as a new program, with the argument SERVER.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from importlib.util import find_spec
+
+from rafthttp.testing.hosts.loading import CannotServeError, is_wsgi, load
+from rafthttp.testing.hosts.preparation import prepare_server
+from rafthttp.testing.hosts.reporting import REFUSAL
+
+
+def main(target: str, port: int, workers: int) -> None:
+    """Serve the application named `MODULE:ATTRIBUTE`, or made by the function of that name."""
+    if workers > 1:
+        os.environ["RAFTHTTP_WORKERS"] = "1"
+    environment, directory = dict(os.environ), os.getcwd()
+    prepare_server()
+    app = load(target)
+    server = "gunicorn" if is_wsgi(app) else "uvicorn"
+    if find_spec(server) is None:
+        raise CannotServeError(f"the application is served by {server}: pip install {server}")
+    if server == "uvicorn" and workers == 1:
+        from rafthttp.testing.hosts import asgi
+
+        asgi.serve_alone(app, port)
+        return
+    sys.stdout.flush()
+    os.chdir(directory)
+    os.execve(sys.executable, [*sys.orig_argv, server], environment)  # noqa: S606 - this program
+
+
+def be_master(target: str, port: int, workers: int, server: str) -> None:
+    """Run the workers of this server."""
+    if server == "gunicorn":
+        from rafthttp.testing.hosts import wsgi
+
+        wsgi.serve(target, port, workers)
+    else:
+        from rafthttp.testing.hosts import asgi
+
+        asgi.serve_in_workers(target, port, workers)
+
+
+if __name__ == "__main__":
+    try:
+        if sys.argv[4:]:
+            be_master(sys.argv[1], int(sys.argv[2]), int(sys.argv[3]), sys.argv[4])
+        else:
+            main(sys.argv[1], int(sys.argv[2]), int(sys.argv[3]))
+    except CannotServeError as error:
+        sys.exit(f"{REFUSAL}{error}")

@@ -1,0 +1,145 @@
+"""`ProcessGroup`: all processes of one host, from their start until the last has ended.
+
+The member process stays in the group of its web server here. So one signal reaches all processes at
+once, also one that is being started.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import sys
+from asyncio.subprocess import DEVNULL, PIPE, STDOUT, Process
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, Self
+
+from rafthttp.raft.storage.private_files import make_directory
+from rafthttp.raft.support.tasks import start_task
+from rafthttp.testing.hosts import roles
+from rafthttp.testing.hosts.roles import Role
+
+_STOP_SECONDS: Final = 10.0
+_POLL_SECONDS: Final = 0.01
+
+
+class ProcessGroup:
+    """A web server with all processes that it starts, and their guard (guard.py).
+
+    Attributes:
+        server: the first process of the web server.
+        reading: passes on what the processes print, and ends behind the last of them.
+    """
+
+    def __init__(
+        self, guard: Process, server: Process, directory: Path, on_line: Callable[[str], None]
+    ) -> None:
+        self.server = server
+        self._guard, self._directory = guard, directory
+        self.reading = start_task(self._read(on_line))
+
+    @classmethod
+    async def start(
+        cls,
+        arguments: Sequence[str],
+        environment: Mapping[str, str],
+        directory: Path,
+        on_line: Callable[[str], None],
+    ) -> Self:
+        """Run Python with these arguments. Its processes note their roles in `directory`."""
+        make_directory(directory)
+        watched, held = os.pipe()
+        try:
+            guard = await asyncio.create_subprocess_exec(
+                *(sys.executable, "-I", "-S", Path(__file__).with_name("guard.py"), str(watched)),
+                stdin=PIPE,  # closes with this process
+                stdout=DEVNULL,
+                pass_fds=[watched],
+                process_group=0,  # Ctrl-C is for this process
+            )
+            try:
+                server = await asyncio.create_subprocess_exec(
+                    *(sys.executable, *arguments),
+                    env={**environment, roles.DIRECTORY: str(directory)},
+                    stdin=DEVNULL,
+                    stdout=PIPE,
+                    stderr=STDOUT,
+                    pass_fds=[held],
+                    process_group=guard.pid,
+                )
+            except BaseException:
+                os.killpg(guard.pid, signal.SIGKILL)
+                await guard.communicate()
+                raise
+        finally:
+            os.close(watched)
+            os.close(held)
+        return cls(guard, server, directory, on_line)
+
+    def running(self, role: Role) -> list[int]:
+        """Return the ids of the processes that have this role now."""
+        return roles.running(self._directory, role)
+
+    def pause(self) -> None:
+        """Let all processes but the guard stand still."""
+        self._send_to_all(signal.SIGSTOP)
+        _send(self._guard.pid, signal.SIGCONT)
+
+    def resume(self) -> None:
+        """Let all processes go on."""
+        self._send_to_all(signal.SIGCONT)
+
+    async def kill(self) -> None:
+        """Kill all processes, and wait until they have ended."""
+        self._send_to_all(signal.SIGKILL)
+        await asyncio.shield(self.reading)
+
+    async def kill_one(self, role: Role, pid: int) -> None:
+        """Kill one of `running(role)`, and wait until it has ended."""
+        _send(pid, signal.SIGKILL)
+        while pid in self.running(role):  # noqa: ASYNC110 - it is no child of this process
+            await asyncio.sleep(_POLL_SECONDS)
+
+    async def stop(self) -> None:
+        """Send SIGTERM to the server and the member process; kill what does not end in time."""
+        if self.server.returncode is None:
+            _send(self.server.pid, signal.SIGTERM)
+        for pid in self.running(Role.MEMBER):
+            _send(pid, signal.SIGTERM)
+        try:
+            await asyncio.wait([self.reading], timeout=_STOP_SECONDS)
+        finally:
+            await self.kill()
+
+    def _send_to_all(self, number: signal.Signals) -> None:
+        if self._guard.returncode is None:  # afterwards, its id may be that of another group
+            # macOS refuses a signal to a group in which all processes have ended.
+            with suppress(ProcessLookupError, PermissionError):
+                os.killpg(self._guard.pid, number)
+
+    async def _read(self, on_line: Callable[[str], None]) -> None:
+        assert self.server.stdout is not None
+        try:
+            while line := await _next_line(self.server.stdout):
+                on_line(line.decode("utf-8", "replace").rstrip())
+            await self.server.wait()
+        finally:
+            self._send_to_all(signal.SIGKILL)
+            await self._guard.communicate()
+
+
+async def _next_line(output: asyncio.StreamReader) -> bytes:
+    """Return the next line, or the next piece of a very long one; nothing at the end."""
+    try:
+        return await output.readuntil()
+    except asyncio.IncompleteReadError as error:
+        return error.partial
+    except asyncio.LimitOverrunError as error:
+        return await output.read(error.consumed)
+
+
+def _send(pid: int, number: signal.Signals) -> None:
+    with suppress(ProcessLookupError):
+        os.kill(pid, number)

@@ -1,0 +1,45 @@
+"""Which processes of a host are its workers, and which is its member process.
+
+Each locks a file that is named after its role and its process id. The lock ends with the process,
+so a dead process is never listed, even if nobody has waited for it or its id is used again.
+"""
+
+from __future__ import annotations
+
+import os
+from enum import StrEnum
+from pathlib import Path
+from typing import Final
+
+DIRECTORY: Final = "_RAFTHTTP_TEST_HOST"
+"""The environment variable that names the directory of these files."""
+
+
+class Role(StrEnum):
+    """What a process does. A server that is a single process has no role."""
+
+    WORKER = "worker"
+    MEMBER = "member"
+
+
+def own_directory() -> Path:
+    """Return the directory of the host that this process belongs to."""
+    return Path(os.environ[DIRECTORY])
+
+
+def register(role: Role) -> None:
+    """List this process until it ends."""
+    descriptor = os.open(own_directory() / f"{role}-{os.getpid()}", os.O_RDWR | os.O_CREAT, 0o600)
+    os.lockf(descriptor, os.F_LOCK, 0)
+
+
+def running(directory: Path, role: Role) -> list[int]:
+    """Return the ids of the other processes that have this role now, in ascending order."""
+    found: list[int] = []
+    for path in directory.glob(f"{role}-*"):
+        with path.open("r+b") as file:
+            try:
+                os.lockf(file.fileno(), os.F_TEST, 0)
+            except (BlockingIOError, PermissionError):
+                found.append(int(path.name.partition("-")[2]))
+    return sorted(found)

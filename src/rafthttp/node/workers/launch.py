@@ -18,9 +18,12 @@ from rafthttp.raft.storage.private_files import open_file
 from rafthttp.raft.storage.system import lock_file, read_start
 
 _PROGRAM: Final = (
-    "import sys; sys.path[:] = sys.argv[1:]; "
+    "import sys; sys.path[:] = sys.argv[1:]; {prelude}"
     "from rafthttp.node.member_process.__main__ import main; main()"
 )
+
+test_prelude = ""
+"""Set by `TestCluster`: code that the member runs first. It then stays in this process group."""
 
 _REASON_BYTES_MAX: Final = 1 << 14
 
@@ -60,10 +63,10 @@ def launch(
         django = sys.modules.get("django.apps")
         order = Order(origin, modules, bool(django and django.apps.apps_ready), hello, starting)
         child = subprocess.Popen(  # noqa: S603 - this interpreter
-            [_python(), "-c", _PROGRAM, *sys.path],
+            [_python(), "-c", _PROGRAM.format(prelude=test_prelude), *sys.path],
             stdin=subprocess.PIPE,
             pass_fds=[starting],
-            start_new_session=True,  # Ctrl-C must not reach it
+            start_new_session=not test_prelude,  # Ctrl-C must not reach it
         )
         message = msgspec.msgpack.encode(order)
         threading.Thread(target=child.communicate, args=(message,), daemon=True).start()

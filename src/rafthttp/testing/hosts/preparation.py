@@ -1,10 +1,12 @@
-"""What a process of the web server does before it imports the application."""
+"""What a process of a host does before it imports the application."""
 
 from __future__ import annotations
 
 from typing import Final
 
-from rafthttp.testing.hosts import reporting
+from rafthttp.node.workers import launch
+from rafthttp.state.replica import inspection
+from rafthttp.testing.hosts import reporting, roles
 
 STOP_SECONDS: Final = 5
 """Open responses, such as an event stream, have this long to end."""
@@ -13,3 +15,11 @@ STOP_SECONDS: Final = 5
 def prepare_server() -> None:
     """Let the nodes of this process, and of a member process that it starts, report mistakes."""
     reporting.inspect_in_server()
+    launch.test_prelude = f"import {__name__} as host; host.prepare_member(); "
+
+
+def prepare_member() -> None:
+    """Make the member process known to the test, and let it report mistakes."""
+    roles.register(roles.Role.MEMBER)
+    inspection.reporter = reporting.print_finding
+    reporting.show_log()

@@ -41,6 +41,6 @@ def inspect_in_server() -> None:
 
 
 def show_log() -> None:
-    """Print the lines of the library's log. Call it after the application has set up logging."""
+    """Print the lines of the library's log."""
     logging.getLogger("rafthttp").setLevel(logging.INFO)
     logging.getLogger("rafthttp").addHandler(logging.StreamHandler())

@@ -81,3 +81,8 @@ class Origin(msgspec.Struct, frozen=True):
                 ' top of the module, not under `if __name__ == "__main__":` or another condition'
             )
         return node
+
+
+def created_nodes() -> list[Any]:
+    """Return the nodes that modules of this process have created at their top."""
+    return list(_nodes.values())

@@ -208,6 +208,8 @@ class Node(Generic[M]):
             workers=workers,
             is_typed=self._typed is not None,
             job_modules=self.job.modules,
+            job_names=lambda: self.job.names,
+            has_own_stores=stores is not None,
         )
         self._thread = MemberThread(self)
         self._host.run_on_thread = self._thread.keep_running

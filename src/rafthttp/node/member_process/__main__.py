@@ -6,59 +6,111 @@
 from __future__ import annotations
 
 import asyncio
+import atexit
+import faulthandler
 import importlib
+import json
 import os
 import signal
 import sys
+import traceback
 from contextlib import suppress
-from typing import Final
+from types import FrameType
+from typing import Final, NoReturn
 
 import msgspec
 
-from rafthttp.node.member_process.member import Member
+from rafthttp.node.member_process.application import describe_failure, import_node, where
+from rafthttp.node.member_process.log_relay import LogRelay
+from rafthttp.node.member_process.member import STOP_SECONDS_MAX, Member
 from rafthttp.node.member_process.served import ServedNode
+from rafthttp.node.workers.host import Host
 from rafthttp.node.workers.launch import Order
-from rafthttp.raft.errors import RaftHttpError, describe_error
+from rafthttp.node.workers.starting import Starting
+from rafthttp.raft.errors import RaftHttpError
 
 _IMPORT_SECONDS_MAX: Final = 60
 """An import that hangs must not keep others from starting a member."""
 
+_STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT)
+"""A unit of systemd sends its `KillSignal` to all its processes."""
 
-def main() -> None:
+_FAILED: Final = "the member process did not start"
+
+
+def main() -> NoReturn:
     """Read the `Order`, and carry it out."""
-    order = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=Order)
+    # The thread that has started this process may have blocked signals, as those of uWSGI do.
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())
+    for number in (*_STOP_SIGNALS, signal.SIGCHLD):
+        signal.signal(number, signal.SIG_DFL)
+    line = sys.stdin.buffer.readline()
+    if not line.endswith(b"\n"):  # the worker was killed
+        _exit(1)
+    order = msgspec.convert(json.loads(line), Order)
     os.set_inheritable(order.starting, False)
-    starting = [order.starting]
-
-    async def run(node: ServedNode) -> None:
-        member = Member(node, order.hello)
-        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, member.terminate)
-        await member.run(lambda: os.close(starting.pop()))
-
+    starting = Starting(order.starting)
+    Host.is_member_process = True
     try:
-        signal.alarm(_IMPORT_SECONDS_MAX)
-        node = _import_node(order)
-        signal.alarm(0)
+        node = _import_in_time(order, starting)
         node._host.runs_member = True
         factory = None
         with suppress(ImportError):
             factory = importlib.import_module("uvloop").new_event_loop
-        with asyncio.Runner(loop_factory=factory) as runner:
-            runner.run(run(node))
-    except BaseException as error:
-        if starting:
-            reason = str(error) if isinstance(error, RaftHttpError) else describe_error(error)
-            os.write(starting[0], f"the member process did not start: {reason}".encode())
-        raise
+        # The runner is not closed: it would wait for threads and tasks of the application.
+        asyncio.Runner(loop_factory=factory).run(_run(node, order, starting))
+    except BaseException as error:  # noqa: BLE001 - the workers report it
+        if not isinstance(error, RaftHttpError | SystemExit):
+            with suppress(OSError):
+                traceback.print_exception(error)
+        starting.end(f"{_FAILED}: {describe_failure(error, order)}")
+        _exit(1)
+    _exit(0)
 
 
-def _import_node(order: Order) -> ServedNode:
-    if order.has_django:
-        importlib.import_module("django").setup()
-    for name in (order.origin.module, *order.modules):
-        if name in ("__main__", "__mp_main__"):
-            importlib.import_module("multiprocessing.spawn").import_main_path(order.origin.file)
-        else:
-            importlib.import_module(name)
-    node: ServedNode = order.origin.find()
-    return node
+def _import_in_time(order: Order, starting: Starting) -> ServedNode:
+    def give_up(_: int, frame: FrameType | None) -> None:
+        starting.end(
+            f"{_FAILED}: its imports took more than {_IMPORT_SECONDS_MAX} s"
+            f"{where(traceback.extract_stack(frame))}. Move slow work out of the import"
+        )
+        os._exit(1)
+
+    signal.signal(signal.SIGALRM, give_up)
+    signal.alarm(_IMPORT_SECONDS_MAX)
+    _end_within(_IMPORT_SECONDS_MAX + 5)  # code in C may never return to the handler
+    try:
+        return import_node(order)
+    finally:
+        signal.alarm(0)
+        faulthandler.cancel_dump_traceback_later()
+
+
+async def _run(node: ServedNode, order: Order, starting: Starting) -> None:
+    loop = asyncio.get_running_loop()
+    async with LogRelay(order.levels) as log:
+        member = Member(node, order, starting.read().began, log.serve)
+        for number in _STOP_SIGNALS:
+            loop.add_signal_handler(number, member.terminate)
+        loop.add_signal_handler(signal.SIGHUP, lambda: None)  # it is meant for the web server
+        await member.run(on_serving=starting.end, on_stopping=lambda: _end_within(STOP_SECONDS_MAX))
+    starting.end()  # if this member was not needed
+
+
+def _end_within(seconds: float) -> None:
+    """End this process after a time, with the stacks of its threads, whatever blocks it."""
+    faulthandler.dump_traceback_later(seconds, exit=True, file=2)
+
+
+def _exit(status: int) -> NoReturn:
+    """End without waiting for threads that the application has started at import."""
+    _end_within(STOP_SECONDS_MAX)
+    atexit._run_exitfuncs()
+    for stream in (sys.stdout, sys.stderr):
+        with suppress(Exception):
+            stream.flush()
+    os._exit(status)
+
+
+if __name__ == "__main__":
+    main()

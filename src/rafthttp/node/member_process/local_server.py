@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from typing import Final, TypeAlias
 
+from rafthttp.node.workers.forks import keep_from_children
 from rafthttp.node.workers.place import Place
 from rafthttp.raft.storage.private_files import FILE_MODE
 from rafthttp.raft.support.supervisor import Supervisor
@@ -36,7 +37,7 @@ class LocalServer:
         self._services = services
         self._tasks = Supervisor(owner)
         self._path.unlink(missing_ok=True)
-        self._listening = socket.socket(socket.AF_UNIX)
+        self._listening = keep_from_children(socket.socket(socket.AF_UNIX))
         self._listening.bind(os.fspath(self._path))
         self._path.chmod(FILE_MODE)  # nobody can connect before `listen`
         self._listening.listen(_BACKLOG)
@@ -59,7 +60,7 @@ class LocalServer:
         loop = asyncio.get_running_loop()
         while True:
             sock, _ = await loop.sock_accept(self._listening)
-            self._tasks.start("serves a local connection", self._serve(sock))
+            self._tasks.start("serves a local connection", self._serve(keep_from_children(sock)))
 
     async def _serve(self, sock: socket.socket) -> None:
         with sock, suppress(ConnectionError):

@@ -9,6 +9,7 @@ from rafthttp.http.messages import Request, Response
 from rafthttp.node.given_state import GivenState, TypedState
 from rafthttp.node.runner import Runner
 from rafthttp.node.workers.host import Host
+from rafthttp.state.jobs.jobs import Jobs
 
 
 class ServedNode(Protocol):
@@ -20,6 +21,11 @@ class ServedNode(Protocol):
     _host: Host
     _given: GivenState
     _typed: TypedState | None
+
+    @property
+    def job(self) -> Jobs:
+        """See `Node.job`."""
+        ...
 
     @property
     def handler(self) -> Handler | None:

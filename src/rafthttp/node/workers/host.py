@@ -2,33 +2,45 @@
 
 from __future__ import annotations
 
+import atexit
 import hashlib
+import importlib
 import logging
+import math
 import os
 import socket
 import sys
 import threading
 import time
 from collections.abc import Callable, Iterable
-from contextlib import suppress
-from typing import Final
+from contextlib import ExitStack, suppress
+from typing import ClassVar, Final
 
-from rafthttp.http.servers.descriptors.listening_socket import served_addresses
+import msgspec
+
 from rafthttp.node.settings import NodeSettings
-from rafthttp.node.workers.launch import launch
+from rafthttp.node.workers.launch import POLL_SECONDS, Order, has_django, launch
+from rafthttp.node.workers.log_lines import follow_log
 from rafthttp.node.workers.messages import WORKER, Hello, Welcome, framed, read_frame
 from rafthttp.node.workers.origin import Origin
 from rafthttp.node.workers.place import Place
+from rafthttp.node.workers.processes import birth, master
 from rafthttp.raft.errors import ConfigError, ShutdownError
 from rafthttp.raft.storage.system import IS_WINDOWS
+from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.inputs import parse_choice
 
 _log: Final = logging.getLogger("rafthttp.workers")
 
-_GREETING_SECONDS: Final = 5.0
-_POLL_SECONDS: Final = 0.02
+_LOOK_SECONDS: Final = 0.2
+"""How soon a worker that waits for a slow member sees that it should stop."""
+_SLOW_SECONDS: Final = 5.0
 _RETRY_SECONDS: Final = 1.0
-"""After a member that did not start."""
+_RETRY_SECONDS_MAX: Final = 5.0
+"""After a member that did not start. The pause doubles."""
+_URLS_SECONDS: Final = 3.0
+_LATE_JOBS_SECONDS: Final = 5.0
+"""Between two looks whether a module that was imported late has declared a job."""
 
 _YES: Final = ("1", "true", "yes", "on")
 _NO: Final = ("0", "false", "no", "off")
@@ -43,6 +55,8 @@ class Host:
         workers: its argument of this name.
         is_typed: whether it has a `StateMachine`.
         job_modules: returns the names of the modules that have its jobs.
+        job_names: returns the names of its jobs.
+        has_own_stores: whether it was given a `log_store`.
 
     Attributes:
         workers: see above; `Node.wsgi` sets it.
@@ -52,6 +66,9 @@ class Host:
         failure: why the last member did not start; None once this process is attached.
     """
 
+    is_member_process: ClassVar[bool] = False
+    """Whether this process is the member of some node. It then never becomes a worker."""
+
     def __init__(
         self,
         origin: Origin,
@@ -60,12 +77,20 @@ class Host:
         workers: bool | None,
         is_typed: bool,
         job_modules: Callable[[], Iterable[str]],
+        job_names: Callable[[], Iterable[str]] = tuple,
+        has_own_stores: bool = False,
     ) -> None:
         self.origin = origin
         self._settings = settings
         self.workers = workers
         self._is_typed = is_typed
         self._job_modules = job_modules
+        self._job_names = job_names
+        self._has_own_stores = has_own_stores
+        self._told_modules = 0
+        self._tidied: set[Place] = set()
+        self._follows_log: tuple[int, int] | None = None
+        """The process ids of the worker and of the member whose lines it logs."""
         self.runs_member = False
         self.private_place: Place | None = None
         self.run_on_thread: Callable[[], None] = lambda: None
@@ -123,6 +148,11 @@ class Host:
                 "workers need a StateMachine: each has a copy of the state, and the apply of an FSM"
                 " may have effects. Run one worker, without workers=True or RAFTHTTP_WORKERS"
             )
+        if self._has_own_stores:
+            raise ConfigError(
+                "workers cannot have a log_store: each of them would open it. Pass data_dir=,"
+                " or run one ASGI worker, without workers=True or RAFTHTTP_WORKERS"
+            )
         self.origin.check()
 
     def serve_test_client(self) -> None:
@@ -135,7 +165,7 @@ class Host:
     def keep_attached(self) -> None:
         """Make this process a WSGI worker, which starts a member whenever there is none."""
         pid = os.getpid()
-        if pid in self._lifelines or self.runs_member:
+        if pid in self._lifelines or self.runs_member or Host.is_member_process:
             return
         attached = threading.Event()
         if self._lifelines.setdefault(pid, attached) is attached:
@@ -158,6 +188,7 @@ class Host:
             ShutdownError: `stop` was set.
         """
         stop = stop or threading.Event()
+        failures = 0
         while not stop.is_set():
             try:
                 sock = self._attach(has_copy, stop)
@@ -167,7 +198,8 @@ class Host:
                 if str(error) != self.failure:
                     _log.error("this worker has no member, and tries again: %s", error)
                 self.failure = str(error)
-                stop.wait(_RETRY_SECONDS)
+                stop.wait(backoff(_RETRY_SECONDS, _RETRY_SECONDS_MAX, failures))
+                failures += 1
             else:
                 self.failure = None
                 return sock
@@ -175,50 +207,124 @@ class Host:
 
     def _attach(self, has_copy: bool, stop: threading.Event) -> socket.socket:
         self.check()
-        place, hello, began = self.place(), self._hello(has_copy), time.time()
-        modules = tuple(self._job_modules())
-        while not stop.is_set():
-            place.prepare()
-            sock, welcome = _greet(place, hello)
-            if sock is not None and welcome is not None and not welcome.is_outdated:
+        if Host.is_member_process:
+            raise ConfigError("the application runs its web server or its node when it is imported")
+        place, since = self.place(), time.time()
+        with ExitStack() as held:  # an outdated member has a worker until its successor serves
+            while not stop.is_set():
+                place.prepare()
+                hello, greeted = self._hello(has_copy), time.time()
+                sock, welcome = _greet(place, hello, stop)
+                held.close()
+                if sock is not None:
+                    held.enter_context(sock)
+                if welcome.refusal is not None:
+                    raise ConfigError(welcome.refusal)
+                if sock is None or welcome.is_outdated:
+                    self._tidy_at_exit(place)
+                    modules = tuple(dict.fromkeys(hello.modules + welcome.modules))
+                    hello = msgspec.structs.replace(hello, modules=modules)
+                    order = Order(self.origin, hello, tuple(self._job_names()))
+                    failure = launch(place, order, since=since, greeted=greeted, stop=stop)
+                    if failure is None:
+                        continue
+                    if sock is None:
+                        raise ConfigError(failure)
+                    _log.error("the member keeps its old code: %s", failure)
+                held.pop_all()
+                self._told_modules = len(hello.modules)
+                self._follow_log(place, welcome.pid)
                 return sock
-            failure = launch(place, self.origin, modules, hello, began)
-            if failure is not None:
-                if sock is None:
-                    raise ConfigError(failure)
-                _log.error("the member keeps its old code: %s", failure)
-                return sock
-            stop.wait(_POLL_SECONDS)  # meanwhile the outdated member has a worker
-            if sock is not None:
-                sock.close()
         raise ShutdownError("this worker is stopping")
 
     def _hello(self, has_copy: bool) -> Hello:
         variables = sorted(item for item in os.environ.items() if item[0].startswith("RAFTHTTP_"))
         origin = hashlib.sha256(repr((self.origin.file, sys.prefix, variables)).encode()).digest()
-        has_master = os.getpid() != self._created_in or bool(served_addresses())
-        master = os.getppid() if has_master else None
-        return Hello(os.getpid(), self.origin.born, origin, master, has_copy)
+        is_forked, settings = os.getpid() != self._created_in, self.settings()
+        return Hello(
+            os.getpid(),
+            birth()[0] if is_forked else self.origin.born,
+            origin,
+            master(is_forked=is_forked),
+            has_copy,
+            f"{self.origin.state} (id {settings.id}, address {settings.address})",
+            tuple(self._job_modules()),
+        )
+
+    def _tidy_at_exit(self, place: Place) -> None:
+        """A member that did not start, or was killed, leaves its temporary directory."""
+        if place not in self._tidied:
+            self._tidied.add(place)
+            atexit.register(place.tidy)
+
+    def _follow_log(self, place: Place, member: int) -> None:
+        pair = (os.getpid(), member)
+        if member != os.getpid() and pair != self._follows_log:
+            self._follows_log = pair
+            follow_log(place)
 
     def _stay_attached(self, attached: threading.Event) -> None:
-        while True:
+        pid = os.getpid()
+        _import_django_urls()
+        while os.getpid() == pid:  # a greenlet lives on in a forked child
             with self.attach(has_copy=False, is_first=False) as sock, suppress(OSError):
                 attached.set()
-                while sock.recv(64):
-                    pass
+                sock.settimeout(_LATE_JOBS_SECONDS)
+                while len(tuple(self._job_modules())) <= self._told_modules:
+                    with suppress(TimeoutError):
+                        if not sock.recv(64):
+                            break
             attached.clear()
 
 
-def _greet(place: Place, hello: Hello) -> tuple[socket.socket | None, Welcome | None]:
+def _import_django_urls() -> None:
+    """Import Django's views, which may declare jobs. A probe would never make Django do that."""
+
+    def load() -> None:
+        with suppress(Exception):  # Django reports it at the next request
+            importlib.import_module(sys.modules["django.conf"].settings.ROOT_URLCONF)
+
+    if has_django():
+        loading = threading.Thread(target=load, name="rafthttp-urls", daemon=True)
+        loading.start()
+        loading.join(_URLS_SECONDS)  # that import may itself be waiting for the member
+
+
+def _greet(
+    place: Place, hello: Hello, stop: threading.Event
+) -> tuple[socket.socket | None, Welcome]:
+    """Return no socket if nobody listens. A member that is slow or stopped is waited for."""
+    warn_at = time.monotonic() + _SLOW_SECONDS
+    while not stop.is_set():
+        try:
+            with ExitStack() as stack:
+                sock = stack.enter_context(place.connect(_LOOK_SECONDS))
+                sock.sendall(WORKER + framed(hello))
+                while not _is_readable(sock):
+                    if stop.is_set():
+                        raise ShutdownError("this worker is stopping")
+                    if time.monotonic() > warn_at:
+                        warn_at = math.inf
+                        _log.warning(
+                            "the member process at %s has not answered for %g s, and this worker"
+                            " waits for it. It is stopped, or a command, query or job blocks it",
+                            place.socket,
+                            _SLOW_SECONDS,
+                        )
+                sock.settimeout(None)
+                welcome = read_frame(sock, Welcome)
+                stack.pop_all()
+                return sock, welcome
+        except (FileNotFoundError, ConnectionRefusedError):
+            return None, Welcome(0, is_outdated=False)
+        except (ConnectionError, BlockingIOError, TimeoutError):  # it ends, or its queue is full
+            stop.wait(POLL_SECONDS)
+    raise ShutdownError("this worker is stopping")
+
+
+def _is_readable(sock: socket.socket) -> bool:
     try:
-        sock = place.connect(_GREETING_SECONDS)
-    except OSError:
-        return None, None
-    try:
-        sock.sendall(WORKER + framed(hello))
-        welcome = read_frame(sock, Welcome)
-    except OSError:
-        sock.close()
-        return None, None
-    sock.settimeout(None)
-    return sock, welcome
+        sock.recv(1, socket.MSG_PEEK)
+    except TimeoutError:
+        return False
+    return True

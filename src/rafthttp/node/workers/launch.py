@@ -1,82 +1,166 @@
-"""Start a member process, unless another worker is doing that."""
+"""Start a member process, unless another worker is doing that, and wait for the outcome."""
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 import sys
 import threading
+import time
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
+from rafthttp.node.workers.forks import spawning
+from rafthttp.node.workers.log_lines import Levels, levels_now
 from rafthttp.node.workers.messages import Hello
 from rafthttp.node.workers.origin import Origin
 from rafthttp.node.workers.place import Place
-from rafthttp.raft.storage.private_files import open_file
-from rafthttp.raft.storage.system import lock_file, read_start
+from rafthttp.node.workers.starting import Attempt, Starting
 
-_PROGRAM: Final = (
-    "import sys; sys.path[:] = sys.argv[1:]; {prelude}"
-    "from rafthttp.node.member_process.__main__ import main; main()"
-)
+POLL_SECONDS: Final = 0.02
+_PAUSE_SECONDS: Final = 1.0
+"""At least so long after a member has given up, however many workers want another one."""
+_SILENT_ENDS_MAX: Final = 3
+"""One process that is killed while it starts is bad luck. So many in a row are a failure."""
 
-test_prelude = ""
-"""Set by `TestCluster`: code that the member runs first. It then stays in this process group."""
-
-_REASON_BYTES_MAX: Final = 1 << 14
+test_hook: str | None = None
+"""Set by `TestCluster`: a `MODULE:FUNCTION` that the member calls first. The member then stays in
+this process group."""
 
 
 class Order(msgspec.Struct, frozen=True):
-    """What a new member process reads from its standard input.
+    """What a new member process reads from its standard input, as one line of JSON.
 
     Attributes:
         origin: of the node.
-        modules: further modules to import: those of its jobs.
-        has_django: whether to call `django.setup()` first.
-        hello: that of the worker that starts it.
+        hello: that of the worker that starts it, with the modules to import for jobs.
+        jobs: the names of that worker's jobs.
+        has_django: whether Django is set up in that worker.
+        directory: where that worker expects the member.
         starting: the descriptor of the locked file `Place.starting`.
+        levels: of that worker's loggers.
+        argv: its `sys.argv`.
+        path: its `sys.path`.
+        pythonpath: its variable of this name.
+        main_file: the file of its `__main__`.
+        main_package: the package of that module.
+        test_hook: see above.
     """
 
     origin: Origin
-    modules: tuple[str, ...]
-    has_django: bool
     hello: Hello
-    starting: int
+    jobs: tuple[str, ...] = ()
+    has_django: bool = False
+    directory: str = ""
+    starting: int = -1
+    levels: Levels = Levels()
+    argv: tuple[str, ...] = ()
+    path: tuple[str, ...] = ()
+    pythonpath: str | None = None
+    main_file: str | None = None
+    main_package: str | None = None
+    test_hook: str | None = None
+
+
+def has_django() -> bool:
+    """Return whether `django.setup()` was called in this process."""
+    registry = getattr(sys.modules.get("django.apps"), "apps", None)
+    return registry is not None and bool(registry.apps_ready)
 
 
 def launch(
-    place: Place, origin: Origin, modules: tuple[str, ...], hello: Hello, since: float
+    place: Place, order: Order, *, since: float, greeted: float, stop: threading.Event
 ) -> str | None:
-    """Start a member, unless one is starting. If one has failed `since` a time, return why."""
-    starting = open_file(place.starting, os.O_RDWR | os.O_CREAT)
-    try:
-        try:
-            lock_file(starting)
-        except BlockingIOError:
-            return None
-        reason = read_start(starting, _REASON_BYTES_MAX)
-        if reason and os.fstat(starting).st_mtime > since:
-            return reason.decode(errors="replace")
-        os.ftruncate(starting, 0)
-        django = sys.modules.get("django.apps")
-        order = Order(origin, modules, bool(django and django.apps.apps_ready), hello, starting)
-        child = subprocess.Popen(  # noqa: S603 - this interpreter
-            [_python(), "-c", _PROGRAM.format(prelude=test_prelude), *sys.path],
-            stdin=subprocess.PIPE,
-            pass_fds=[starting],
-            start_new_session=not test_prelude,  # Ctrl-C must not reach it
-        )
-        message = msgspec.msgpack.encode(order)
-        threading.Thread(target=child.communicate, args=(message,), daemon=True).start()
-    finally:
-        os.close(starting)
+    """Return when a start of a member is over, so that the worker should greet again.
+
+    Args:
+        place: of the member.
+        order: its first three fields.
+        since: when the worker began to look for a member. Earlier failures do not count.
+        greeted: when it last found none, or an outdated one.
+        stop: ends the wait.
+
+    Returns:
+        Why no member starts, if that is known already.
+    """
+    if (starting := Starting.lock(place.starting)) is not None:
+        with closing(starting):
+            last, now = starting.read(), time.time()
+            # A member that was started before this worker's birth may have had other code.
+            counts = order.hello.born <= last.began <= now
+            number = 1
+            if last.ended is None:
+                if counts and last.began >= since:
+                    if last.number >= _SILENT_ENDS_MAX:
+                        return _silent_ends()
+                    number = last.number + 1
+            elif last.reason is None:
+                if greeted <= last.ended <= now:
+                    return None
+            elif counts and last.ended >= since:
+                return last.reason
+            if last.reason is None or not 0 <= now - (last.ended or 0) < _PAUSE_SECONDS:
+                starting.write(Attempt(now, number))
+                _spawn(_completed(order, place, starting))
+    while not stop.wait(POLL_SECONDS) and place.directory.exists():
+        if (starting := Starting.lock(place.starting)) is not None:
+            starting.close()
+            break
     return None
+
+
+def _silent_ends() -> str:
+    return (
+        f"the member process ended {_SILENT_ENDS_MAX} times while it started, and gave no reason."
+        " It was killed, perhaps for lack of memory, or it crashed: see the server's standard error"
+    )
+
+
+def _completed(order: Order, place: Place, starting: Starting) -> Order:
+    main = sys.modules.get("__main__")
+    return msgspec.structs.replace(
+        order,
+        has_django=has_django(),
+        directory=os.fspath(place.directory),
+        starting=starting.fileno(),
+        levels=levels_now(),
+        argv=tuple(map(str, sys.argv)),
+        path=tuple(map(str, sys.path)),
+        pythonpath=os.environ.get("PYTHONPATH"),
+        main_file=getattr(main, "__file__", None),
+        main_package=getattr(main, "__package__", None),
+        test_hook=test_hook,
+    )
+
+
+def _spawn(order: Order) -> None:
+    # With -O, the `assert` of a command must be off in every copy of the state.
+    flags = ["-P", *["-O"] * sys.flags.optimize, *["-B"] * bool(sys.dont_write_bytecode)]
+    with spawning():
+        child = subprocess.Popen(  # noqa: S603 - this interpreter
+            [_python(), *flags, "-m", "rafthttp.node.member_process", order.origin.module],
+            stdin=subprocess.PIPE,
+            env={**os.environ, "PYTHONPATH": os.pathsep.join(order.path)},
+            pass_fds=[order.starting],
+            start_new_session=test_hook is None,  # Ctrl-C must not reach it
+        )
+    line = json.dumps(msgspec.to_builtins(order)).encode() + b"\n"  # a path may be no UTF-8
+    # The thread also collects the exit status, so that no zombie is left.
+    threading.Thread(
+        target=child.communicate, args=(line,), name="rafthttp-parent", daemon=True
+    ).start()
 
 
 def _python() -> str:
     """Return the interpreter. Under uWSGI, `sys.executable` is the web server."""
-    if Path(sys.executable).name.startswith(("python", "pypy")):
+    if Path(sys.executable or "").name.lower().startswith(("python", "pypy")):
         return sys.executable
-    return os.fspath(Path(sys.prefix, "bin", "python{}.{}".format(*sys.version_info)))
+    names = ("python{}.{}".format(*sys.version_info), "python3")
+    found = [
+        Path(prefix, "bin", name) for prefix in (sys.prefix, sys.base_prefix) for name in names
+    ]
+    return os.fspath(next((path for path in found if path.exists()), found[0]))

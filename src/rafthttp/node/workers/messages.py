@@ -13,6 +13,8 @@ from typing import Final, TypeVar
 
 import msgspec
 
+from rafthttp.node.workers.processes import Process
+
 PASSED: Final = b"P"
 """Comes with the socket of a request to the node's paths."""
 CLIENT: Final = b"C"
@@ -21,6 +23,8 @@ WORKER: Final = b"W"
 """`Hello` and `Welcome` follow. The worker is attached until the connection ends."""
 SUCCESSOR: Final = b"N"
 """The same from a new member process. If the old one is outdated, it then stops."""
+LOG: Final = b"L"
+"""A worker offers to log the member's lines (`log_lines.py`)."""
 QUESTION: Final = b"Q"
 """One question of `questions.py` and its answer follow."""
 
@@ -34,17 +38,21 @@ class Hello(msgspec.Struct, frozen=True):
 
     Attributes:
         pid: its process id.
-        born: when it created its node, in seconds since 1970.
+        born: when it created its node, or was forked with it, in seconds since 1970.
         origin: a digest of where its code is, and of its settings.
         master: the process that would replace it, if there is one.
         has_copy: whether it keeps a copy of the state, and runs the jobs.
+        identity: the class of its state, its id and its address, in words.
+        modules: those whose import has declared its jobs.
     """
 
     pid: int
     born: float
     origin: bytes
-    master: int | None
+    master: Process | None
     has_copy: bool
+    identity: str = ""
+    modules: tuple[str, ...] = ()
 
 
 class Welcome(msgspec.Struct, frozen=True):
@@ -53,10 +61,14 @@ class Welcome(msgspec.Struct, frozen=True):
     Attributes:
         pid: its process id.
         is_outdated: whether the worker has newer code or settings.
+        refusal: why this worker must not use this member, nor replace it.
+        modules: those with jobs that a successor must import, too.
     """
 
     pid: int
     is_outdated: bool
+    refusal: str | None = None
+    modules: tuple[str, ...] = ()
 
 
 def framed(value: object) -> bytes:

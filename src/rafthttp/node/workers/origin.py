@@ -13,7 +13,10 @@ import msgspec
 from rafthttp.raft.errors import ConfigError
 
 _nodes: Final[weakref.WeakValueDictionary[tuple[str, int], Any]] = weakref.WeakValueDictionary()
-"""By the file that has created them, and their number in it."""
+"""By the name of the module that has created them, and their number in it."""
+
+MAIN_NAMES: Final = ("__main__", "__mp_main__")
+"""The script that Python runs has the second name in the processes of `multiprocessing`."""
 
 _COUNT: Final = "__rafthttp_nodes__"
 """The variable in which a module counts its nodes."""
@@ -28,6 +31,7 @@ class Origin(msgspec.Struct, frozen=True):
         number: how many nodes that module had created before.
         function: the function that created the node; None at the top of the module.
         born: the time of that, in seconds since 1970.
+        state: the name of the class of its state.
     """
 
     module: str
@@ -35,6 +39,7 @@ class Origin(msgspec.Struct, frozen=True):
     number: int
     function: str | None
     born: float
+    state: str = ""
 
     @classmethod
     def note(cls, node: object) -> Origin:
@@ -48,11 +53,12 @@ class Origin(msgspec.Struct, frozen=True):
         names, name = frame.f_globals, frame.f_code.co_name
         file = os.path.realpath(names["__file__"]) if names.get("__file__") else ""
         module = str(names.get("__name__"))
+        state = type(getattr(node, "state", None)).__name__
         if name != "<module>":
-            return cls(module, file, 0, name, time.time())
+            return cls(module, file, 0, name, time.time(), state)
         number = names[_COUNT] = names.get(_COUNT, -1) + 1
-        _nodes[file, number] = node
-        return cls(module, file, number, None, time.time())
+        _nodes[_plain(module), number] = node
+        return cls(module, file, number, None, time.time(), state)
 
     def check(self) -> None:
         """Raise `ConfigError` if another process could not create the node again."""
@@ -74,7 +80,7 @@ class Origin(msgspec.Struct, frozen=True):
         Raises:
             ConfigError: the import has not created it.
         """
-        node = _nodes.get((self.file, self.number))
+        node = _nodes.get((_plain(self.module), self.number))
         if node is None:
             raise ConfigError(
                 f"importing {self.file} has not created the node. Write `node = Node(...)` at the"
@@ -86,3 +92,7 @@ class Origin(msgspec.Struct, frozen=True):
 def created_nodes() -> list[Any]:
     """Return the nodes that modules of this process have created at their top."""
     return list(_nodes.values())
+
+
+def _plain(module: str) -> str:
+    return MAIN_NAMES[0] if module in MAIN_NAMES else module

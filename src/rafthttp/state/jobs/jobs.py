@@ -9,8 +9,10 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+import sys
 import time
 from collections.abc import Awaitable, Callable, KeysView
+from dataclasses import replace
 from datetime import datetime
 from functools import partial
 from typing import Any, Final, Self, TypeAlias, TypeVar, overload
@@ -184,7 +186,7 @@ class Jobs:
         def declare(function: Any) -> Any:
             own_name = name_of(function)
             self._add(Job(name or own_name, function, schedule, ttl_seconds, retry, seconds))
-            self._modules[getattr(function, "__module__", None) or __name__] = None
+            self._modules[_declaring_module(function)] = None
             return function
 
         return declare if function is None else declare(function)
@@ -207,6 +209,10 @@ class Jobs:
     def modules(self) -> list[str]:
         """Return the names of the modules that have declared jobs."""
         return list(self._modules)
+
+    def wrap(self, wrapped: Callable[[Job], Callable[..., Any]]) -> None:
+        """Give each job another function, before the jobs start."""
+        self._jobs = {name: replace(job, function=wrapped(job)) for name, job in self._jobs.items()}
 
     def attach(self, tasks: Supervisor, keeper: LockKeeper) -> None:
         """Take the supervisor and the locks of the node, each time that it starts."""
@@ -329,6 +335,20 @@ class _Stop:
 
     def _runners(self) -> list[asyncio.Task[None]]:
         return [task for task in self._tasks.tasks if task.get_name() in self._jobs]
+
+
+def _declaring_module(function: object) -> str:
+    """Return the module whose import declares a job now, or else the module of its function."""
+    frame, is_direct = sys._getframe(1), True
+    while frame.f_code.co_name != "<module>" and frame.f_back is not None:
+        is_direct = is_direct and frame.f_globals.get("__name__") == __name__
+        frame = frame.f_back
+    name = str(frame.f_globals.get("__name__"))
+    # Further up, the script is that of a web server, which has called a factory.
+    is_import = is_direct or name not in ("__main__", "__mp_main__")
+    if frame.f_code.co_name == "<module>" and is_import:
+        return name
+    return getattr(function, "__module__", None) or __name__
 
 
 def _schedule_of(

@@ -15,7 +15,7 @@ STOP_SECONDS: Final = 5
 def prepare_server() -> None:
     """Let the nodes of this process, and of a member process that it starts, report mistakes."""
     reporting.inspect_in_server()
-    launch.test_prelude = f"import {__name__} as host; host.prepare_member(); "
+    launch.test_hook = f"{__name__}:prepare_member"
 
 
 def prepare_member() -> None:

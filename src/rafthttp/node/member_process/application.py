@@ -1,0 +1,147 @@
+"""Import the application's node and jobs as a worker has done, and say why that has failed."""
+
+from __future__ import annotations
+
+import importlib
+import os
+import pkgutil
+import sys
+import traceback
+from collections.abc import Callable, Sequence
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
+from types import ModuleType
+from typing import Any, Final
+
+from rafthttp.node.member_process.served import ServedNode
+from rafthttp.node.workers.launch import Order
+from rafthttp.node.workers.origin import MAIN_NAMES
+from rafthttp.raft.errors import RaftHttpError, describe_error
+from rafthttp.state.jobs.job import Job
+
+_PATCHERS: Final = {"gevent.monkey": "patch_", "eventlet.patcher": "monkey_patch"}
+"""Modules that replace threads and sockets, and how the names of those functions begin."""
+
+_OF_RELOADERS: Final = ("RUN_MAIN", "WERKZEUG_RUN_MAIN", "WERKZEUG_SERVER_FD")
+
+_replaced: Final[list[ModuleType]] = []
+"""Keeps the module of this process's own program."""
+
+
+def import_node(order: Order) -> ServedNode:
+    """Import the modules of an order, and return the node."""
+    sys.argv[:], sys.path[:] = order.argv, order.path
+    for name in ("PYTHONPATH", *_OF_RELOADERS):
+        os.environ.pop(name, None)
+    if order.pythonpath is not None:
+        os.environ["PYTHONPATH"] = order.pythonpath
+    if order.test_hook is not None:
+        pkgutil.resolve_name(order.test_hook)()
+    sys.meta_path.insert(0, _WithoutPatches())
+    # Without the variable, the application configures Django itself.
+    if order.has_django and os.environ.get("DJANGO_SETTINGS_MODULE"):
+        importlib.import_module("django").setup()
+    _import(order.origin.module, order)
+    node: ServedNode = order.origin.find()
+    for name in order.hello.modules:
+        try:
+            _import(name, order)
+        except ModuleNotFoundError as error:
+            if not f"{name}.".startswith(f"{error.name}."):  # else newer code has removed it
+                raise
+    if "django.db" in sys.modules:
+        node.job.wrap(_closing_connections)
+    return node
+
+
+def describe_failure(error: BaseException, order: Order) -> str:
+    """Return why a member did not start, with the application's file and line."""
+    at = where(traceback.extract_tb(error.__traceback__))
+    if isinstance(error, SyntaxError):
+        return f"{type(error).__name__}: {error.msg} ({error.filename}, line {error.lineno})"
+    text = str(error) if isinstance(error, RaftHttpError) else describe_error(error)
+    if at and (order.origin.module in MAIN_NAMES or isinstance(error, SystemExit)):
+        return (
+            f"{text}{at}. The member process imports this file: put what runs the server under"
+            ' `if __name__ == "__main__":`'
+        )
+    return text + at
+
+
+def where(stack: Sequence[traceback.FrameSummary]) -> str:
+    """Return the innermost line of a module that was being imported, as part of a sentence."""
+    own = os.path.dirname(__file__)
+    for frame in reversed(stack):
+        if frame.name == "<module>" and not frame.filename.startswith(own):
+            return f" ({frame.filename}, line {frame.lineno})"
+    return ""
+
+
+def _import(name: str, order: Order) -> None:
+    if name not in MAIN_NAMES:
+        importlib.import_module(name)
+    elif not _replaced and order.main_file is not None:
+        is_origin = order.origin.module in MAIN_NAMES
+        _import_script(
+            order.origin.file if is_origin else order.main_file, order.main_package, name
+        )
+
+
+def _import_script(file: str, package: str | None, name_in_worker: str) -> None:
+    """Run a script under the name that `multiprocessing` gives it, so that its guard holds."""
+    name = MAIN_NAMES[1]
+    module = ModuleType(name)
+    module.__file__, module.__package__ = file, package
+    _replaced.append(sys.modules["__main__"])
+    sys.modules.update(dict.fromkeys(MAIN_NAMES, module))
+    SourceFileLoader(name, file).exec_module(module)
+    # An exception names the module of its class, and that must be the same in every copy.
+    holders: list[Any] = [module]
+    while holders and name_in_worker != name:
+        for value in list(vars(holders.pop()).values()):
+            if isinstance(value, type) and value.__module__ == name:
+                value.__module__ = name_in_worker
+                holders.append(value)
+
+
+class _WithoutPatches:
+    """An import hook that turns monkey-patching off: the member needs real threads."""
+
+    def find_spec(
+        self, name: str, path: Sequence[str] | None, _: ModuleType | None = None
+    ) -> ModuleSpec | None:
+        spec = PathFinder.find_spec(name, path) if name in _PATCHERS else None
+        if spec is not None and spec.origin is not None:
+            spec.loader = _PatcherLoader(name, spec.origin)
+        return spec
+
+
+class _PatcherLoader(SourceFileLoader):
+    def exec_module(self, module: ModuleType) -> None:
+        super().exec_module(module)
+        for name in list(vars(module)):
+            if name.startswith(_PATCHERS[self.name]):
+                setattr(module, name, lambda *_, **__: None)
+
+
+def _closing_connections(job: Job) -> Callable[..., Any]:
+    """Close Django's connections around each run, as Django does around each request."""
+    database = importlib.import_module("django.db")
+    close_old = importlib.import_module("asgiref.sync").sync_to_async(
+        database.close_old_connections
+    )
+
+    def on_thread(*arguments: object) -> object:
+        try:
+            return job.function(*arguments)
+        finally:
+            database.connections.close_all()  # those of this thread, which ends
+
+    async def on_loop(*arguments: object) -> object:
+        await close_old()
+        try:
+            return await job.function(*arguments)
+        finally:
+            await close_old()
+
+    is_configured = importlib.import_module("django.conf").settings.configured
+    return job.function if not is_configured else on_loop if job.is_async else on_thread

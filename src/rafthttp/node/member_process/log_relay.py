@@ -1,0 +1,162 @@
+"""`LogRelay`: gives each log line of the member process to one worker, which logs it.
+
+A line that no worker takes goes to the handlers that the member's imports have set up, or else to
+standard error. `workers/log_lines.py` is the other end, and describes the messages.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import os
+import socket
+from collections import deque
+from contextlib import suppress
+from typing import Final, Self
+
+from rafthttp.node.workers.log_lines import Levels
+from rafthttp.node.workers.messages import framed, receive_frame
+from rafthttp.raft.support.supervisor import Supervisor
+
+_ANSWER_SECONDS: Final = 0.25
+"""A worker that takes longer is blocked, and the next one is asked."""
+_WAIT_SECONDS: Final = 5.0
+"""How long lines wait for a worker: that of a new member attaches only once the state is loaded."""
+_WAITING_MAX: Final = 10_000
+_BATCH_BYTES: Final = 4096
+"""Fits into the buffer of a local socket on every system."""
+
+
+class _Reader:
+    """A worker's connection. `is_awake` is clear from a question until its answer."""
+
+    def __init__(self, sock: socket.socket) -> None:
+        self.sock = sock
+        self.is_awake = asyncio.Event()
+
+
+class LogRelay:
+    """Takes the lines of all loggers of this process, during an `async with`."""
+
+    def __init__(self, levels: Levels) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._pid = os.getpid()
+        self._log_here = logging.Logger.handle
+        self._waiting: deque[tuple[logging.LogRecord, bytes]] = deque()
+        self._has_lines = asyncio.Event()
+        self._has_answer = asyncio.Event()
+        self._readers: list[_Reader] = []
+        self._tasks = Supervisor("the member process")
+        self._levels = Levels()
+        self._set_levels(levels)
+
+    async def __aenter__(self) -> Self:
+        def handle(logger: logging.Logger, record: logging.LogRecord) -> None:
+            self._take(logger, record)
+
+        # A handler would not do: those that the imports have set up would log each line again.
+        logging.Logger.handle = handle  # type: ignore[method-assign, assignment]
+        if logging.lastResort is not None:
+            logging.lastResort.setLevel(logging.NOTSET)
+        self._tasks.keep("passes on log lines", self._pass_on, is_needed=False)
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._tasks.close()
+        logging.Logger.handle = self._log_here  # type: ignore[method-assign]
+        self._log_waiting_here()
+
+    async def serve(self, sock: socket.socket, _: list[int]) -> None:
+        """Serve one worker until it is gone. When cancelled, first pass on the last lines."""
+        reader = _Reader(sock)
+        self._readers.append(reader)
+        listening = self._tasks.start("listens to a worker's log", self._listen(reader))
+        try:
+            await asyncio.wait([listening])
+        except asyncio.CancelledError:
+            deadline = self._loop.time() + 2 * _ANSWER_SECONDS
+            while self._waiting and not listening.done() and self._loop.time() < deadline:  # noqa: ASYNC110 - once
+                await asyncio.sleep(0.005)
+            raise
+        finally:
+            self._readers.remove(reader)
+            listening.cancel()
+            await asyncio.wait([listening])
+
+    async def _listen(self, reader: _Reader) -> None:
+        with suppress(OSError):
+            while True:
+                levels = await receive_frame(reader.sock, Levels)
+                if levels != self._levels:
+                    self._set_levels(levels)
+                reader.is_awake.set()
+                self._has_answer.set()
+
+    def _set_levels(self, levels: Levels) -> None:
+        for name, _ in self._levels.loggers:
+            logging.getLogger(name).setLevel(logging.NOTSET)
+        for name, level in levels.loggers:
+            logging.getLogger(name).setLevel(level)
+        logging.disable(levels.disabled)
+        self._levels = levels
+
+    def _take(self, logger: logging.Logger, record: logging.LogRecord) -> None:
+        """Queue a line. Any thread calls this."""
+        if os.getpid() == self._pid and len(self._waiting) < _WAITING_MAX:
+            with suppress(Exception):  # a handler then reports what is wrong with the line
+                self._waiting.append((record, _encode(record)))
+                self._loop.call_soon_threadsafe(self._has_lines.set)
+                return
+        self._log_here(logger, record)
+
+    async def _pass_on(self) -> None:
+        while True:
+            await self._has_lines.wait()
+            self._has_lines.clear()
+            try:
+                while self._waiting:
+                    async with asyncio.timeout(_WAIT_SECONDS):
+                        reader = await self._awake_reader()
+                    await self._send(reader)
+            except TimeoutError:
+                self._log_waiting_here()
+
+    async def _awake_reader(self) -> _Reader:
+        """Return the oldest worker that answers, so that lines keep their order."""
+        while True:
+            self._has_answer.clear()
+            for reader in list(self._readers):
+                if reader.is_awake.is_set():
+                    reader.is_awake.clear()
+                    with suppress(OSError):  # also `TimeoutError`
+                        reader.sock.sendall(framed([]))
+                        async with asyncio.timeout(_ANSWER_SECONDS):
+                            await reader.is_awake.wait()
+                        return reader
+            await self._has_answer.wait()
+
+    async def _send(self, reader: _Reader) -> None:
+        batch = [self._waiting.popleft()]
+        size = len(batch[0][1])
+        while self._waiting and (size := size + len(self._waiting[0][1])) < _BATCH_BYTES:
+            batch.append(self._waiting.popleft())
+        try:
+            async with asyncio.timeout(_WAIT_SECONDS):  # one line may be larger than the buffer
+                await self._loop.sock_sendall(reader.sock, framed([line for _, line in batch]))
+        except OSError:
+            with suppress(OSError):
+                reader.sock.shutdown(socket.SHUT_RDWR)
+            self._waiting.extendleft(reversed(batch))
+
+    def _log_waiting_here(self) -> None:
+        while self._waiting:
+            record, _ = self._waiting.popleft()
+            self._log_here(logging.getLogger(record.name), record)
+
+
+def _encode(record: logging.LogRecord) -> bytes:
+    fields = {**vars(record), "msg": record.getMessage(), "args": None, "exc_info": None}
+    if record.exc_info and not record.exc_text:
+        fields["exc_text"] = logging.Formatter().formatException(record.exc_info)
+    return json.dumps(fields, default=str, skipkeys=True).encode()

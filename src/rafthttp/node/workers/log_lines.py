@@ -1,0 +1,87 @@
+"""A worker logs the lines of its member, so that they go wherever the application's lines go.
+
+    worker: LOG, Levels     at first, after each change, and as the answer to an empty list
+    member: []              asks whether the worker is awake
+    member: [line, …]       each line has the attributes of a `LogRecord`, in JSON
+
+`member_process/log_relay.py` is the other end.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import socket
+import threading
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+
+from rafthttp.node.workers.messages import LOG, framed, read_frame
+from rafthttp.node.workers.place import Place
+from rafthttp.raft.support.backoff import backoff
+
+_FIRST_LOOK_SECONDS: Final = 0.05
+_LOOK_SECONDS_MAX: Final = 5.0
+"""Between two looks at the levels. An application may set them just after its node has started."""
+
+
+class Levels(msgspec.Struct, frozen=True):
+    """Which lines a worker would log.
+
+    Attributes:
+        loggers: the name and the level of each logger that has one; the root has no name.
+        disabled: the level of `logging.disable`.
+    """
+
+    loggers: tuple[tuple[str, int], ...] = ()
+    disabled: int = logging.NOTSET
+
+
+def levels_now() -> Levels:
+    """Return those of this process."""
+    manager = logging.root.manager
+    named = manager.loggerDict.copy().items()
+    levels = [(name, one.level) for name, one in named if isinstance(one, logging.Logger)]
+    return Levels((("", logging.root.level), *(one for one in levels if one[1])), manager.disable)
+
+
+def follow_log(place: Place) -> threading.Thread:
+    """Start a thread that logs the lines of the present member, until that has ended."""
+    thread = threading.Thread(target=_follow, args=(place,), name="rafthttp-log", daemon=True)
+    thread.start()
+    return thread
+
+
+def _follow(place: Place) -> None:
+    pid, looks, sent = os.getpid(), 0, levels_now()
+    with suppress(OSError), place.connect(_LOOK_SECONDS_MAX) as sock:
+        sock.sendall(LOG + framed(sent))
+        while os.getpid() == pid:  # a greenlet lives on in a forked child
+            sock.settimeout(backoff(_FIRST_LOOK_SECONDS, _LOOK_SECONDS_MAX, looks))
+            try:
+                sock.recv(1, socket.MSG_PEEK)
+            except TimeoutError:
+                looks += 1
+                if levels_now() == sent:
+                    continue
+            else:
+                sock.settimeout(None)
+                if lines := read_frame(sock, list[bytes]):
+                    for line in lines:
+                        _log_line(line)
+                    continue
+            sent = levels_now()
+            sock.sendall(framed(sent))
+
+
+def _log_line(line: bytes) -> None:
+    record = logging.makeLogRecord(json.loads(line))
+    logger = logging.getLogger(record.name)
+    try:
+        if logger.isEnabledFor(record.levelno):
+            logger.handle(record)
+    except Exception:  # noqa: BLE001 - of a filter or handler of the application
+        logging.Handler().handleError(record)

@@ -1,0 +1,92 @@
+"""Name a worker and its master, and tell whether they still run."""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from rafthttp.raft.storage.system import after_fork
+
+_RELOADERS: Final = ("RUN_MAIN", "WERKZEUG_RUN_MAIN")
+"""The reloaders of Django and Flask set one of these to `true` for the process that serves."""
+
+
+class Process(msgspec.Struct, frozen=True):
+    """A process, also after its id was given to another one.
+
+    Attributes:
+        pid: its id.
+        started: when it began, in the kernel's ticks; None where the system has no `/proc`.
+    """
+
+    pid: int
+    started: int | None
+
+    @classmethod
+    def of(cls, pid: int) -> Process:
+        """Return the process that has this id now."""
+        return cls(pid, _status(pid)[1])
+
+    def is_running(self) -> bool:
+        """Return whether it exists, and is no zombie."""
+        try:
+            os.kill(self.pid, 0)
+        except ProcessLookupError:
+            return False
+        except PermissionError:  # a master may run as root
+            pass
+        is_zombie, started = _status(self.pid)
+        return not is_zombie and (started is None or self.started in (None, started))
+
+
+def _status(pid: int) -> tuple[bool, int | None]:
+    """Return whether a process is a zombie, and when it began (proc_pid_stat(5))."""
+    with suppress(OSError, IndexError, ValueError):
+        fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+        return fields[0] == b"Z", int(fields[19])
+    return False, None
+
+
+_births: Final[dict[int, tuple[float, int]]] = {}
+
+
+def birth() -> tuple[float, int]:
+    """Return when this process was forked or has imported this module, and its parent then.
+
+    uWSGI may fork without telling Python. The first call then stands for the fork.
+    """
+    return _births.setdefault(os.getpid(), (time.time(), os.getppid()))
+
+
+def _note_birth() -> None:
+    _births.clear()
+    birth()
+
+
+_note_birth()
+after_fork(_note_birth)
+
+
+def master(*, is_forked: bool) -> Process | None:
+    """Return the process that would replace this worker. The shell of a lone process is none.
+
+    Args:
+        is_forked: whether the application was loaded in another process than this one.
+    """
+    if (masterpid := getattr(sys.modules.get("uwsgi"), "masterpid", None)) is not None:
+        return Process.of(masterpid()) if masterpid() else None
+    multiprocessing = sys.modules.get("multiprocessing")  # uvicorn's workers and its reloader
+    has_master = (
+        is_forked
+        or "gunicorn.workers.base" in sys.modules
+        or (multiprocessing is not None and multiprocessing.parent_process() is not None)
+        or any(os.environ.get(name) == "true" for name in _RELOADERS)
+    )
+    parent = os.getppid()
+    return Process.of(parent) if has_master and parent and parent == birth()[1] else None

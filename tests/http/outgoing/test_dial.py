@@ -196,4 +196,4 @@ async def test_a_client_that_never_ends_its_tls_handshake_is_closed(
     async with listener, raw_connection(listener.port) as raw:
         raw.send(b"\x16\x03\x01")
         assert await raw.rest() == b""
-        await until(lambda: not listener._streams)
+        await until(lambda: not listener._connections.streams)

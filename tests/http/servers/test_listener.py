@@ -257,7 +257,7 @@ def test_random_bytes_affect_only_their_connection(chunks: list[bytes]) -> None:
             with suppress(OSError):  # it may have been cut off already
                 raw.writer.write_eof()
             await raw.rest()
-            await until(lambda: not listener._streams)
+            await until(lambda: not listener._connections.streams)
 
     collect = Collect(logging.ERROR)
     logging.getLogger().addHandler(collect)

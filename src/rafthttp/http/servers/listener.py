@@ -11,6 +11,7 @@ import asyncio
 import logging
 import socket
 import ssl as ssl_module
+from collections.abc import Container
 from contextlib import ExitStack
 from dataclasses import replace
 from typing import Final, Self
@@ -18,6 +19,7 @@ from typing import Final, Self
 import h11
 
 from rafthttp.http.headers import HEAD_SIZE_BYTES_MAX, Headers, RequestHead, usual_upgrade
+from rafthttp.http.incoming.asgi import Handle
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import Request, Response, text_response
 from rafthttp.http.servers.descriptors.accepting import AcceptedConnection, SocketAcceptor
@@ -66,13 +68,9 @@ class Listener:
         self._handler = handler
         self._host = host
         self._port = port
-        self._path = parse_path(path)
         self._ssl = ssl
         self._acceptors: list[SocketAcceptor] = []
-        self._streams: set[TransportStream] = set()
-        self._tasks: set[asyncio.Task[None]] = set()
-        self._all_lost: asyncio.Future[None] | None = None
-        self._closing = False
+        self._connections = ServedConnections((parse_path(path),))
 
     async def __aenter__(self) -> Self:
         """Start."""
@@ -97,7 +95,7 @@ class Listener:
         Raises:
             OSError: The port is in use, or the host is not an address of this machine.
         """
-        self._closing = False
+        self._connections.is_closed = False
         self._acceptors = await self._listen()
 
     async def _listen(self) -> list[SocketAcceptor]:
@@ -118,35 +116,63 @@ class Listener:
 
     async def close(self) -> None:
         """Stop listening and close every connection, streams too. Idempotent."""
-        self._closing = True
+        self._connections.is_closed = True
         for acceptor in self._acceptors:
             acceptor.close()
             await acceptor.wait_closed()
         self._acceptors.clear()
-        for task in list(self._tasks):
-            task.cancel()
-        if self._tasks:
-            await asyncio.wait(list(self._tasks))
-        for stream in list(self._streams):
-            stream.abort()
-        if self._streams:  # asyncio calls `connection_lost` soon
-            self._all_lost = asyncio.get_running_loop().create_future()
-            await self._all_lost
+        await self._connections.close()
 
     def _connected(self, stream: TransportStream) -> None:
-        if self._closing:
+        self._connections.serve(stream, self._handler.handle)
+
+
+class ServedConnections:
+    """Serves HTTP/1.1 on connections that others have accepted.
+
+    Args:
+        paths: Every other path gets 404.
+
+    Attributes:
+        streams: The open connections.
+        is_closed: Whether new connections are closed at once.
+    """
+
+    def __init__(self, paths: Container[str]) -> None:
+        self._paths = paths
+        self.streams: set[TransportStream] = set()
+        self.is_closed = False
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._all_lost: asyncio.Future[None] | None = None
+
+    def serve(self, stream: TransportStream, handle: Handle) -> None:
+        """Pass the requests of a new connection to `handle`."""
+        if self.is_closed:
             stream.abort()
             return
-        self._streams.add(stream)
+        self.streams.add(stream)
         stream.add_lost_callback(lambda: self._lost(stream))
-        connection = _ListenerConnection(stream, self._handler, self._path)
+        connection = _ListenerConnection(stream, handle, self._paths)
         task = start_task(connection.run())
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
+    async def close(self) -> None:
+        """Close every connection, streams too. Idempotent."""
+        self.is_closed = True
+        for task in list(self._tasks):
+            task.cancel()
+        if self._tasks:
+            await asyncio.wait(list(self._tasks))
+        for stream in list(self.streams):
+            stream.abort()
+        if self.streams:  # asyncio calls `connection_lost` soon
+            self._all_lost = asyncio.get_running_loop().create_future()
+            await self._all_lost
+
     def _lost(self, stream: TransportStream) -> None:
-        self._streams.discard(stream)
-        if not self._streams and self._all_lost is not None and not self._all_lost.done():
+        self.streams.discard(stream)
+        if not self.streams and self._all_lost is not None and not self._all_lost.done():
             self._all_lost.set_result(None)
 
 
@@ -218,10 +244,10 @@ class ServerConnection:
 class _ListenerConnection:
     """Serves one connection until it is closed or has become a stream."""
 
-    def __init__(self, stream: TransportStream, handler: Handler, path: str) -> None:
+    def __init__(self, stream: TransportStream, handle: Handle, paths: Container[str]) -> None:
         self._stream = stream
-        self._handler = handler
-        self._path = path
+        self._handle = handle
+        self._paths = paths
         self._parser: ServerConnection | None = None
         self._upgrade = b""
         """The first request, if it is a usual upgrade. Only its refusal needs the parser."""
@@ -325,7 +351,7 @@ class _ListenerConnection:
 
     async def _answer(self, head: RequestHead) -> Response | None:
         path, _, query = head.target.partition("?")
-        if path != self._path:
+        if path not in self._paths:
             return text_response(404, "not found", close=True)
         request = Request(
             method=head.method,
@@ -341,7 +367,7 @@ class _ListenerConnection:
         )
         if not self._body_read and not request.has_body:
             await self._read_chunk()  # to the end of the request
-        return await self._handler.handle(request)
+        return await self._handle(request)
 
     async def _read_chunk(self) -> bytes:
         if self._body_read:

@@ -225,6 +225,11 @@ class HandOver(_Base):
 
     # -- handing over the connection
 
+    @property
+    def unparsed(self) -> bytes:
+        """The bytes that were read from the connection, and kept from uvicorn's parser."""
+        return bytes(self._held or b"") + (self._paced.postponed or b"")
+
     def take(self, connection: _UvicornConnection, head: bytes) -> TransportStream:
         """Hand over the connection of the upgrade request with this extension.
 

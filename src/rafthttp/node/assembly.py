@@ -43,7 +43,7 @@ from rafthttp.state.replica.stored_log import LogLandmark, check_marks, find_mar
 from rafthttp.state.sessions.first_log import convert_first_log
 from rafthttp.state.sessions.fsm import SessionFSM
 
-_FORWARD_EXTRA_BYTES: Final = 2 * BATCH_SIZE_BYTES_MAX
+FORWARD_EXTRA_BYTES: Final = 2 * BATCH_SIZE_BYTES_MAX
 """A forwarded request may have envelopes and many small commands beside its largest command."""
 
 ID_ALONE: Final = ServerID("n1")
@@ -168,7 +168,7 @@ class Assembly:
                 settings.tls,
                 forward=self._open_answers(stores, stack),
                 introduction=lambda: introduction().pack(),
-                forward_size_bytes_max=config.entry_size_bytes_max + _FORWARD_EXTRA_BYTES,
+                forward_size_bytes_max=config.entry_size_bytes_max + FORWARD_EXTRA_BYTES,
             )
             handler.join_refusal = membership.join_refusal
             transport = NetworkTransport(

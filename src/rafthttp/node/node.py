@@ -20,7 +20,7 @@ from rafthttp.http.probes import probe_paths
 from rafthttp.http.security.access import Authorize, HeadersFactory
 from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.http.validation import parse_path
-from rafthttp.node.assembly import ID_ALONE, Arguments
+from rafthttp.node.assembly import FORWARD_EXTRA_BYTES, ID_ALONE, Arguments
 from rafthttp.node.connections import Connections
 from rafthttp.node.given_state import GivenState, TypedState
 from rafthttp.node.member_process.in_thread import MemberThread
@@ -38,9 +38,10 @@ from rafthttp.node.web.lifespan import Lifespan
 from rafthttp.node.web.mount import Mount, mount
 from rafthttp.node.web.probes import answer_probe
 from rafthttp.node.web.start_up import StartUp
-from rafthttp.node.web.wsgi import WsgiFront
+from rafthttp.node.web.wsgi import wsgi
 from rafthttp.node.workers.host import Host
 from rafthttp.node.workers.origin import Origin
+from rafthttp.node.workers.passing import Passer
 from rafthttp.public_names import accepts_first_release
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ConfigError, RaftError, ShutdownError
@@ -69,6 +70,7 @@ if TYPE_CHECKING:
     from typing_extensions import TypeVar as TypeVarWithDefault
 
     App = TypeVar("App", bound=Callable[..., Awaitable[None]])
+    WsgiApp = TypeVar("WsgiApp", bound=WSGIApplication)
     M = TypeVarWithDefault("M", bound=FSM | StateMachine, default=Any)
 else:
     M = TypeVar("M")
@@ -216,7 +218,11 @@ class Node(Generic[M]):
         self._runner = Runner(self, arguments, given, self._typed, self.job)
         self._first_request = FirstRequest(self._runner, self.path, self.stop)
         self._start_up: StartUp | None = None
-        self.asgi: Final = Endpoint(self, self._runner.why_not_running, self._first_request)
+        body_size_bytes_max = self.config.entry_size_bytes_max + FORWARD_EXTRA_BYTES
+        self._passer = Passer(self._host, timeout, body_size_bytes_max)
+        self.asgi: Final = Endpoint(
+            self, self._runner.why_not_running, self._first_request, self._passer
+        )
         """The endpoint as an ASGI application, for servers and frameworks that take one."""
 
     async def start(self) -> None:
@@ -266,7 +272,7 @@ class Node(Generic[M]):
     def __exit__(self, *_: object) -> None:
         self._thread.exit()
 
-    def wsgi(self, app: WSGIApplication) -> WSGIApplication:
+    def wsgi(self, app: WsgiApp) -> WsgiApp:
         """Add this node to a WSGI application, and return the application to serve.
 
             app.wsgi_app = node.wsgi(app.wsgi_app)  # Flask
@@ -280,7 +286,8 @@ class Node(Generic[M]):
         """
         self._host.check()
         self._host.workers = True
-        return WsgiFront(app, self._host, self.path)
+        served: WsgiApp = wsgi(app, self.path, self._passer)
+        return served
 
     def mount(self, app: App, path: str | None = None) -> App:
         """Add this node to an ASGI application, and return the application to serve.

@@ -1,24 +1,86 @@
-"""`PassedSockets`: serves the requests whose sockets the workers have passed on."""
+"""Serve the connections that workers pass to the member (`workers/passing.py`)."""
 
 from __future__ import annotations
 
+import asyncio
+import logging
 import os
 import socket
+from contextlib import ExitStack
+from functools import partial
+from typing import Final
 
+from rafthttp.http.messages import NOTHING_DONE, Request, Response, text_response
+from rafthttp.http.probes import is_probe, probe_paths
+from rafthttp.http.servers.listener import ServedConnections
+from rafthttp.http.streams.handshake import printable
 from rafthttp.node.member_process.served import ServedNode
+from rafthttp.node.workers.messages import receive_frame
+from rafthttp.node.workers.passing import CONFIRMED, PassedRequest
+from rafthttp.raft.transport.socket_stream import TransportStream, socket_port
+
+_log: Final = logging.getLogger("rafthttp.node")
 
 
 class PassedSockets:
-    """Serves them for one run of a node."""
+    """Answers one request on each connection, or makes it a stream.
+
+    Behind a proxy, the next request on the same connection might be one for the application.
+    """
 
     def __init__(self, node: ServedNode) -> None:
         self._node = node
+        self._connections = ServedConnections((node.path, *probe_paths(node.path)))
 
     async def serve(self, sock: socket.socket, descriptors: list[int]) -> None:
-        """Take one socket (`local_server.Serve`)."""
-        del sock
-        for descriptor in descriptors:
-            os.close(descriptor)
+        """Take the descriptor that came with the first byte on `sock`, and close `sock`."""
+        loop = asyncio.get_running_loop()
+        with sock, ExitStack() as unused:
+            for descriptor in descriptors:
+                unused.callback(os.close, descriptor)
+            if len(descriptors) != 1:  # the kernel drops it if this process has too many
+                return
+            try:
+                async with asyncio.timeout(self._node.timeout):
+                    await loop.sock_sendall(sock, CONFIRMED)
+                    request = await receive_frame(sock, PassedRequest)
+                connection = socket.socket(fileno=descriptors[0])
+            except OSError:
+                return  # the worker has given up, and answers by itself
+            unused.pop_all()
+        try:
+            connected = partial(self._connected, request)
+            await loop.connect_accepted_socket(lambda: TransportStream(connected), connection)
+        except OSError:  # the client has left
+            connection.close()
 
     async def close(self) -> None:
-        """End all connections."""
+        """Close every connection, streams too. Idempotent."""
+        await self._connections.close()
+
+    def _connected(self, request: PassedRequest, stream: TransportStream) -> None:
+        stream.data_received(request.received)
+        port = socket_port(stream.transport)
+        self._connections.serve(stream, partial(self._handle, request.scheme, port))
+
+    async def _handle(self, scheme: str, port: int | None, request: Request) -> Response | None:
+        request.scheme, request.port = scheme, port
+        response: Response | None
+        if is_probe(request.path):
+            response = await self._node.probe(request)
+        elif (handler := self._node.handler) is None:
+            response = text_response(503, "the member is shutting down", NOTHING_DONE)
+        else:
+            response = await handler.handle(request)
+        if response is not None:
+            response.close = True
+        # The web server cannot log the request, because it never learns the status.
+        status = 101 if response is None else response.status
+        level = logging.INFO if 400 <= status < 500 else logging.DEBUG
+        if _log.isEnabledFor(level):
+            client = "a Unix socket" if request.client is None else request.client[0]
+            target = printable(request.target)
+            _log.log(
+                level, "answered %s %s from %s with %d", request.method, target, client, status
+            )
+        return response

@@ -1,4 +1,4 @@
-"""Keep the routine requests of members out of uvicorn's access log.
+"""Keep the routine requests of members out of a web server's access log.
 
 Members send several requests a second, which would bury the application's own lines.
 """
@@ -6,8 +6,10 @@ Members send several requests a second, which would bury the application's own l
 from __future__ import annotations
 
 import logging
+import sys
 from collections.abc import Generator
 from contextlib import contextmanager
+from contextvars import ContextVar
 from http import HTTPStatus
 from typing import Final
 
@@ -16,6 +18,10 @@ from rafthttp.node.forwarding.format import APPLY, READ_INDEX
 from rafthttp.node.monitoring.poll import REPORT
 
 _log: Final = logging.getLogger("rafthttp.node")
+
+_WSGI_LOGS: Final = ("gunicorn.access", "werkzeug", "django.server")
+
+_is_passed: Final = ContextVar("rafthttp_request_is_passed", default=False)
 
 
 @contextmanager
@@ -43,3 +49,21 @@ def without_routine_requests(path: str) -> Generator[None]:
         yield
     finally:
         access_log.removeFilter(is_logged)
+
+
+@contextmanager
+def without_this_request() -> Generator[None]:
+    """Drop a WSGI server's line for a passed request: it would not have the member's status."""
+    for name in _WSGI_LOGS:
+        logging.getLogger(name).addFilter(_is_not_passed)  # once, however often it is called
+    if (route := getattr(sys.modules.get("uwsgi"), "route", None)) is not None:
+        route("donotlog", "")
+    _is_passed.set(True)
+    try:
+        yield
+    finally:
+        _is_passed.set(False)
+
+
+def _is_not_passed(record: logging.LogRecord) -> bool:
+    return record.levelno > logging.INFO or not _is_passed.get()

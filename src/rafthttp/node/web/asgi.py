@@ -9,11 +9,13 @@ import logging
 from collections.abc import Awaitable, Callable, MutableMapping
 from typing import Any, Protocol
 
-from rafthttp.http.incoming.asgi import serve, serve_lifespan
+from rafthttp.http.incoming.asgi import Receive, Scope, Send, serve, serve_lifespan
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import NOTHING_DONE, Request, Response, text_response
-from rafthttp.http.probes import is_probe, probe_paths
+from rafthttp.http.probes import HEALTH, is_probe, probe_paths
+from rafthttp.node.web.asgi_passing import AsgiPasser
 from rafthttp.node.web.first_request import FirstRequest
+from rafthttp.node.workers.passing import Passer
 
 _log = logging.getLogger("rafthttp.node")
 
@@ -47,13 +49,20 @@ class Endpoint:
         node: the node.
         why_not_running: returns a sentence for clients and the log while the node has no handler.
         first_request: starts the node.
+        passer: reaches the member process, if this is one of several workers.
     """
 
     def __init__(
-        self, node: _EndpointNode, why_not_running: Callable[[], str], first_request: FirstRequest
+        self,
+        node: _EndpointNode,
+        why_not_running: Callable[[], str],
+        first_request: FirstRequest,
+        passer: Passer,
     ) -> None:
         self._node = node
         self._first_request = first_request
+        self._host = passer.host
+        self._passer = AsgiPasser(passer)
         self._own_paths = (node.path, *probe_paths(node.path))
         self._why_not_running = why_not_running
         self._is_silent = False
@@ -75,6 +84,9 @@ class Endpoint:
         # The probes of `admin_app` have other paths, and only report.
         if self._first_request.check_due() and scope["path"].endswith(self._own_paths):
             await self._first_request.start()
+        if self._host.uses_workers:
+            await self._pass_on(scope, receive, send)
+            return
         handler = self._node.handler
         if is_probe(scope["path"]):
             await serve(self._node.probe, scope, receive, send)
@@ -83,6 +95,16 @@ class Endpoint:
         else:
             self._is_silent = True
             await serve(handler.handle, scope, receive, send)
+
+    async def _pass_on(self, scope: Scope, receive: Receive, send: Send) -> None:
+        endpoint, health, readiness = self._own_paths
+        path: str = scope["path"]
+        if not is_probe(path):
+            await self._passer.serve(endpoint, scope, receive, send)
+            return
+        # `admin_app` may have a web server of its own, of any kind.
+        answer = self._passer.serve if path.endswith(self._own_paths) else self._passer.relay
+        await answer(health if path.endswith(HEALTH) else readiness, scope, receive, send)
 
     async def _refuse(self, request: Request) -> Response:
         text = self._why_not_running()

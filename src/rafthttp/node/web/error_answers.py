@@ -19,13 +19,15 @@ if TYPE_CHECKING:  # an application that serves aiohttp or Django does not have 
     from starlette.requests import HTTPConnection
     from starlette.responses import Response
 
-_JSON: Final = "application/json"
+JSON: Final = "application/json"
+DESCRIBE_BODY: Final = ("content-type", "content-length", "content-encoding", "etag")
 
-_errors: Final[ContextVar[list[BaseException | None]]] = ContextVar("rafthttp_request_errors")
-"""The exceptions that Django has caught during the current request."""
+caught_errors: Final[ContextVar[list[BaseException | None]]] = ContextVar("rafthttp_request_errors")
+"""The exceptions that Django or Flask has caught during the current request."""
 
 
-def _answer(error: RaftError) -> tuple[bytes, int]:
+def answer_to(error: RaftError) -> tuple[bytes, int]:
+    """Return the body and the status."""
     fields = {"error": str(error), "outcome": error.outcome.value}
     body = json.dumps(fields, separators=(",", ":")).encode()
     return body, 503 if error.outcome is Outcome.DEFINITE else 504
@@ -37,7 +39,7 @@ async def answer_error(request: HTTPConnection, error: Exception) -> Response:
 
     if not isinstance(error, RaftError) or request.scope["type"] != "http":
         raise error  # a WebSocket gets no response
-    return Response(*_answer(error), media_type=_JSON)
+    return Response(*answer_to(error), media_type=JSON)
 
 
 class ErrorAnswers:
@@ -48,8 +50,7 @@ class ErrorAnswers:
 
     def __init__(self, app: Application) -> None:
         self.app = app
-        if (signals := sys.modules.get("django.core.signals")) is not None:
-            signals.got_request_exception.connect(_note_error)
+        watch_frameworks()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve one ASGI connection."""
@@ -69,7 +70,7 @@ class ErrorAnswers:
             if not is_replaced:
                 await send(message)
 
-        token = _errors.set(errors)
+        token = caught_errors.set(errors)
         try:
             await self.app(scope, receive, send_or_replace)
         except RaftError as error:
@@ -77,18 +78,25 @@ class ErrorAnswers:
                 raise
             await _send_answer(error, (), send)
         finally:
-            _errors.reset(token)
+            caught_errors.reset(token)
 
 
-def _note_error(**_: object) -> None:
-    _errors.get([]).append(sys.exception())
+def watch_frameworks() -> None:
+    """Let Django and Flask, if they are in use, add to `caught_errors`."""
+    for module in ("django.core.signals", "flask.signals"):
+        if (signals := sys.modules.get(module)) is not None:
+            signals.got_request_exception.connect(_note_error)
+
+
+def _note_error(sender: object = None, **_: object) -> None:
+    caught_errors.get([]).append(sys.exception())
 
 
 async def _send_answer(error: RaftError, headers: Any, send: Send) -> None:
     """Send the answer, with those headers of the application that do not describe its own body."""
-    body, status = _answer(error)
-    described = (b"content-type", b"content-length", b"content-encoding", b"etag")
+    body, status = answer_to(error)
+    described = [name.encode() for name in DESCRIBE_BODY]
     fields = [(name, value) for name, value in headers if name.lower() not in described]
-    fields += [(b"content-type", _JSON.encode()), (b"content-length", b"%d" % len(body))]
+    fields += [(b"content-type", JSON.encode()), (b"content-length", b"%d" % len(body))]
     await send({"type": "http.response.start", "status": status, "headers": fields})
     await send({"type": "http.response.body", "body": body})

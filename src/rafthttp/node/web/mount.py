@@ -195,5 +195,5 @@ def _check_asgi(app: Any) -> None:
         raise ConfigError(
             f"node.mount takes an ASGI application, and {type(app).__name__} is none. For Django,"
             " pass get_asgi_application(); for aiohttp, use rafthttp.http.servers.aiohttp.setup; a"
-            " WSGI application uses rafthttp.Client"
+            " WSGI application, such as Flask, needs node.wsgi"
         ) from None

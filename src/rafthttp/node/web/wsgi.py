@@ -1,22 +1,220 @@
-"""Add a node to a WSGI application."""
+"""Put a node in front of a WSGI application: requests for its paths go to the member process."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import inspect
+import os
+import socket
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, suppress
+from typing import Any, Final
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
-from rafthttp.node.workers.host import Host
+from rafthttp.http.messages import Response, text_response
+from rafthttp.http.probes import probe_paths
+from rafthttp.node.web.access_log import without_this_request
+from rafthttp.node.web.wsgi_errors import WsgiErrorAnswers
+from rafthttp.node.web.wsgi_servers import (
+    DeadEnd,
+    NoPlainSocketError,
+    descriptor_of,
+    is_test_client,
+    read_ahead_of,
+)
+from rafthttp.node.workers.passing import (
+    PassedRequest,
+    Passer,
+    head_of,
+    no_plain_socket,
+    refuse,
+    status_line,
+)
+from rafthttp.raft.errors import ConfigError, RequestRefusedError
+
+_PIECE_SIZE_BYTES: Final = 64 << 10
+_PASSED_STATUS: Final = "202 Passed to the member"
+"""For middleware and the web server. The client gets the member's response instead."""
+
+
+def wsgi(app: Any, path: str, passer: Passer) -> Any:
+    """Return an application behind a `WsgiFront`. A Flask application is changed, and stays one.
+
+    Raises:
+        ConfigError: `app` is no WSGI application.
+    """
+    if (flask := sys.modules.get("flask")) is not None and isinstance(app, flask.Flask):
+        app.wsgi_app = WsgiFront(app.wsgi_app, path, passer)
+        return app
+    _check_wsgi(app)
+    return WsgiFront(app, path, passer)
+
+
+def _check_wsgi(app: Any) -> None:
+    try:
+        inspect.signature(app).bind(None, None)
+    except ValueError:  # it has no signature to check
+        return
+    except TypeError:
+        pass
+    else:
+        if not any(map(inspect.iscoroutinefunction, (app, type(app).__call__))):
+            return
+    raise ConfigError(
+        f"node.wsgi takes a WSGI application, and {type(app).__name__} is none. For Django, pass"
+        " get_wsgi_application(); for an ASGI application such as FastAPI, use node.mount"
+    )
 
 
 class WsgiFront:
-    """Passes requests to the node's paths to the member process, and all others to `app`."""
+    """Passes the connections of requests for a node's paths on, and calls `app` for all others.
 
-    def __init__(self, app: WSGIApplication, host: Host, path: str) -> None:
+    Nothing starts before the first request: this may be a master that forks, or a Celery worker.
+    """
+
+    def __init__(self, app: WSGIApplication, path: str, passer: Passer) -> None:
         self.app = app
-        self._host = host
-        self._path = path
+        self._answering = WsgiErrorAnswers(app)
+        self._host = passer.host
+        self._paths = frozenset((path, *probe_paths(path)))
+        self._passer = passer
 
     def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
         """Serve one request."""
-        self._host.keep_attached()
-        return self.app(environ, start_response)
+        is_test = is_test_client(environ)
+        if is_test:
+            self._host.serve_test_client()
+        else:
+            self._host.keep_attached()
+        path = environ.get("PATH_INFO", "")
+        if path not in self._paths:
+            path = environ.get("SCRIPT_NAME", "").rstrip("/") + path
+            if path not in self._paths:
+                return self._answering(environ, start_response)
+        if is_test:
+            body = environ["wsgi.input"].read(int(environ.get("CONTENT_LENGTH") or 0))
+            return _respond(self._passer.ask(_whole(environ, path, body)), start_response)
+        try:
+            descriptor = descriptor_of(environ)
+        except NoPlainSocketError as error:
+            return _respond(no_plain_socket(str(error)), start_response)
+        with ExitStack() as ending:
+            with socket.socket(fileno=os.dup(descriptor)) as connection:
+                refusal = self._pass_on(environ, path, descriptor, connection, ending)
+                if refusal is not None:
+                    refuse(connection, environ["REQUEST_METHOD"], refusal)
+            if refusal is None:
+                ending.enter_context(without_this_request())
+            start_response(_PASSED_STATUS if refusal is None else status_line(refusal.status), [])
+            return _Nothing(ending.pop_all().close)
+
+    def _pass_on(
+        self,
+        environ: WSGIEnvironment,
+        path: str,
+        descriptor: int,
+        connection: socket.socket,
+        ending: ExitStack,
+    ) -> Response | None:
+        """Take a connection from the web server and pass it on, or return the refusal.
+
+        Where possible the member reads the body, so that a slow one occupies no worker.
+        """
+        read_ahead = read_ahead_of(environ)
+        try:
+            body = b"" if read_ahead else self._read_body(environ, connection)
+        except RequestRefusedError as error:
+            return text_response(error.status, str(error), close=True)
+        finally:
+            ending.callback(DeadEnd(descriptor).close)
+        if read_ahead:
+            request = _request(environ, path, _fields(environ), read_ahead())
+        else:
+            request = _whole(environ, path, body)
+        return self._passer.pass_on(connection, request, time.monotonic())
+
+    def _read_body(self, environ: WSGIEnvironment, connection: socket.socket) -> bytes:
+        """Read a body through the web server, within the limits of the member."""
+        largest = self._passer.body_size_bytes_max
+        too_large = f"the body is larger than {largest} bytes"
+        length = environ.get("CONTENT_LENGTH") or "0"
+        is_chunked = "HTTP_TRANSFER_ENCODING" in environ
+        if is_chunked and not environ.get("wsgi.input_terminated"):
+            raise RequestRefusedError(411, "this web server needs a Content-Length")
+        if not (length.isascii() and length.isdigit() and len(length) < 20):
+            raise RequestRefusedError(400, "malformed request: bad Content-Length")
+        if int(length) > largest:
+            raise RequestRefusedError(413, too_large)
+        size_bytes = largest + 1 if is_chunked else int(length)
+        if not size_bytes:
+            return b""
+        body, is_whole = bytearray(), False
+        timer = threading.Timer(self._passer.timeout, _end_input, [connection])
+        timer.start()
+        try:
+            with suppress(OSError):
+                if "uwsgi.version" in environ and "HTTP_EXPECT" in environ:  # the others send it
+                    connection.sendall(b"HTTP/1.1 100 Continue\r\n\r\n")
+                while (left := size_bytes - len(body)) and (
+                    piece := environ["wsgi.input"].read(min(left, _PIECE_SIZE_BYTES))
+                ):
+                    body += piece
+                is_whole = is_chunked or len(body) == size_bytes
+        finally:
+            timer.cancel()
+        if len(body) > largest:
+            raise RequestRefusedError(413, too_large)
+        if not is_whole:
+            raise RequestRefusedError(408, "the body did not arrive in time")
+        return bytes(body)
+
+
+def _end_input(connection: socket.socket) -> None:
+    with suppress(OSError):
+        connection.shutdown(socket.SHUT_RD)
+
+
+def _fields(environ: WSGIEnvironment) -> dict[str, str]:
+    """Return the header fields of a request, but not `Expect`, which the server has answered."""
+    return {
+        key.removeprefix("HTTP_").replace("_", "-").lower(): value
+        for key, value in environ.items()
+        if (key.startswith("HTTP_") or (key in ("CONTENT_LENGTH", "CONTENT_TYPE") and value))
+        and key != "HTTP_EXPECT"
+        and os.environ.get(key) != value  # `runserver` adds the environment, such as HTTP_PROXY
+    }
+
+
+def _whole(environ: WSGIEnvironment, path: str, body: bytes) -> PassedRequest:
+    """Return a request whose body the web server has decoded."""
+    fields = _fields(environ)
+    if fields.pop("transfer-encoding", None) is not None or body:
+        fields["content-length"] = str(len(body))
+    return _request(environ, path, fields, body)
+
+
+def _request(
+    environ: WSGIEnvironment, path: str, fields: dict[str, str], behind: bytes
+) -> PassedRequest:
+    target = f"{path}?{query}" if (query := environ.get("QUERY_STRING")) else path
+    version = environ.get("SERVER_PROTOCOL", "HTTP/1.1").removeprefix("HTTP/")
+    head = head_of(environ["REQUEST_METHOD"], target, version, fields.items())
+    return PassedRequest(head + behind, environ.get("wsgi.url_scheme", "http"))
+
+
+def _respond(response: Response, start_response: StartResponse) -> list[bytes]:
+    fields = [*response.headers, ("Content-Length", str(len(response.body)))]
+    start_response(status_line(response.status), fields)
+    return [response.body]
+
+
+class _Nothing:
+    """The body of a response that goes into a `DeadEnd`."""
+
+    def __init__(self, close: Callable[[], None]) -> None:
+        self.close = close
+
+    def __iter__(self) -> Iterator[bytes]:
+        yield b""  # makes the server write the head before `close`

@@ -1,0 +1,209 @@
+"""Take the connection of a request away from uvicorn, and pass it to the member process.
+
+ASGI has no way to do that. This module uses the object of uvicorn that runs the application for one
+request or WebSocket, which has had `scope` and `transport` since 0.30.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from typing import Any, Final, TypeVar
+
+from rafthttp.http.incoming.asgi import Receive, Scope, Send, serve
+from rafthttp.http.incoming.budgets import CallBudget, drain
+from rafthttp.http.messages import (
+    NOTHING_DONE,
+    ForwardResponse,
+    Request,
+    Response,
+    text_response,
+)
+from rafthttp.node.workers.passing import PassedRequest, Passer, head_of, no_plain_socket, refuse
+from rafthttp.raft.errors import RequestRefusedError
+
+_T = TypeVar("_T")
+
+_THREADS_MAX: Final = 8
+"""Connections that are being passed at a time. The application may fill the loop's own threads."""
+
+_BODIES_MAX: Final = 1024
+"""Bodies that a worker reads at a time; as many as a member does for each role."""
+
+_PASSED: Final = 202
+"""The status for middleware, which expects one. The client gets the member's response instead."""
+
+_TEST_CLIENTS: Final = ("starlette.testclient", "httpx")
+
+
+class AsgiPasser:
+    """The endpoint and the probes of a node in an ASGI worker."""
+
+    def __init__(self, passer: Passer) -> None:
+        self._passer = passer
+        self._bodies = CallBudget(_BODIES_MAX, passer.body_size_bytes_max)
+        self._threads = ThreadPoolExecutor(_THREADS_MAX, "rafthttp-passing")
+
+    async def serve(self, path: str, scope: Scope, receive: Receive, send: Send) -> None:
+        """Pass on the connection of a request for the member's `path`, or refuse the request."""
+        owner = _owner_of(scope, receive)
+        if owner is None and scope["type"] == "http" and _is_test_client(scope, receive):
+            await self.relay(path, scope, receive, send)
+        elif owner is None or owner.transport.get_extra_info("sslcontext") is not None:
+            cause = "its server shows no socket" if owner is None else "TLS ends in the worker"
+            await serve(partial(_refuse, no_plain_socket(cause)), scope, receive, send)
+        elif scope["type"] == "websocket":
+            await self._pass_websocket(owner, path, scope)
+        else:
+            is_direct = getattr(receive, "__self__", None) is owner
+            handle = partial(self._pass_request, owner, path, is_direct=is_direct)
+            await serve(handle, scope, receive, send)
+
+    async def relay(self, path: str, scope: Scope, receive: Receive, send: Send) -> None:
+        """Send the member's response to a request, and leave the connection to the web server."""
+
+        async def handle(request: Request) -> Response:
+            try:
+                body = await self._read_body(request)
+            except RequestRefusedError as error:
+                return await _refuse(_refusal(error), request)
+            return await self._on_thread(self._passer.ask, _passed(request, path, body, True))
+
+        await serve(handle, scope, receive, send)
+
+    async def _pass_request(
+        self, owner: Any, path: str, request: Request, *, is_direct: bool
+    ) -> Response:
+        # The member reads the rest of a body, unless uvicorn decodes it or middleware may have it.
+        is_whole = not is_direct or "Transfer-Encoding" in request.headers
+        try:
+            body = await (self._read_body if is_whole else self._read_beginning)(request)
+            if owner.transport.is_closing() or owner.transport.get_write_buffer_size():
+                raise RequestRefusedError(503, "the connection is in use", headers=NOTHING_DONE)
+        except RequestRefusedError as error:
+            return await _refuse(_refusal(error), request)
+        except ConnectionError:
+            return text_response(400, "the connection is closed", close=True)
+        passed = _passed(request, path, body, is_whole, _unparsed(owner))
+        return Response(await self._pass(owner, request.method, passed), close=True)
+
+    async def _read_beginning(self, request: Request) -> bytes:
+        try:
+            async with asyncio.timeout(self._passer.timeout):
+                return await request.read_chunk() if request.has_body else b""
+        except TimeoutError:
+            raise RequestRefusedError(408, "the body did not arrive in time") from None
+
+    async def _read_body(self, request: Request) -> bytes:
+        async def keep(body: bytes) -> ForwardResponse:
+            return ForwardResponse(200, body)
+
+        if not request.has_body:
+            return b""
+        return (await self._bodies.run(request, self._passer.timeout, keep)).body
+
+    async def _pass_websocket(self, owner: Any, path: str, scope: Scope) -> None:
+        fields = [
+            (name.decode("latin-1"), text.decode("latin-1")) for name, text in scope["headers"]
+        ]
+        offered = scope.get("subprotocols")
+        if offered and all(name != "sec-websocket-protocol" for name, _ in fields):  # with wsproto
+            fields.append(("sec-websocket-protocol", ", ".join(offered)))
+        query = scope["query_string"].decode("latin-1")
+        head = head_of("GET", f"{path}?{query}" if query else path, "1.1", fields)
+        scheme = "https" if scope.get("scheme") == "wss" else "http"
+        if not owner.transport.is_closing():
+            await self._pass(owner, "GET", PassedRequest(head, scheme))
+        if (started := getattr(owner, "handshake_started_event", None)) is not None:
+            # `--ws websockets` would log that the application has not answered.
+            owner.handler_task.cancel()
+            started.set()
+
+    async def _pass(self, owner: Any, method: str, request: PassedRequest) -> int:
+        """Take the connection now, before uvicorn reads more; return a status for middleware."""
+        transport = owner.transport
+        connection = socket.socket(fileno=os.dup(transport.get_extra_info("socket").fileno()))
+        transport.abort()  # closes uvicorn's descriptor, and shuts nothing down
+        arrived_at = time.monotonic()
+
+        def pass_or_refuse() -> int:
+            with connection:
+                refusal = self._passer.pass_on(connection, request, arrived_at)
+                if refusal is None:
+                    return _PASSED
+                refuse(connection, method, refusal)
+                return refusal.status
+
+        status = await self._on_thread(pass_or_refuse)
+        # From then on uvicorn expects no response, and logs none.
+        receive = getattr(owner, "asgi_receive", None) or owner.receive
+        while not (await receive())["type"].endswith(".disconnect"):
+            pass
+        return status
+
+    async def _on_thread(self, function: Callable[..., _T], *args: object) -> _T:
+        """Call a function, also if the request is cancelled meanwhile: it may own a connection."""
+        return await asyncio.shield(asyncio.wrap_future(self._threads.submit(function, *args)))
+
+
+def _owner_of(scope: Scope, receive: Receive) -> Any:
+    """Return uvicorn's object for a request, or None under another server."""
+    if _is_uvicorn(owner := getattr(receive, "__self__", None)):
+        return owner
+    # Middleware has wrapped `receive`, and may have copied the scope and begun another task.
+    for task in asyncio.all_tasks():
+        frame = getattr(task.get_coro(), "cr_frame", None)
+        if frame is None or frame.f_code.co_name != "run_asgi":
+            continue
+        if _is_uvicorn(owner := frame.f_locals.get("self")) and any(
+            key in scope and owner.scope.get(key) is scope[key] for key in ("headers", "state")
+        ):
+            return owner
+    return None
+
+
+def _is_uvicorn(owner: object) -> bool:
+    is_theirs = any(one.__module__.startswith("uvicorn.") for one in type(owner).__mro__)
+    return is_theirs and hasattr(owner, "transport")
+
+
+def _is_test_client(scope: Scope, receive: Receive) -> bool:
+    is_starlette = (scope.get("client") or ("",))[0] == "testclient"
+    return is_starlette or str(getattr(receive, "__module__", "")).startswith(_TEST_CLIENTS)
+
+
+def _unparsed(owner: Any) -> bytes:
+    """Return the bytes that wait in h11, and those that `raft_protocol()` has kept from it."""
+    parser = getattr(owner, "conn", None)
+    kept: bytes = getattr(owner.transport.get_protocol(), "unparsed", b"")
+    return kept if parser is None else bytes(parser.trailing_data[0]) + kept
+
+
+def _passed(
+    request: Request, path: str, body: bytes, is_whole: bool, unparsed: bytes = b""
+) -> PassedRequest:
+    """Return a request for the member. The web server has answered its `Expect`."""
+    is_resized = is_whole and request.has_body
+    dropped = ("expect", "transfer-encoding", "content-length") if is_resized else ("expect",)
+    fields = [field for field in request.headers if field[0] not in dropped]
+    if is_resized:
+        fields.append(("content-length", str(len(body))))
+    target = f"{path}?{request.query}" if request.query else path
+    version = "1.0" if request.http_version == "1.0" else "1.1"
+    head = head_of(request.method, target, version, fields)
+    return PassedRequest(head + body + unparsed, request.scheme)
+
+
+def _refusal(error: RequestRefusedError) -> Response:
+    return text_response(error.status, str(error), error.headers, close=True)
+
+
+async def _refuse(refusal: Response, request: Request) -> Response:
+    if refusal.status != 408:
+        await drain(request)
+    return refusal

@@ -1,0 +1,112 @@
+"""Take the connection of a request away from a WSGI server.
+
+WSGI has no way to do that, so this module knows gunicorn, uWSGI, Werkzeug and Django's `runserver`.
+"""
+
+from __future__ import annotations
+
+import io
+import os
+import socket
+import sys
+from collections.abc import Callable
+from typing import Any, Final
+from wsgiref.types import WSGIEnvironment
+
+_UWSGI_HTTP: Final = ("http-socket", "http11-socket")
+_UWSGI_ROUTERS: Final = ("http", "https", "https2")
+
+
+class NoPlainSocketError(Exception):
+    """The web server shows no socket that carries plain HTTP/1. The text says why."""
+
+
+def is_test_client(environ: WSGIEnvironment) -> bool:
+    """Return whether a request comes from the test client of Werkzeug and Flask, or of WebTest."""
+    has_server = "SERVER_SOFTWARE" in environ or "uwsgi.version" in environ
+    return not has_server and ("werkzeug.request" in environ or "paste.testing" in environ)
+
+
+def descriptor_of(environ: WSGIEnvironment) -> int:
+    """Return the web server's descriptor for the connection of a request.
+
+    Raises:
+        NoPlainSocketError: it has none, or the member could not speak HTTP/1 on it.
+    """
+    if "uwsgi.version" in environ:
+        return _uwsgi_descriptor(sys.modules["uwsgi"])
+    sock = environ.get("gunicorn.socket") or environ.get("werkzeug.socket")
+    if sock is None:  # Django's
+        sock = getattr(getattr(_file_of(environ), "raw", None), "_sock", None)
+    if sock is None:
+        raise NoPlainSocketError(f"{environ.get('SERVER_SOFTWARE', 'its server')} shows no socket")
+    if hasattr(sock, "cipher"):
+        raise NoPlainSocketError("TLS ends in the worker")
+    if not environ.get("SERVER_PROTOCOL", "").startswith("HTTP/1."):
+        raise NoPlainSocketError("the request is not HTTP/1")
+    return int(sock.fileno())
+
+
+def _uwsgi_descriptor(uwsgi: Any) -> int:
+    """Return the descriptor, unless its peer speaks uWSGI's own protocol, FastCGI or TLS."""
+    descriptor: int = uwsgi.connection_fd()
+    names = list(_UWSGI_HTTP)
+    if uwsgi.opt.get("protocol") in (b"http", b"http11"):
+        names.append("socket")
+    plain = [address for name in names for address in _values(uwsgi.opt.get(name, []))]
+    has_others = any(
+        name not in names and (name in _UWSGI_ROUTERS or name.endswith("socket"))
+        for name in uwsgi.opt.keys() - {"chmod-socket", "chown-socket", "shared-socket"}
+    )
+    if plain and not has_others:
+        return descriptor
+    with socket.socket(fileno=os.dup(descriptor)) as sock:
+        own = sock.getsockname()
+    ending = f":{own[1]}" if isinstance(own, tuple) else os.fsdecode(own)
+    if ending and any(address.endswith(ending) for address in plain):
+        return descriptor
+    raise NoPlainSocketError("uWSGI did not get this request on an --http-socket")
+
+
+def _values(option: bytes | list[bytes]) -> list[str]:
+    return [os.fsdecode(value) for value in (option if isinstance(option, list) else [option])]
+
+
+def read_ahead_of(environ: WSGIEnvironment) -> Callable[[], bytes] | None:
+    """Return what reads the bytes that the server has buffered behind the head, as they were sent.
+
+    Call it after `DeadEnd`. There is none under uWSGI, or if middleware has replaced `wsgi.input`.
+    """
+    if (file := _file_of(environ)) is not None:
+        return file.read
+    reader = getattr(environ["wsgi.input"], "reader", None)  # gunicorn's
+    unreader = getattr(getattr(reader, "req", reader), "unreader", None)
+    return getattr(unreader, "read", None)
+
+
+def _file_of(environ: WSGIEnvironment) -> io.BufferedReader | None:
+    """Return the file from which a server that is built on `http.server` reads its socket."""
+    body = environ["wsgi.input"]
+    in_django = getattr(getattr(body, "_read", None), "__self__", None)
+    for file in (body, getattr(body, "_rfile", None), in_django):
+        if isinstance(file, io.BufferedReader) and isinstance(file.raw, socket.SocketIO):
+            return file
+    return None
+
+
+class DeadEnd:
+    """Replaces the web server's socket by one that has no input and discards a small response.
+
+    The server will answer on its socket and shut it down, which would end the connection for the
+    member, too.
+    """
+
+    def __init__(self, descriptor: int) -> None:
+        replacement, self._peer = socket.socketpair()
+        with replacement:
+            self._peer.shutdown(socket.SHUT_WR)
+            os.dup2(replacement.fileno(), descriptor, inheritable=False)
+
+    def close(self) -> None:
+        """End it, once the server has written its response."""
+        self._peer.close()

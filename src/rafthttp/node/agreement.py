@@ -47,6 +47,9 @@ WHOLE: Final = b"whole"
 CHECK: Final = b"check"
 """Also asks the member to repeat an outdated check for format 2."""
 
+MIXED: Final = b"+"
+"""Follows the digest of a member whose workers may not all run its program."""
+
 _PAUSE_SECONDS: Final = 1.0
 """Between two rounds of questions."""
 
@@ -145,10 +148,14 @@ class Agreement:
     def report(self, index: Index) -> bytes:
         """Return this member's `StateReport`, encoded."""
         fsm = self._fsm
-        report = StateReport(
-            self._format.digest, fsm.history.checksum_at(index), fsm.snapshot_index
-        )
+        report = StateReport(self._offered, fsm.history.checksum_at(index), fsm.snapshot_index)
         return msgspec.msgpack.encode(report if fsm.rules.is_format_2 else report[:2])
+
+    @property
+    def _offered(self) -> bytes:
+        """The digest of this member. A leader of any release activates nothing with `MIXED`."""
+        fsm = self._fsm
+        return fsm.digest + MIXED if fsm.has_unlike_copies() else self._format.digest
 
     async def _ask_again_and_again(self) -> None:
         while True:
@@ -196,7 +203,7 @@ class Agreement:
         rules, digest = self._fsm.rules, self._fsm.digest
         if not rules.differ or rules.refusal is not None or (rules.active and None in reports):
             return None
-        digests = {self._format.digest, *(one.digest for one in reports if one is not None)}
+        digests = {self._offered, *(one.digest for one in reports if one is not None)}
         if digests == {digest}:
             return rules.activation()
         checked = {digest, digest + OUTDATED, digest + UNFIT}
@@ -205,7 +212,7 @@ class Agreement:
     def _waits_for_outdated_checks(self, reports: Sequence[StateReport | None]) -> bool:
         """Return whether nothing else keeps the cluster from changing to format 2."""
         digest = self._fsm.digest
-        digests = {self._format.digest, *(one.digest if one else None for one in reports)}
+        digests = {self._offered, *(one.digest if one else None for one in reports)}
         return digests - {digest} == {digest + OUTDATED}
 
     def _warn_if_inactive(
@@ -222,10 +229,11 @@ class Agreement:
             return
         known = {
             None: "does not answer",
+            digest + MIXED: "has a worker that runs another program (restart its web server)",
             digest + UNCHECKED: "has not yet checked its state for format 2",
             digest + UNFIT: "has a state that format 2 cannot keep (its log names the field)",
         }
-        offered: dict[ServerID, bytes | None] = {self._raft.id: self._format.digest}
+        offered: dict[ServerID, bytes | None] = {self._raft.id: self._offered}
         for member, report in zip(members, reports, strict=True):
             offered[member.id] = report.digest if report else None
         causes = [

@@ -16,6 +16,7 @@ from typing import Any, BinaryIO, TypeVar
 
 from rafthttp.public_names import accepts_first_release
 from rafthttp.raft import members, status
+from rafthttp.raft.applied import AppliedReader
 from rafthttp.raft.calls import CallChecks
 from rafthttp.raft.config import Config, ReloadableConfig, check_advertised
 from rafthttp.raft.errors import (
@@ -707,3 +708,8 @@ class Raft:
         if self._stop is None:
             self._stop = start_task(self._shutdown())
         return self._stop
+
+
+def applied_reader(raft: Raft) -> AppliedReader:
+    """Return the reader of what a server has applied. It is for this package only."""
+    return AppliedReader(raft._driver)

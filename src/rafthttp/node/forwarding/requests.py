@@ -7,8 +7,10 @@ attempt. They know no stores and no membership; `format.py` defines the bodies.
 from __future__ import annotations
 
 import asyncio
+from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, Final
 
 from rafthttp.http.layer import Layer
@@ -43,12 +45,11 @@ _INDEX_RESPONSE_BYTES_MAX: Final = 64 << 10
 """The answer to a read has an index, or an error with its text."""
 
 
-class Requests:
-    """The requests of an application during one run of its node.
+class BaseRequests(ABC):
+    """The requests of an application during one run of its node. A subclass makes the attempts.
 
     Args:
-        raft: the server of the node.
-        leader_client: sends commands to the leader.
+        retries: repeats attempts.
         command_size_bytes_max: size of the largest command.
         sessions: whether commands are applied once, however often they are sent.
         timeout: seconds for a request without a timeout of its own.
@@ -59,26 +60,26 @@ class Requests:
     """
 
     def __init__(
-        self,
-        raft: Raft,
-        leader_client: LeaderClient,
-        *,
-        command_size_bytes_max: int,
-        sessions: bool,
-        timeout: float,
+        self, retries: Retries, *, command_size_bytes_max: int, sessions: bool, timeout: float
     ) -> None:
         self.commands = 0
         self.failures = Counter[Outcome]()
-        self._raft = raft
-        self._leader_client = leader_client
         self._command_size_bytes_max = command_size_bytes_max
         self._timeout = timeout
-        self._leader_changed = asyncio.Event()
-        retries = Retries(
-            lambda: raft.state is State.SHUTDOWN, self._wait_leader_changed, lambda: raft.failure
-        )
         self._retry = retries.run
-        self._session_client = OnceClient(self._attempt, retries, timeout) if sessions else None
+        self._session_client = OnceClient(self.attempt, retries, timeout) if sessions else None
+
+    @abstractmethod
+    def attempt(self, envelope: bytes, timeout: float) -> Awaitable[Any]:
+        """Send a command once, and leave time for another attempt in case the answer is lost."""
+
+    def _only_attempt(self, envelope: bytes, timeout: float) -> Awaitable[Any]:
+        """Send a command that must not be sent again if the answer is lost."""
+        return self.attempt(envelope, timeout)
+
+    @abstractmethod
+    def _attempt_read(self, timeout: float) -> Awaitable[Index]:
+        """Ask for a read index once, and wait until this process's copy has it."""
 
     async def apply(
         self,
@@ -101,11 +102,8 @@ class Requests:
                 )
             if request_id is not None:
                 raise ConfigError("request_id needs a SessionFSM: Node(SessionFSM(fsm))")
-            envelope = plain(command)
-            return await self._retry(
-                lambda remaining: self._leader_client.apply(self._raft, envelope, remaining),
-                self._seconds(timeout),
-            )
+            attempt = partial(self._only_attempt, plain(command))
+            return await self._retry(attempt, self._seconds(timeout))
         except RaftError as error:
             self.failures[error.outcome] += 1
             raise
@@ -118,10 +116,52 @@ class Requests:
 
     def read_index(self, timeout: float | None) -> Awaitable[Index]:
         """Wait until a local read is linearizable; see `Node.read_index`."""
-        return self._retry(
-            lambda remaining: self._raft.read_index(timeout=remaining),
-            self._seconds(timeout),
-            repeatable=True,
+        return self._retry(self._attempt_read, self._seconds(timeout), repeatable=True)
+
+    async def close(self) -> None:
+        """Wait for a session that is being opened. Call this after the server was shut down."""
+        if self._session_client is not None:
+            await self._session_client.close()
+
+    def _seconds(self, timeout: float | None) -> float:
+        if timeout is None:
+            return self._timeout
+        if not timeout > 0:
+            raise ConfigError(f"timeout is {timeout}; it must be above 0")
+        return timeout
+
+
+class Requests(BaseRequests):
+    """The requests of an application whose process has the server.
+
+    Args:
+        raft: the server of the node.
+        leader_client: sends commands to the leader.
+        command_size_bytes_max: see `BaseRequests`.
+        sessions: see `BaseRequests`.
+        timeout: see `BaseRequests`.
+    """
+
+    def __init__(
+        self,
+        raft: Raft,
+        leader_client: LeaderClient,
+        *,
+        command_size_bytes_max: int,
+        sessions: bool,
+        timeout: float,
+    ) -> None:
+        self._raft = raft
+        self._leader_client = leader_client
+        self._leader_changed = asyncio.Event()
+        retries = Retries(
+            lambda: raft.state is State.SHUTDOWN, self._wait_leader_changed, lambda: raft.failure
+        )
+        super().__init__(
+            retries,
+            command_size_bytes_max=command_size_bytes_max,
+            sessions=sessions,
+            timeout=timeout,
         )
 
     async def watch_leader(self) -> None:
@@ -135,27 +175,21 @@ class Requests:
             self._leader_changed.set()
             self._leader_changed = asyncio.Event()
 
-    async def close(self) -> None:
-        """Wait for a session that is being opened. Call this after the server was shut down."""
-        if self._session_client is not None:
-            await self._session_client.close()
-
-    async def _wait_leader_changed(self) -> None:
-        await self._leader_changed.wait()
-
-    def _seconds(self, timeout: float | None) -> float:
-        if timeout is None:
-            return self._timeout
-        if not timeout > 0:
-            raise ConfigError(f"timeout is {timeout}; it must be above 0")
-        return timeout
-
-    def _attempt(self, envelope: bytes, timeout: float) -> Awaitable[Any]:
+    def attempt(self, envelope: bytes, timeout: float) -> Awaitable[Any]:
         """Send a command once, and leave time for another attempt in case the answer is lost."""
         if self._raft.state is State.LEADER:
             return self._raft.apply(envelope, timeout=timeout)
         timeout = max(timeout / 2, min(timeout, _ATTEMPT_SECONDS_MIN))
         return self._leader_client.apply(self._raft, envelope, timeout)
+
+    def _only_attempt(self, envelope: bytes, timeout: float) -> Awaitable[Any]:
+        return self._leader_client.apply(self._raft, envelope, timeout)
+
+    def _attempt_read(self, timeout: float) -> Awaitable[Index]:
+        return self._raft.read_index(timeout=timeout)
+
+    async def _wait_leader_changed(self) -> None:
+        await self._leader_changed.wait()
 
 
 class LeaderClient:

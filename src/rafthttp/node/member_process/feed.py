@@ -2,23 +2,283 @@
 
 from __future__ import annotations
 
+import asyncio
+import logging
 import socket
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
 
+from rafthttp.node.member_process.calls import answer_call
+from rafthttp.node.member_process.feed_cursor import Cursor
 from rafthttp.node.member_process.served import ServedNode
+from rafthttp.node.member_process.status import status_of
+from rafthttp.node.workers.link_format import Answer, Begin, Channel, ToMember, ToWorker
 from rafthttp.node.workers.messages import Hello
+from rafthttp.node.workers.questions import Failure
+from rafthttp.raft.errors import (
+    ForwardError,
+    Outcome,
+    RaftHttpError,
+    ShutdownError,
+    TimedOutError,
+    VersionError,
+)
+from rafthttp.raft.raft import applied_reader
+from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.tasks import start_task
+from rafthttp.raft.types import State
+from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES
+
+_log: Final = logging.getLogger("rafthttp.workers")
+
+_STATUS_SECONDS: Final = 1.0
+_RETURN_SECONDS: Final = 1.0
+"""How long the workers of an earlier member may take to attach to this one."""
+_GATHER_SECONDS: Final = 0.005
+"""How long entries may wait for a worker that has asked for nothing. To wake up all workers for
+each command would slow down the one that waits for it. Locks and jobs do not wait."""
 
 
 class Feeds:
     """The member's ends of all workers with a copy."""
 
     def __init__(self, node: ServedNode) -> None:
+        assert node._typed is not None, "a node with an FSM has no member process"
         self._node = node
+        self._fsm = node._typed.fsm
+        self._feeds: set[_Feed] = set()
+        self._tasks = Supervisor("the member process")
+        self._is_successor = False
+        self._began_at: float | None = None
+        self._cluster_changes = 0
+        self._soon: asyncio.Handle | None = None
+        self._later: asyncio.Handle | None = None
 
     def begin(self, *, is_successor: bool) -> None:
         """Prepare the node, which is about to start."""
+        self._is_successor = is_successor
+        self._fsm.has_unlike_copies = self._has_unlike_copies
 
     async def serve(self, sock: socket.socket, hello: Hello) -> None:
         """Serve one worker until it is gone."""
+        try:
+            feed = _Feed(self._node)
+        except ShutdownError:  # the worker attaches to the next member
+            return
+        sock.setblocking(False)
+        await asyncio.get_running_loop().connect_accepted_socket(lambda: feed.channel, sock)
+        if not self._tasks.tasks:
+            applied_reader(feed.raft).watch(self._on_progress)
+            self._tasks.keep("sends workers the status", self._send_status, is_needed=False)
+            self._tasks.start("tells workers of a new leader", self._send_leaders())
+        self._feeds.add(feed)
+        try:
+            await feed.run()
+        finally:
+            self._feeds.discard(feed)
 
     async def close(self) -> None:
-        """End all connections."""
+        """End all connections. Idempotent."""
+        self._fsm.has_unlike_copies = bool
+        await self._tasks.close()
+        for feed in list(self._feeds):
+            feed.end()
+            await feed.channel.is_lost.wait()
+
+    def _has_unlike_copies(self) -> bool:
+        now, fsm = time.monotonic(), self._fsm
+        if self._began_at is None:  # `Agreement` first asks once the node runs
+            self._began_at = now
+        # A member that was killed has no successor, but leaves a state, and workers.
+        if now < self._began_at + _RETURN_SECONDS and (self._is_successor or fsm.rules.active):
+            return True
+        return any(feed.digest != fsm.digest for feed in self._feeds)
+
+    def _on_progress(self) -> None:
+        changes = self._fsm.cluster_waiters.changes
+        if changes != self._cluster_changes:
+            self._cluster_changes = changes
+            if self._soon is None:
+                self._soon = asyncio.get_running_loop().call_soon(self._flush)
+        elif self._later is None and self._feeds:
+            self._later = asyncio.get_running_loop().call_later(_GATHER_SECONDS, self._flush)
+
+    def _flush(self) -> None:
+        for handle in (self._soon, self._later):
+            if handle is not None:
+                handle.cancel()
+        self._soon = self._later = None
+        for feed in self._feeds:
+            feed.flush()
+
+    async def _send_status(self) -> None:
+        while True:
+            await asyncio.sleep(_STATUS_SECONDS)
+            self._announce()
+
+    async def _send_leaders(self) -> None:
+        with suppress(ShutdownError):
+            async for _ in self._node._runner.parts().raft.leader_changes():
+                self._announce()
+        self._announce()
+
+    def _announce(self) -> None:
+        if self._feeds and self._node._runner.running is not None:
+            status = status_of(self._node)
+            for feed in self._feeds:
+                feed.announce(status)
+
+
+class _Feed:
+    """The member's end of one worker.
+
+    Attributes:
+        digest: of the worker's program; None until it has said so.
+    """
+
+    def __init__(self, node: ServedNode) -> None:
+        assert node._typed is not None, "`Feeds` has checked it"
+        self._node, self._typed = node, node._typed
+        parts = node._runner.parts()
+        self.raft, self._requests = parts.raft, parts.requests
+        self._loop = asyncio.get_running_loop()
+        self.channel = Channel(ToMember, self._on_message)
+        self.digest: bytes | None = None
+        self._cursor = Cursor(self.raft, self.channel, self.flush)
+        self._tasks = Supervisor(self.raft.id)
+        self._answering: set[asyncio.Task[None]] = set()
+        self._unanswered = 0
+        self._answers: list[Answer] = []
+        self._status: bytes | None = None
+        """What is not sent yet. A worker that does not read gets only the newest, later."""
+        self._is_checksum_due = False
+        self._is_flush_due = False
+
+    async def run(self) -> None:
+        """Wait until the worker is gone, and give up its requests."""
+        try:
+            await self.channel.is_lost.wait()
+        finally:
+            self.channel.transport.abort()
+            for task in self._answering:
+                task.cancel()
+            await self._tasks.close()
+            await asyncio.gather(*self._answering, return_exceptions=True)
+            await self.channel.is_lost.wait()
+
+    def end(self) -> None:
+        """Send the last answers, as far as the kernel takes them, and disconnect."""
+        self.flush()
+        self.channel.transport.abort()
+
+    def announce(self, status: bytes) -> None:
+        """Send a status, and a checksum once the worker has all entries."""
+        self._status, self._is_checksum_due = status, True
+        self.flush()
+
+    def flush(self) -> None:
+        """Send the answers, and whatever else the worker lacks and has room for."""
+        self._is_flush_due = False
+        if self.digest is None:
+            return
+        message = ToWorker(answers=self._answers)
+        self._answers = []
+        self._cursor.fill(message)
+        if self.channel.has_room.is_set():
+            if self._status is not None:
+                message.status, self._status = self._status, None
+                if (failure := self.raft.failure) is not None:
+                    message.failure = f"server {self.raft.id} is shut down: {failure}"
+            if self._is_checksum_due and self._cursor.is_current:
+                history, self._is_checksum_due = self._typed.fsm.history, False
+                message.checksum = history.index, history.checksum
+        if message.answers or message != _NOTHING:
+            self.channel.send(message)
+
+    def _on_message(self, message: ToMember, _: int) -> None:
+        if message.begin is not None:
+            self.digest = message.begin.digest
+            self._tasks.start("feeds a worker", self._feed(message.begin))
+        if message.reload:
+            self._cursor.reload()
+        for number, timeout, envelope in message.applies:
+            self._begin(number, partial(self._apply, number, timeout, envelope))
+        for number, timeout in message.reads:
+            self._begin(number, partial(self._read, number, timeout))
+        for number, _timeout, name, body in message.calls:
+            self._begin(number, partial(self._call, number, name, body))
+
+    async def _feed(self, begin: Begin) -> None:
+        try:
+            with suppress(ShutdownError):
+                self.announce(status_of(self._node))
+            await self._cursor.run(begin)
+        except Exception:
+            self.channel.transport.abort()  # the worker attaches again
+            raise
+
+    def _begin(self, number: int, work: Callable[[], Awaitable[Answer]]) -> None:
+        self._unanswered += 1
+        task = start_task(self._answer(number, work))
+        self._answering.add(task)
+        task.add_done_callback(self._answering.discard)
+
+    async def _answer(self, number: int, work: Callable[[], Awaitable[Answer]]) -> None:
+        try:
+            answer = await work()
+        except RaftHttpError as error:
+            answer = Answer(number, failure=Failure.of(error))
+        except Exception:  # noqa: BLE001 - the top of a task
+            _log.exception("%s: internal error in the request of a worker", self.raft.id)
+            failed = ForwardError("the member had an internal error; its log has the traceback")
+            answer = Answer(number, failure=Failure.of(failed))
+        self._answers.append(answer)
+        self._unanswered -= 1
+        if not self._unanswered:
+            self.flush()
+        elif not self._is_flush_due:
+            self._is_flush_due = True
+            self._loop.call_soon(self.flush)
+
+    async def _apply(self, number: int, timeout: float, envelope: bytes) -> Answer:
+        fsm, raft = self._typed.fsm, self.raft
+        if not fsm.rules.active or self.digest != fsm.digest:
+            timeout = await self._admit(envelope[ENVELOPE_SIZE_BYTES:], timeout)
+        result: Any = await self._requests.attempt(envelope, timeout)
+        if raft.state is State.LEADER:
+            return Answer(number, result, self._cursor.epoch, raft.applied_index)
+        return Answer(number, result)  # a follower learns of the commit later, as its copy does
+
+    async def _admit(self, command: bytes, timeout: float) -> float:
+        """Check a command that may be meant for another state, and return the time that is left.
+
+        The worker has encoded it for the state of an earlier member. If this member has begun a new
+        state with another program, the entry might stop it.
+        """
+        typed, deadline = self._typed, self._loop.time() + timeout
+        if not typed.fsm.rules.active:
+            await typed.calls.wait_active(timeout)
+        if command and self.digest != typed.fsm.digest:
+            try:
+                typed.fsm.check_readable(command)
+            except TypeError:
+                raise VersionError(
+                    "this worker runs another program than its member, which does not know the"
+                    " command. Nothing was done. Restart the web server of this host"
+                ) from None
+        if (left := deadline - self._loop.time()) <= 0:
+            raise TimedOutError("the command was not sent in time", outcome=Outcome.DEFINITE)
+        return left
+
+    async def _read(self, number: int, timeout: float) -> Answer:
+        index = await self.raft.read_index(timeout=timeout)
+        return Answer(number, index, self._cursor.epoch, index)
+
+    async def _call(self, number: int, name: str, body: bytes) -> Answer:
+        return Answer(number, await answer_call(self._node, name, body))
+
+
+_NOTHING: Final = ToWorker()

@@ -34,7 +34,7 @@ from rafthttp.state.replica.comparison import COMPARE, checksum_of
 from rafthttp.state.replica.history import History
 from rafthttp.state.replica.inspection import Inspector
 from rafthttp.state.replica.rules import OldRules, Rules
-from rafthttp.state.replica.snapshots import Snapshot, read_snapshot
+from rafthttp.state.replica.snapshots import Snapshot, SnapshotContents, read_snapshot
 from rafthttp.state.replica.waiters import Waiters
 from rafthttp.state.sessions import answers
 from rafthttp.state.values.format1.methods import encode_text
@@ -63,6 +63,7 @@ class TypedFSM(FSM, Generic[_S]):
         changed_index: the last log index at which a command may have changed a state.
         snapshot_index: the last command in the last snapshot that was taken or restored.
         needs_format_1: whether a restart would read a snapshot or commands in format 1.
+        has_unlike_copies: returns whether a worker of this member may run another program.
         inspector: checks each command and query, in tests.
 
     Raises:
@@ -89,6 +90,7 @@ class TypedFSM(FSM, Generic[_S]):
         self.changed_index = 0
         self.snapshot_index = 0
         self.needs_format_1 = False
+        self.has_unlike_copies: Callable[[], bool] = bool
         self._encoder = answers.Encoder()
         self.inspector: Inspector | None = None
         if inspection.reporter is not None:
@@ -329,7 +331,10 @@ class TypedFSM(FSM, Generic[_S]):
             ReplicaFailedError: the snapshot has a state that this program does not know.
             ValueError: the snapshot is incomplete or damaged. The states are unchanged.
         """
-        restored = read_snapshot(source, self.machines)
+        self.adopt(read_snapshot(source, self.machines))
+
+    def adopt(self, restored: SnapshotContents) -> None:
+        """Put the states of a snapshot in place. This is quick, whatever their size."""
         for machine, values in zip(self.machines, restored.values, strict=True):
             vars(machine).update(values)
         self.history = restored.history

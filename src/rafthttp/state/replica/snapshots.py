@@ -148,6 +148,11 @@ class SnapshotContents(NamedTuple):
     values: list[dict[str, Any]]
 
 
+def initial_contents(machines: Sequence[StateMachine]) -> SnapshotContents:
+    """Return the states before the first command."""
+    return SnapshotContents(History(), [one._definition.initial_values() for one in machines])
+
+
 def read_snapshot(source: BinaryIO, machines: Sequence[StateMachine]) -> SnapshotContents:
     """Read a snapshot. The state machines, of which the library's is the last, stay as they are.
 

@@ -108,6 +108,10 @@ class SessionFSM(FSM):
         self._inner.restore(rest)
         self._table = table
 
+    def adopt(self, table: SessionTable) -> None:
+        """Replace only the table, for a caller that restores the inner state machine itself."""
+        self._table = table
+
     def restore_own(self, source: BinaryIO) -> None:
         """Replace only the table, as the inner state machine keeps its state itself (`OwnState`).
 

@@ -44,6 +44,8 @@ class Applier:
     Attributes:
         applied: the state machine has applied everything up to this index.
         on_applied: gets the last index of each batch, and the size of its commands in bytes.
+        replacements: how often the whole state was replaced.
+        on_progress: called after each batch and each replacement, behind the results.
         ended: whether the state machine must no longer be used, because it failed or the server
             stops.
     """
@@ -80,6 +82,8 @@ class Applier:
         self.ended = False
         self.batch_time = Histogram()
         self.on_applied: Callable[[Index, int], None] | None = None
+        self.replacements = 0
+        self.on_progress: Callable[[], None] | None = None
 
     def advance(self, to: Index) -> None:
         """Apply everything up to `to`, which is committed."""
@@ -113,6 +117,7 @@ class Applier:
         self._holder.release()
         if applied is not None:
             self.applied = self._target = applied
+            self.replacements += 1
             self._ready, self._records = [], []
             self._complete_waiters()
         self._run()
@@ -236,3 +241,5 @@ class Applier:
             future = heapq.heappop(self._waiters)[2]
             if not future.done():
                 future.set_result(None)
+        if self.on_progress is not None:
+            self.on_progress()

@@ -1,0 +1,176 @@
+"""`Cursor`: how far one worker's copy is fed, and what it needs next.
+
+The member keeps an index for each worker, and no queue. It sends only while the connection has
+room, so a worker that is stopped costs no memory. That worker later gets entries from the disk, or
+a snapshot.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+from rafthttp.node.workers.link_format import Begin, Channel, Start, ToMember, ToWorker, mark_of
+from rafthttp.raft.errors import RaftError, ShutdownError, StorageError
+from rafthttp.raft.raft import Raft, applied_reader
+from rafthttp.raft.runtime.worker import Worker
+from rafthttp.raft.types import Index, State
+from rafthttp.raft.wire.entries import decode_log
+
+_log: Final = logging.getLogger("rafthttp.workers")
+
+_MESSAGE_BYTES: Final = 256 << 10
+"""Of records, or of a snapshot. The transport has no room beyond 64 KiB, and the kernel takes about
+200 KiB. So less than 1 MiB is under way, unless a single entry is larger."""
+_READ_SECONDS: Final = 1.0
+_PAUSE_SECONDS: Final = 0.02
+_FAILED_PAUSE_SECONDS: Final = 1.0
+
+
+class Cursor:
+    """Feeds one copy. `fill` adds entries from memory to a message, and `run` does all slow work.
+
+    Args:
+        raft: the member's server.
+        channel: the connection to the worker.
+        flush: sends a message that was passed to `fill`.
+    """
+
+    def __init__(self, raft: Raft, channel: Channel[ToMember], flush: Callable[[], None]) -> None:
+        self._raft, self._channel, self._flush = raft, channel, flush
+        self._reader = applied_reader(raft)
+        self._sent: Index = 0
+        self._sent_epoch = 0
+        """0 while no record may be sent, because the copy must be checked or loaded first."""
+        self._reloads = 0
+        self._needs_new_snapshot = False
+        self._ready_at: Index | None = raft.applied_index
+        """None once the worker was told that its copy is ready."""
+        self._is_behind = asyncio.Event()
+
+    @property
+    def epoch(self) -> int:
+        """The epoch of the member's present state."""
+        return 1 + self._reader.replacements + self._reloads
+
+    @property
+    def is_current(self) -> bool:
+        """Whether what was sent leads to exactly the state that the member has now."""
+        reader = self._reader
+        return self._sent == reader.index and self._sent_epoch == self.epoch and reader.is_settled
+
+    def reload(self) -> None:
+        """Load the copy again. The same entries might spoil it again, so take a new snapshot."""
+        self._reloads += 1
+        self._needs_new_snapshot = True
+        self._is_behind.set()
+
+    def fill(self, message: ToWorker) -> None:
+        """Add the next records to a message that is sent at once, and leave the rest to `run`."""
+        index, is_in_epoch = self._reader.index, self._sent_epoch == self.epoch
+        if is_in_epoch and self._sent < index and self._channel.has_room.is_set():
+            message.records = self._reader.cached(self._sent + 1, _MESSAGE_BYTES)
+            self._sent += len(message.records)
+        if not is_in_epoch or self._sent < index:
+            self._is_behind.set()
+        if is_in_epoch and self._ready_at is not None and self._sent >= min(self._ready_at, index):
+            message.is_ready, self._ready_at = True, None
+
+    async def run(self, begin: Begin) -> None:
+        """Send what `fill` cannot, until this is cancelled or the server has stopped."""
+        try:
+            await self._continue(begin)
+            while True:
+                self._is_behind.clear()
+                self._flush()
+                await self._is_behind.wait()
+                await self._channel.has_room.wait()
+                try:
+                    await self._catch_up()
+                except StorageError as error:
+                    await self._recover(error)
+                await asyncio.sleep(0)
+        except ShutdownError:
+            if self._raft.failure is not None:  # the worker must start, to pass on the probes
+                self._flush()
+                self._channel.send(ToWorker(is_ready=True))
+
+    async def _continue(self, begin: Begin) -> None:
+        """Keep a copy that an earlier member has fed, if its last entry is in this member's log."""
+        reader = self._reader
+        # A member that has just started is behind its workers. A read index tells whether it will
+        # ever reach them. Meanwhile the copy stays as it is, and does not go back in time.
+        while reader.index < begin.index:
+            try:
+                await self._raft.read_index(timeout=_READ_SECONDS)
+                break
+            except RaftError:
+                self._check_running()
+                await asyncio.sleep(_PAUSE_SECONDS)
+        if begin.mark and begin.index <= reader.index:
+            epoch = self.epoch
+            with suppress(StorageError):
+                records = await reader.read(begin.index, 0)
+                if records and mark_of(decode_log(records[0])) == begin.mark:
+                    self._start(Start(epoch, begin.index, is_kept=True))
+
+    async def _catch_up(self) -> None:
+        reader, sent = self._reader, self._sent
+        if self._sent_epoch != self.epoch:
+            await self._load()
+        elif sent < reader.index and not reader.cached(sent + 1, 0):
+            records = await reader.read(sent + 1, _MESSAGE_BYTES)
+            if records:
+                self._sent += len(records)
+                self._channel.send(ToWorker(records=records))
+            else:
+                self._sent_epoch = 0
+
+    async def _load(self) -> None:
+        self._sent_epoch, epoch = 0, self.epoch
+        if self._needs_new_snapshot:
+            self._needs_new_snapshot = False
+            with suppress(RaftError):  # the newest one is up to date, or has to do
+                await self._raft.snapshot()
+        thread = Worker("rafthttp-feed")
+        try:
+            index, source = await self._reader.open_snapshot(thread)
+            try:
+                if epoch != self.epoch:
+                    return
+                while source is not None and (
+                    piece := await thread.call(source.read, _MESSAGE_BYTES)
+                ):
+                    self._channel.send(ToWorker(piece=piece))
+                    await self._channel.has_room.wait()
+            except BaseException:
+                self._channel.transport.abort()  # the worker has a part of the snapshot
+                raise
+            finally:
+                if source is not None:
+                    thread.post(source.close)
+        finally:
+            thread.finish()
+        self._start(Start(epoch, index))
+
+    def _start(self, start: Start) -> None:
+        self._sent_epoch, self._sent = start.epoch, start.index
+        self._channel.send(ToWorker(start=start))
+
+    async def _recover(self, error: StorageError) -> None:
+        self._check_running()
+        _log.warning(
+            "%s cannot read its disk for a worker's copy of the state: %s. It tries again with a"
+            " new snapshot",
+            self._raft.id,
+            error,
+        )
+        self._sent_epoch, self._needs_new_snapshot = 0, True
+        await asyncio.sleep(_FAILED_PAUSE_SECONDS)
+
+    def _check_running(self) -> None:
+        if self._raft.state is State.SHUTDOWN:
+            raise ShutdownError("this server is shut down")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import threading
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Self
 
@@ -34,13 +34,16 @@ class LinkedCopy:
         self.state: Any = given.state
         self.typed = TypedState(
             given.typed,
-            lambda entry, timeout, key, sent: self.link.requests.apply(entry, timeout, key, sent),
+            self._replicate,
             lambda timeout=None: self.link.requests.read_index(timeout),
             TIMEOUT_SECONDS,
         )
         self.link: Link = Link(
             host, given, self.typed, Supervisor("a worker"), TIMEOUT_SECONDS, config
         )
+
+    def _replicate(self, *request: Any) -> Awaitable[Any]:
+        return self.link.requests.apply(*request)
 
     async def call(
         self, function: Callable[..., Any], *args: Any, timeout: float | None = None

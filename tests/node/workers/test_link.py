@@ -78,7 +78,7 @@ async def test_a_command_whose_answer_is_lost_with_the_member_is_applied_once(
         copy = await host.add(Seats)
         await copy.call(Seats.book, "a")
         assert copy.link._calls is not None
-        copy.link._calls.answered = lambda answers: None  # type: ignore[method-assign]
+        copy.link._calls.answered = lambda answers: None
         lost = asyncio.create_task(copy.call(Seats.book, "b"))
         await until(lambda: "b" in node.state.taken)
         await host.kill()

@@ -190,7 +190,7 @@ class _Feed:
         if self.channel.has_room.is_set():
             if self._status is not None:
                 message.status, self._status = self._status, None
-                if (failure := self.raft.failure) is not None:
+                if (failure := self.raft.failure) is not None and self.raft.state is State.SHUTDOWN:
                     message.failure = f"server {self.raft.id} is shut down: {failure}"
             if self._is_checksum_due and self._cursor.is_current:
                 history, self._is_checksum_due = self._typed.fsm.history, False

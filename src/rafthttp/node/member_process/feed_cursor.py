@@ -17,6 +17,7 @@ from rafthttp.node.workers.link_format import Begin, Channel, Start, ToMember, T
 from rafthttp.raft.errors import RaftError, ShutdownError, StorageError
 from rafthttp.raft.raft import Raft, applied_reader
 from rafthttp.raft.runtime.worker import Worker
+from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.types import Index, State
 from rafthttp.raft.wire.entries import decode_log
 
@@ -27,7 +28,8 @@ _MESSAGE_BYTES: Final = 256 << 10
 200 KiB. So less than 1 MiB is under way, unless a single entry is larger."""
 _READ_SECONDS: Final = 1.0
 _PAUSE_SECONDS: Final = 0.02
-_FAILED_PAUSE_SECONDS: Final = 1.0
+_FAILED_PAUSES: Final = (0.1, 30.0)
+"""Seconds after an error of the disk, doubled from the first value to the second."""
 
 
 class Cursor:
@@ -45,7 +47,7 @@ class Cursor:
         self._sent: Index = 0
         self._sent_epoch = 0
         """0 while no record may be sent, because the copy must be checked or loaded first."""
-        self._reloads = 0
+        self._reloads = self._failures = 0
         self._needs_new_snapshot = False
         self._ready_at: Index | None = raft.applied_index
         """None once the worker was told that its copy is ready."""
@@ -169,7 +171,8 @@ class Cursor:
             error,
         )
         self._sent_epoch, self._needs_new_snapshot = 0, True
-        await asyncio.sleep(_FAILED_PAUSE_SECONDS)
+        await asyncio.sleep(backoff(*_FAILED_PAUSES, self._failures))
+        self._failures += 1
 
     def _check_running(self) -> None:
         if self._raft.state is State.SHUTDOWN:

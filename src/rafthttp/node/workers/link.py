@@ -24,6 +24,7 @@ from rafthttp.raft.config import Config
 from rafthttp.raft.errors import (
     ForwardError,
     Outcome,
+    RaftError,
     ShutdownError,
     TimedOutError,
     UnknownLeaderError,
@@ -38,6 +39,7 @@ _WAITING_BYTES_MAX: Final = 512 << 10
 _ATTACH_PAUSE_SECONDS: Final = 0.1
 """The least time from one attachment to the next, in case a member ends each connection at once."""
 _STOPPED: Final = "this worker was stopped"
+_LOST: Final = "the member process of this host has ended"
 
 
 class MemberHost(Protocol):
@@ -192,15 +194,25 @@ class Link:
         while self._channel is not None and self._calls is not None:
             earliest = self._loop.time() + _ATTACH_PAUSE_SECONDS
             await self._channel.is_lost.wait()
-            text = "the member process of this host has ended"
             self._member_failure = None
-            self._calls.give_up_member(ForwardError, text)
+            self._calls.give_up_member(ForwardError, _LOST)
             while self._copy.is_busy:  # noqa: ASYNC110 - it works in each iteration
                 await asyncio.sleep(0)
             self._copy.stop()
-            self._calls.give_up_copy(ForwardError, text)
+            if self._calls.give_up_reads(ForwardError, _LOST):
+                self._tasks.start(
+                    "returns the results of an earlier member", self._return_results(self._calls)
+                )
             await asyncio.sleep(earliest - self._loop.time())
             await self._attach(is_first=False)
+
+    async def _return_results(self, earlier: LinkCalls) -> None:
+        """Let commands return once the next member has brought them into the copy."""
+        try:
+            with suppress(RaftError):
+                await self.requests.read_index(None)
+        finally:
+            earlier.give_up_copy(ForwardError, _LOST)
 
     async def _attach(self, *, is_first: bool) -> Channel[ToWorker]:
         # The application may fill the loop's threads with calls that wait for the member.

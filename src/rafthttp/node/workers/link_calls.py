@@ -115,6 +115,13 @@ class LinkCalls:
             else:
                 _complete(request, answer)
 
+    def give_up_reads(self, kind: type[RaftError], text: str) -> bool:
+        """Fail the reads that wait for the copy. Return whether commands still wait for it."""
+        for _, request in self._held:
+            if request.is_read:
+                _fail(request, kind, text, Outcome.DEFINITE)
+        return any(request.futures for _, request in self._held)
+
     def give_up_member(self, kind: type[RaftError], text: str) -> None:
         """Fail the requests that have no answer. The connection must be closed."""
         for request in self._unanswered.values():

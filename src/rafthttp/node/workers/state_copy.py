@@ -173,7 +173,7 @@ class StateCopy:
         results.clear()  # an exception in it refers to this frame
         self._last, self._logs = logs[count - 1], logs[count:]
         self.index += count
-        if self._typed.rules.refusal is not None:
+        if not self._logs and self._typed.rules.refusal is not None:
             raise ReplicaFailedError(self._typed.rules.refusal)
         return not self._logs
 

@@ -193,14 +193,20 @@ async def test_the_status_is_there_when_the_link_is_open_and_calls_are_answered(
         assert questions.decode(answer, questions.Answer).result() == []
 
 
-async def test_a_member_that_has_failed_refuses_at_once_and_lets_workers_start() -> None:
+@pytest.mark.parametrize("error", [OSError("the disk is gone"), None])
+async def test_a_member_that_is_shut_down_refuses_at_once_and_lets_workers_start(
+    error: OSError | None,
+) -> None:
     async with LinkedHost() as host:
         node = await host.start(Node(Seats))
         first = await host.add(Seats)
         await first.call(Seats.book, "a")
-        node.raft._driver.fail(OSError("the disk is gone"))
+        if error is None:  # as after its removal
+            await node.raft.shutdown()
+        else:
+            node.raft._driver.fail(error)
         for copy in (first, await host.add(Seats)):
-            with pytest.raises(ShutdownError, match="the disk is gone") as raised:
+            with pytest.raises(ShutdownError, match=str(error or "shut down")) as raised:
                 await copy.read()
             assert raised.value.outcome is Outcome.DEFINITE
 

@@ -86,12 +86,17 @@ async def test_readers_see_no_part_of_a_snapshot() -> None:
         await host.assert_equal(copy)
 
 
-async def test_a_copy_that_catches_up_lets_other_tasks_run(monkeypatch) -> None:
+@pytest.mark.parametrize("batch", [1, 100])
+async def test_a_copy_that_catches_up_lets_other_tasks_run(batch: int, monkeypatch) -> None:
     async with LinkedHost() as host:
         node = await host.start(Node(Notes))
         copy = await host.add(Notes)
         monkeypatch.setattr(Notes, "slow", [copy.state])
-        await asyncio.gather(*(node.call(Notes.add, "a") for _ in range(100)))
+        copy.pause()
+        for _ in range(100 // batch):
+            await asyncio.gather(*(node.call(Notes.add, "a") for _ in range(batch)))
+            host.feeds._flush()
+        copy.resume()
         while (before := copy.state.count) < 100:
             await asyncio.sleep(0)
             assert copy.state.count - before <= 6

@@ -82,7 +82,7 @@ class Feeds:
 
     async def close(self) -> None:
         """End all connections. Idempotent."""
-        self._fsm.has_unlike_copies = bool
+        self._fsm.has_unlike_copies = lambda: False
         await self._tasks.close()
         for feed in list(self._feeds):
             feed.end()
@@ -190,13 +190,24 @@ class _Feed:
         if self.channel.has_room.is_set():
             if self._status is not None:
                 message.status, self._status = self._status, None
-                if (failure := self.raft.failure) is not None and self.raft.state is State.SHUTDOWN:
-                    message.failure = f"server {self.raft.id} is shut down: {failure}"
+                message.failure = self._failure()
             if self._is_checksum_due and self._cursor.is_current:
                 history, self._is_checksum_due = self._typed.fsm.history, False
                 message.checksum = history.index, history.checksum
         if message.answers or message != _NOTHING:
             self.channel.send(message)
+
+    def _failure(self) -> str | None:
+        """Return why the server has stopped, if this process stays and no other takes its place."""
+        raft = self.raft
+        if raft.state is not State.SHUTDOWN or self._is_stopping():
+            return None
+        because = "" if raft.failure is None else f": {raft.failure}"
+        return f"server {raft.id} is shut down{because}"
+
+    def _is_stopping(self) -> bool:
+        runner = self._node._runner
+        return runner.running is None or runner.lifetime.is_ending
 
     def _on_message(self, message: ToMember, _: int) -> None:
         if message.begin is not None:
@@ -213,9 +224,12 @@ class _Feed:
 
     async def _feed(self, begin: Begin) -> None:
         try:
-            with suppress(ShutdownError):
-                self.announce(status_of(self._node))
+            self.announce(status_of(self._node))
             await self._cursor.run(begin)
+        except ShutdownError:
+            if self._failure() is not None:  # the worker must start, to pass on the probes
+                self.announce(status_of(self._node))
+                self.channel.send(ToWorker(is_ready=True))
         except Exception:
             self.channel.transport.abort()  # the worker attaches again
             raise

@@ -82,23 +82,22 @@ class Cursor:
             message.is_ready, self._ready_at = True, None
 
     async def run(self, begin: Begin) -> None:
-        """Send what `fill` cannot, until this is cancelled or the server has stopped."""
-        try:
-            await self._continue(begin)
-            while True:
-                self._is_behind.clear()
-                self._flush()
-                await self._is_behind.wait()
-                await self._channel.has_room.wait()
-                try:
-                    await self._catch_up()
-                except StorageError as error:
-                    await self._recover(error)
-                await asyncio.sleep(0)
-        except ShutdownError:
-            if self._raft.failure is not None:  # the worker must start, to pass on the probes
-                self._flush()
-                self._channel.send(ToWorker(is_ready=True))
+        """Send what `fill` cannot, until this is cancelled.
+
+        Raises:
+            ShutdownError: the server has stopped.
+        """
+        await self._continue(begin)
+        while True:
+            self._is_behind.clear()
+            self._flush()
+            await self._is_behind.wait()
+            await self._channel.has_room.wait()
+            try:
+                await self._catch_up()
+            except StorageError as error:
+                await self._recover(error)
+            await asyncio.sleep(0)
 
     async def _continue(self, begin: Begin) -> None:
         """Keep a copy that an earlier member has fed, if its last entry is in this member's log."""

@@ -226,7 +226,7 @@ class Link:
         except asyncio.CancelledError:
             attaching.add_done_callback(_close_socket)
             raise
-        sock, channel = attaching.result(), Channel(ToWorker, self._on_message)
+        sock, channel = attaching.result(), Channel(ToWorker, self._on_message, self._on_received)
         sock.setblocking(False)
         await self._loop.create_unix_connection(lambda: channel, sock=sock)
         self._channel, self._calls = channel, LinkCalls(channel, self._config)
@@ -243,8 +243,11 @@ class Link:
             self.on_status()
         self._calls.answered(message.answers)
         self._copy.take(message, size_bytes)
+
+    def _on_received(self) -> None:
         if self._copy.is_busy:
             self._on_progress()
+        self._copy.resume()
 
     def _on_progress(self) -> None:
         copy, calls, channel = self._copy, self._calls, self._channel

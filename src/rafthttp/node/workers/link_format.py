@@ -123,6 +123,7 @@ class Channel(asyncio.Protocol, Generic[_T]):
     Args:
         kind: of the messages that arrive.
         on_message: gets each, with its size in bytes.
+        on_received: called after the messages that have arrived together.
 
     Attributes:
         transport: of the connection, once it is made.
@@ -132,9 +133,14 @@ class Channel(asyncio.Protocol, Generic[_T]):
 
     transport: asyncio.Transport
 
-    def __init__(self, kind: type[_T], on_message: Callable[[_T, int], None]) -> None:
+    def __init__(
+        self,
+        kind: type[_T],
+        on_message: Callable[[_T, int], None],
+        on_received: Callable[[], None] = lambda: None,
+    ) -> None:
         self._decode = msgspec.msgpack.Decoder(kind).decode
-        self._on_message = on_message
+        self._on_message, self._on_received = on_message, on_received
         self._buffer = bytearray()
         self.has_room = asyncio.Event()
         self.is_lost = asyncio.Event()
@@ -159,10 +165,11 @@ class Channel(asyncio.Protocol, Generic[_T]):
         while len(buffer) >= _LENGTH.size:
             end = _LENGTH.size + _LENGTH.unpack_from(buffer)[0]
             if len(buffer) < end:
-                return
+                break
             message = self._decode(buffer[_LENGTH.size : end])
             del buffer[:end]
             self._on_message(message, end)
+        self._on_received()
 
     def pause_writing(self) -> None:
         """Clear `has_room` (`asyncio.Protocol`)."""

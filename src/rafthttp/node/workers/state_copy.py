@@ -94,11 +94,10 @@ class StateCopy:
         return Begin(self._typed.digest, self.index, mark)
 
     def take(self, message: ToWorker, size_bytes: int) -> None:
-        """Apply the parts of a message that concern the copy, now or soon."""
+        """Queue the parts of a message that concern the copy. Call `resume` afterwards."""
         if not self._is_broken:
             self._messages.append((message, size_bytes))
             self.waiting_bytes += size_bytes
-        self._resume()
 
     def stop(self) -> None:
         """Drop all that is not applied yet. The state stays as it is."""
@@ -110,7 +109,8 @@ class StateCopy:
         self._slice, self._load, self._logs = None, None, []
         self.epoch = self.waiting_bytes = 0
 
-    def _resume(self) -> None:
+    def resume(self) -> None:
+        """Apply queued messages for one slice of time, unless a slice is due anyway."""
         if self._slice is None:
             self._run()
 
@@ -150,7 +150,7 @@ class StateCopy:
 
     def _loading(self) -> SnapshotLoad:
         if self._load is None:
-            self._load = SnapshotLoad(self._fsm, self._typed, self._resume)
+            self._load = SnapshotLoad(self._fsm, self._typed, self.resume)
         return self._load
 
     def _start(self, start: Start) -> bool:

@@ -90,7 +90,7 @@ class TypedFSM(FSM, Generic[_S]):
         self.changed_index = 0
         self.snapshot_index = 0
         self.needs_format_1 = False
-        self.has_unlike_copies: Callable[[], bool] = bool
+        self.has_unlike_copies: Callable[[], bool] = lambda: False
         self._encoder = answers.Encoder()
         self.inspector: Inspector | None = None
         if inspection.reporter is not None:

@@ -6,6 +6,7 @@ Requests that change a cluster are signed, and go to the endpoint for members
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
@@ -79,4 +80,8 @@ async def _metrics(node: Node, request: Request) -> Response:
     from prometheus_client import generate_latest  # a server that nobody scrapes starts faster
 
     del request
-    return Response(generate_latest(node.collector), media_type="text/plain; version=0.0.4")
+    if node._runner.worker is None:
+        page = generate_latest(node.collector)
+    else:  # it waits for the member process
+        page = await asyncio.to_thread(generate_latest, node.collector)
+    return Response(page, media_type="text/plain; version=0.0.4")

@@ -51,6 +51,7 @@ def join_as_first_release(
     targets = [target for url in join if (target := join_target(url, scheme)) != settings.address]
     if join and not targets:
         raise ConfigError(f"{settings.id} cannot join through itself ({join[0]})")
+    node._host.workers = False
     runner.admission = FirstAdmission(bootstrap=bootstrap, targets=targets, token=token)
 
 
@@ -106,7 +107,7 @@ def lifespan(node: Node[Any]) -> Callable[..., AbstractAsyncContextManager[None]
     @asynccontextmanager
     async def run(app: object = None) -> AsyncGenerator[None]:
         del app
-        if node.handler is not None:
+        if node._runner.serving is not None:
             yield
             return
         async with node:

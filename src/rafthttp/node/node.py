@@ -130,9 +130,6 @@ class Node(Generic[M]):
             process of its own, which imports the module that creates this node. By default from
             RAFTHTTP_WORKERS; `wsgi` turns it on.
 
-    Attributes:
-        state: this process's copy of the state. It may be behind: see `read`.
-
     Raises:
         ConfigError: an argument is out of bounds, or two exclude each other.
     """
@@ -169,7 +166,7 @@ class Node(Generic[M]):
         if not self._call_timeout > 0:
             raise ConfigError(f"a timeout is {self._call_timeout}; it must be above 0")
         self._given = given = GivenState.of(state_machine)
-        self.state: M = given.state
+        self.state = given.state
         self._typed: TypedState | None = None
         if given.typed is not None:
             self._typed = TypedState(
@@ -215,14 +212,12 @@ class Node(Generic[M]):
         )
         self._thread = MemberThread(self)
         self._host.run_on_thread = self._thread.keep_running
-        self._runner = Runner(self, arguments, given, self._typed, self.job)
+        self._runner = Runner(self, arguments, given, self._typed, self.job, self._host)
         self._first_request = FirstRequest(self._runner, self.path, self.stop)
         self._start_up: StartUp | None = None
         body_size_bytes_max = self.config.entry_size_bytes_max + FORWARD_EXTRA_BYTES
         self._passer = Passer(self._host, timeout, body_size_bytes_max)
-        self.asgi: Final = Endpoint(
-            self, self._runner.why_not_running, self._first_request, self._passer
-        )
+        self.asgi: Final = Endpoint(self, self._runner, self._first_request, self._passer)
         """The endpoint as an ASGI application, for servers and frameworks that take one."""
 
     async def start(self) -> None:
@@ -232,6 +227,10 @@ class Node(Generic[M]):
         is first restored to the state it had before the first start. If this is cancelled, it first
         waits until everything is closed again.
 
+        With `workers`, a process of a web server starts the member process if there is none, and
+        waits for its copy of the state. A script or a test client starts no process: it gets a copy
+        from the member process of its data directory, or else runs the member itself.
+
         Raises:
             StorageError: the data directory cannot be used.
             ConfigError: a setting is missing or malformed; or this is not the first start, and the
@@ -240,7 +239,7 @@ class Node(Generic[M]):
             RuntimeError: the node is running.
         """
         if not await self._first_request.take_over():
-            await self._runner.lifetime.start()
+            await self._runner.start()
 
     async def stop(self, *, hand_over: Duration = HAND_OVER_SECONDS) -> None:
         """Stop serving and close everything. Idempotent.
@@ -285,7 +284,8 @@ class Node(Generic[M]):
             ConfigError: the node cannot have workers, or `app` is no WSGI application.
         """
         self._host.check()
-        self._host.workers = True
+        self._host.workers = self._runner.has_wsgi = True
+        vars(self).pop("state", None)
         served: WsgiApp = wsgi(app, self.path, self._passer)
         return served
 
@@ -327,6 +327,18 @@ class Node(Generic[M]):
             ),
         )
         return mounted
+
+    @cached_property
+    def state(self) -> M:
+        """This process's copy of the state. It may be behind: see `read`.
+
+        Raises:
+            ShutdownError: this is a WSGI application, which has no copy. Call a query.
+        """
+        if self._runner.has_wsgi and self._runner.serving is None and self._host.uses_workers:
+            raise ShutdownError(self._runner.why_not_running())
+        state: M = self._given.state
+        return state
 
     @property
     def command_size_bytes_max(self) -> int:
@@ -595,14 +607,26 @@ class Node(Generic[M]):
 
         Raises:
             ShutdownError: the node does not run.
+            RuntimeError: this is a worker, and the server is in the member process.
         """
-        return self._runner.parts().raft
+        running = self._runner.running
+        if running is None:
+            self._runner.refuse_in_worker("raft")
+            running = self._runner.parts()
+        return running.raft
 
     @property
     def handler(self) -> Handler | None:
-        """The endpoint, for adapters to web servers; None while the node does not run."""
+        """The endpoint, for adapters to web servers; None while the node does not run.
+
+        Raises:
+            RuntimeError: this is a worker, and the endpoint is in the member process.
+        """
         running = self._runner.running
-        return None if running is None else running.handler
+        if running is None:
+            self._runner.refuse_in_worker("handler")
+            return None
+        return running.handler
 
     @property
     def leader(self) -> Leader | None:
@@ -659,7 +683,7 @@ class Node(Generic[M]):
         """The metrics of this node, for `prometheus_client.REGISTRY.register`."""
         from rafthttp.node.web.metrics import NodeCollector
 
-        return NodeCollector(lambda: self._runner.running)
+        return NodeCollector(self._runner, self._host)
 
     async def probe(self, request: Request) -> Response:
         """Answer `GET …/healthz` and `GET …/readyz`, for adapters to web servers."""
@@ -668,6 +692,14 @@ class Node(Generic[M]):
         )
 
     # -- inside
+
+    def _refuse_workers(self, server: str) -> None:
+        """Raise `ConfigError` if this node has workers, whose sockets a server cannot pass on."""
+        if self._host.uses_workers:
+            raise ConfigError(
+                f"a node in {server} cannot have workers. Run one process on each host, without"
+                " workers=True or RAFTHTTP_WORKERS, and use rafthttp.Client in all others"
+            )
 
     def _begin_start_up(self, is_over: Callable[[], bool]) -> None:
         """Note that the web server waits for the current task before it opens its port."""

@@ -1,12 +1,14 @@
 """`Runner`: starts and stops the parts of a `Node`, and says why they do not run.
 
-It exists as long as its node. `Lifetime` (`lifetime.py`) is the task in which it works.
+With workers, these are the parts of a worker; but a script or a test client starts no member
+process. `Runner` exists as long as its node. `Lifetime` (`lifetime.py`) is its task.
 """
 
 from __future__ import annotations
 
 import asyncio
 from contextlib import AsyncExitStack
+from dataclasses import replace
 
 from rafthttp.node.assembly import Arguments, Assembly, MemberSetup, NodeOfParts
 from rafthttp.node.coordination import Coordination
@@ -14,6 +16,10 @@ from rafthttp.node.given_state import GivenState, SavedInitialState, TypedState
 from rafthttp.node.lifetime import Lifetime
 from rafthttp.node.parts import NodeParts
 from rafthttp.node.serving import Serving, Standing
+from rafthttp.node.web_server import has_web_server
+from rafthttp.node.workers.host import Host
+from rafthttp.node.workers.link import Link
+from rafthttp.node.workers.worker_parts import WorkerParts
 from rafthttp.raft.errors import ShutdownError
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import State
@@ -28,6 +34,8 @@ class Runner:
         settings: those of the latest start; before the first one, those of the arguments.
         serving: the parts of the node, or None while it does not run.
         running: the same if the member runs in this process, and None in a worker.
+        worker: the same in an ASGI worker, and None elsewhere.
+        has_wsgi: whether the node was added to a WSGI application.
         is_mounted: whether an application starts the jobs, after its own start-up.
         start_error: why a request could not start the node, or None.
         admission: a `MemberSetup`, which may be replaced before the first start.
@@ -41,7 +49,12 @@ class Runner:
         state: GivenState,
         typed: TypedState | None,
         jobs: Jobs,
+        host: Host,
     ) -> None:
+        self._node = node
+        self._state = state
+        self._host = host
+        self._has_web_server = False
         self.arguments = arguments
         self._typed = typed
         self._jobs = jobs
@@ -50,6 +63,8 @@ class Runner:
         self.settings = arguments.settings
         self.serving: Serving | None = None
         self.running: NodeParts | None = None
+        self.worker: WorkerParts | None = None
+        self.has_wsgi = False
         self.is_mounted = False
         self.start_error: str | None = None
         self.admission = MemberSetup()
@@ -68,11 +83,31 @@ class Runner:
             return f"{self._name} could not start: {self.start_error}"
         if self._was_started:
             return f"{self._name} is not running: it was stopped"
+        if self.has_wsgi and self._host.uses_workers:
+            return (
+                f"{self._name} runs in the member process, and the process of a WSGI application"
+                " has no copy of the state. Call commands and queries with `Client(node)`"
+            )
         return (
             f"{self._name} is not running: it was never started. Serve the application that"
-            " `Node.mount` returns, or use `async with node:`. Django's runserver serves it only"
-            " with daphne in INSTALLED_APPS, and its test clients never do"
+            " `node.mount` returns, or use `async with node:`. Flask and Django serve"
+            " `node.wsgi(app)` instead; their views, Celery tasks and scripts call `Client(node)`"
         )
+
+    async def start(self) -> None:
+        """Start the node; see `Node.start`."""
+        self._has_web_server = self._host.uses_workers and has_web_server()
+        await self.lifetime.start()
+
+    def refuse_in_worker(self, name: str) -> None:
+        """Raise `RuntimeError` if the member's part of this name is in another process."""
+        if self.worker is not None or (self._host.is_wsgi_worker and self.running is None):
+            raise RuntimeError(
+                f"node.{name} is in the member process, and this is a worker. Use node.leader,"
+                " node.health(), node.overview() or node.asgi in an ASGI worker, and Client(node)"
+                " in a WSGI worker; or run one ASGI worker, without workers=True or"
+                " RAFTHTTP_WORKERS"
+            )
 
     def parts(self) -> NodeParts:
         """Return the parts of the member in this process, or raise `ShutdownError`."""
@@ -121,10 +156,35 @@ class Runner:
 
     async def _start(self, stack: AsyncExitStack) -> None:
         """Start the parts, and the jobs. `stack` stops them in reverse order."""
-        await self._assembly.start(stack, Supervisor(self._name, self._is_stopping))
+        host, tasks = self._host, Supervisor(self._name, self._is_stopping)
+        if host.uses_workers:
+            host.check()
+            if self._has_web_server:
+                await self._start_worker(stack, tasks)
+            elif host.finds_member():
+                _set(stack, host, "is_guest")
+                await self._start_worker(stack, tasks)
+            else:
+                _set(stack, host, "runs_member")
+        if self.worker is None:
+            await self._assembly.start(stack, tasks)
         stack.push_async_callback(self._abandon_work, self.for_call().coordination)
-        if not self.is_mounted:
+        if not self.is_mounted and not host.is_guest:
             self._jobs.start()
+
+    async def _start_worker(self, stack: AsyncExitStack, tasks: Supervisor) -> None:
+        typed, node = self._typed, self._node
+        assert typed is not None, "`Host.check` refuses an FSM"
+        settings = self.admission.complete(self.arguments.settings, keeps_data=False, is_typed=True)
+        self._state.fsm.begin(replayed_to=0)
+        await self.initial_state.enter()
+        link = Link(self._host, self._state, typed, tasks, self.arguments.call_timeout, node.config)
+        stack.push_async_callback(link.close)
+        await link.open()
+        self.worker = worker = WorkerParts(link, typed, self._jobs, tasks, node.timeout)
+        self.settings = replace(settings, id=worker.status.id, address=worker.status.address)
+        self._serve(worker, stack)
+        worker.start_tasks(stack, self.end_changes)
 
     def _serve(self, serving: Serving, stack: AsyncExitStack) -> None:
         self.serving, self._was_started = serving, True
@@ -144,7 +204,7 @@ class Runner:
         return raft is not None and (raft.state is State.SHUTDOWN or raft.failure is not None)
 
     def _forget_running(self) -> None:
-        self.serving = self.running = None
+        self.serving = self.running = self.worker = None
         self.end_changes()
         if self._typed is not None:
             self._typed.cluster.end_waits(ShutdownError(f"{self._name} was stopped"))
@@ -153,3 +213,9 @@ class Runner:
         await self._jobs.stop()
         if self.serving is not None:
             await self.serving.prepare_stop(seconds)
+
+
+def _set(stack: AsyncExitStack, host: Host, flag: str) -> None:
+    """Set a flag of the host until the node stops."""
+    setattr(host, flag, True)
+    stack.callback(setattr, host, flag, False)

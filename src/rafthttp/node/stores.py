@@ -42,7 +42,8 @@ SNAPSHOTS: Final = "snapshots"
 """Directory of the snapshots, in the data directory."""
 
 REMEDY: Final = (
-    "A node lives in one process: run one worker on each host (--workers 1), and use"
+    "A node without workers lives in one process: for several, write Node(..., workers=True) or"
+    " set RAFTHTTP_WORKERS=1. Or run one worker on each host (--workers 1), and use"
     " rafthttp.Client in all other processes"
 )
 

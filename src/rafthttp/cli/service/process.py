@@ -136,6 +136,7 @@ async def _serve(options: ServeOptions) -> None:
             tls=options.tls,
             timeout=options.timeout,
             call_timeout=_REQUEST_SECONDS,
+            workers=False,
             carrier=options.carrier,
             config=_config(options),
             autopilot=AutopilotConfig(

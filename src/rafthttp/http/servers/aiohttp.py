@@ -57,6 +57,8 @@ class _AiohttpNode(Protocol):
 
     async def stop(self) -> None: ...
 
+    def _refuse_workers(self, server: str) -> None: ...
+
     def _begin_start_up(self, is_over: Callable[[], bool]) -> None: ...
 
 
@@ -77,6 +79,7 @@ def setup(app: web.Application, node: _AiohttpNode, path: str | None = None) -> 
         raise ConfigError(f"cannot mount at {path!r}: the node's path is {node.path!r}")
 
     async def run_node(app: web.Application) -> AsyncIterator[None]:
+        node._refuse_workers("aiohttp")
         await node.start()
         node._begin_start_up(lambda: app.frozen)  # aiohttp freezes it after the start-up
         try:

@@ -13,6 +13,7 @@ from rafthttp.http.incoming.asgi import Receive, Scope, Send, serve, serve_lifes
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import NOTHING_DONE, Request, Response, text_response
 from rafthttp.http.probes import HEALTH, is_probe, probe_paths
+from rafthttp.node.runner import Runner
 from rafthttp.node.web.asgi_passing import AsgiPasser
 from rafthttp.node.web.first_request import FirstRequest
 from rafthttp.node.workers.passing import Passer
@@ -47,7 +48,7 @@ class Endpoint:
 
     Args:
         node: the node.
-        why_not_running: returns a sentence for clients and the log while the node has no handler.
+        runner: of the node.
         first_request: starts the node.
         passer: reaches the member process, if this is one of several workers.
     """
@@ -55,7 +56,7 @@ class Endpoint:
     def __init__(
         self,
         node: _EndpointNode,
-        why_not_running: Callable[[], str],
+        runner: Runner,
         first_request: FirstRequest,
         passer: Passer,
     ) -> None:
@@ -64,7 +65,7 @@ class Endpoint:
         self._host = passer.host
         self._passer = AsgiPasser(passer)
         self._own_paths = (node.path, *probe_paths(node.path))
-        self._why_not_running = why_not_running
+        self._runner = runner
         self._is_silent = False
         """Set by the first request: later refusals are not worth a warning. Either the node did run
         and is stopping, or the warning was logged."""
@@ -102,12 +103,15 @@ class Endpoint:
         if not is_probe(path):
             await self._passer.serve(endpoint, scope, receive, send)
             return
+        if self._runner.worker is not None and self._runner.worker.failure is not None:
+            await serve(self._node.probe, scope, receive, send)
+            return
         # `admin_app` may have a web server of its own, of any kind.
         answer = self._passer.serve if path.endswith(self._own_paths) else self._passer.relay
         await answer(health if path.endswith(HEALTH) else readiness, scope, receive, send)
 
     async def _refuse(self, request: Request) -> Response:
-        text = self._why_not_running()
+        text = self._runner.why_not_running()
         if not self._is_silent:
             self._is_silent = True
             _log.warning("refused a request from %s: %s", request.client, text)

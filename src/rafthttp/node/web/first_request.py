@@ -93,7 +93,7 @@ class FirstRequest:
         if not self._is_in_charge:
             return
         try:
-            await runner.lifetime.start()
+            await runner.start()
         except Exception as error:  # noqa: BLE001 - the application's other routes go on
             self._retry_at = monotonic() + _RETRY_SECONDS
             if str(error) != runner.start_error:
@@ -106,7 +106,7 @@ class FirstRequest:
         self._quiet_access_log.enter_context(without_routine_requests(self._path))
         if not self._has_started:
             _stop_with_twisted(self._stop)
-        elif runner.settings.data_dir is None and not self._has_warned:
+        elif runner.running and runner.settings.data_dir is None and not self._has_warned:
             self._has_warned = True
             _log.warning(
                 "%s has started again with an empty state, because the event loop of an earlier"

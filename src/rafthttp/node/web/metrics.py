@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import accumulate
 from typing import Final, TypeAlias
 
@@ -22,8 +22,11 @@ from prometheus_client.registry import Collector
 
 from rafthttp.node.monitoring.jobs_and_locks import JobSummary, LockSummary, summarize
 from rafthttp.node.parts import NodeParts
+from rafthttp.node.runner import Runner
+from rafthttp.node.workers.host import Host
+from rafthttp.node.workers.questions import METRICS, Question, ask_blocking
 from rafthttp.raft.core.reasons import RoleCause
-from rafthttp.raft.errors import Outcome, one_line
+from rafthttp.raft.errors import Outcome, RaftError, one_line
 from rafthttp.raft.runtime.reporting.metrics import BOUNDS, Histogram
 from rafthttp.raft.types import State
 
@@ -35,6 +38,8 @@ _ELECTIONS: Final = {
 }
 # Half of Prometheus's timeout, so that the application's other metrics still arrive.
 _LOOP_SECONDS: Final = 5.0
+# A worker may be scraped on its event loop, which then waits for the member.
+_MEMBER_SECONDS: Final = 2.0
 # Each name is a new series for Prometheus, so the short waits of a busy application get none.
 _NAMED_WAIT_SECONDS: Final = 1.0
 
@@ -42,15 +47,21 @@ _PlainMetric: TypeAlias = tuple[str, str, str, list[tuple[str, dict[str, str], f
 
 
 class NodeCollector(Collector):
-    """Collects the metrics of a node, on any thread. A node that does not run has none."""
+    """Collects the metrics of a node, on any thread. A node that does not run has none.
 
-    def __init__(self, running: Callable[[], NodeParts | None]) -> None:
-        self._running = running
+    A worker asks its member, so the metrics do not depend on which worker is scraped.
+    """
+
+    def __init__(self, runner: Runner, host: Host) -> None:
+        self._runner = runner
+        self._host = host
 
     def collect(self) -> list[Metric]:
         """Return the metrics. They are read on the node's event loop, so they fit together."""
-        running = self._running()
-        if running is None or not running.loop.is_running():
+        running = self._runner.running
+        if running is None:
+            return self._ask_member()
+        if not running.loop.is_running():
             return []
         if _is_current(running.loop):
             return _metrics(running)
@@ -62,6 +73,22 @@ class NodeCollector(Collector):
             return asyncio.run_coroutine_threadsafe(on_loop(), running.loop).result(_LOOP_SECONDS)
         except TimeoutError:
             return []
+
+    def _ask_member(self) -> list[Metric]:
+        worker = self._runner.worker
+        if worker is None and not self._host.wait_attached(_MEMBER_SECONDS):
+            return []
+        question = Question() if worker is None else worker.take_counts()
+        try:
+            plain = ask_blocking(self._host.place(), METRICS, question, _MEMBER_SECONDS).result()
+        except (OSError, RaftError):
+            return []
+        metrics: list[Metric] = []
+        for name, text, kind, samples in plain:
+            metrics.append(metric := Metric(name, text, kind))
+            for sample in samples:
+                metric.add_sample(*sample)
+        return metrics
 
 
 def plain_metrics(running: NodeParts) -> list[_PlainMetric]:

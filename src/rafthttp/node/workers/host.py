@@ -60,6 +60,7 @@ class Host:
 
     Attributes:
         workers: see above; `Node.wsgi` sets it.
+        is_guest: whether this is a script, which attaches but neither starts nor replaces a member.
         runs_member: whether the member itself runs in this process.
         private_place: where it listens, if it runs on a thread.
         run_on_thread: starts it there, unless it runs.
@@ -92,6 +93,7 @@ class Host:
         self._follows_log: tuple[int, int] | None = None
         """The process ids of the worker and of the member whose lines it logs."""
         self.runs_member = False
+        self.is_guest = False
         self.private_place: Place | None = None
         self.run_on_thread: Callable[[], None] = lambda: None
         self.failure: str | None = None
@@ -135,6 +137,13 @@ class Host:
     def place(self) -> Place:
         """Return where the member listens, or raise `ConfigError`."""
         return self.private_place or Place.of(self.settings(), self.origin)
+
+    def finds_member(self) -> bool:
+        """Return whether a member process serves the node's data directory, if it has one."""
+        if self.settings().data_dir is not None:
+            with suppress(OSError), self.place().connect(_LOOK_SECONDS):
+                return True
+        return False
 
     def check(self) -> None:
         """Raise `ConfigError` if this node cannot have a member process."""
@@ -209,6 +218,8 @@ class Host:
         self.check()
         if Host.is_member_process:
             raise ConfigError("the application runs its web server or its node when it is imported")
+        if self.is_guest:
+            return self._attach_guest(has_copy, stop)
         place, since = self.place(), time.time()
         with ExitStack() as held:  # an outdated member has a worker until its successor serves
             while not stop.is_set():
@@ -236,6 +247,16 @@ class Host:
                 self._follow_log(place, welcome.pid)
                 return sock
         raise ShutdownError("this worker is stopping")
+
+    def _attach_guest(self, has_copy: bool, stop: threading.Event) -> socket.socket:
+        hello = msgspec.structs.replace(self._hello(has_copy), born=0.0, master=None, modules=())
+        sock, welcome = _greet(self.place(), hello, stop)
+        if sock is None:
+            raise ConfigError("the member process has ended, and only a web server starts another")
+        if welcome.refusal is not None:
+            sock.close()
+            raise ConfigError(welcome.refusal)
+        return sock
 
     def _hello(self, has_copy: bool) -> Hello:
         variables = sorted(item for item in os.environ.items() if item[0].startswith("RAFTHTTP_"))

@@ -5,6 +5,7 @@ import io
 import random
 import shutil
 import time
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any, ClassVar
 
@@ -12,9 +13,12 @@ import pytest
 
 from harness.linked_copies import LinkedCopy, LinkedHost
 from harness.waiting import until
-from rafthttp import Config, Node, Outcome, ShutdownError, StateMachine, command
+from rafthttp import Config, Node, Outcome, Server, ShutdownError, StateMachine, command
 from rafthttp.node.member_process import feed
+from rafthttp.node.operations.backups import describe
 from rafthttp.node.workers import state_copy
+from rafthttp.raft import MemorySnapshotStore, MemoryStore, restore_backup
+from rafthttp.raft.offline.backup_file import write_backup
 from rafthttp.raft.runtime.log.cache import LogCache
 from rafthttp.raft.storage.protocols import SnapshotMeta
 
@@ -131,6 +135,28 @@ async def test_a_copy_takes_the_state_of_a_member_with_another_log(count: int) -
         await host.start(node)
         assert (await copy.read()).notes == ["new"] * count
         assert copy.state.title == ("new" if count else "untitled")
+        await host.assert_equal(copy)
+
+
+async def test_a_copy_takes_a_backup_that_was_restored_while_its_member_was_down() -> None:
+    async with LinkedHost() as host:
+        node = await host.start(Node(Notes))
+        copy, server = await host.add(Notes), Server(node.id, node.address)
+        await copy.call(Notes.add, "kept")
+        meta, data = await backup_of(node)
+        await copy.call(Notes.add, "undone")
+        await host.kill()
+
+        async def pieces() -> AsyncIterator[bytes]:
+            yield data
+
+        file, log, snapshots = io.BytesIO(), MemoryStore(), MemorySnapshotStore()
+        await write_backup(file, describe(meta, "old"), pieces())
+        file.seek(0)
+        restore_backup(file, log, snapshots, server)
+        await host.start(Node(Notes, id=server.id, log_store=log, snapshot_store=snapshots))
+        assert (await copy.read()).notes == ["kept"]
+        assert await copy.call(Notes.add, "a") == 2
         await host.assert_equal(copy)
 
 

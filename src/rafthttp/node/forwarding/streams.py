@@ -13,6 +13,7 @@ import asyncio
 import math
 import secrets
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from rafthttp.http.layer import Layer
@@ -30,6 +31,7 @@ from rafthttp.http.streams.call_frames import (
     frame,
 )
 from rafthttp.http.streams.carriers import OwnStream
+from rafthttp.node.forwarding.dials import Dials
 from rafthttp.node.forwarding.format import APPLY
 from rafthttp.raft.errors import ForwardError, HandshakeError, Outcome, TransportError
 from rafthttp.raft.support.tasks import start_task
@@ -70,6 +72,8 @@ class CallClient:
         """The receiver of the latest call. Only streams to it are kept, as there is one leader."""
         self._idle: list[_CallingEnd] = []
         """The one that was used last is the last."""
+        self._dials: Dials[_CallingEnd] | None = None
+        """The calls that wait for a stream to that member."""
         self._requests_until = -math.inf
         self._streams: dict[bytes, _CallingEnd] = {}
         """By name, those that are open or wait for a receipt."""
@@ -88,6 +92,8 @@ class CallClient:
         if member != self._member:
             self._member, self._requests_until = member, -math.inf
             self._close_idle()
+            self._end_spare_dials()
+            self._dials = Dials(partial(self._open, member), self._keep)
         now, idle = self._loop.time(), self._idle
         if idle and idle[-1].is_open and now - idle[-1].idle_since < FRESH_SECONDS:
             return self._send(idle.pop(), op, body, now + timeout, answer_bytes_max)
@@ -121,6 +127,7 @@ class CallClient:
     def close(self) -> None:
         """Close all streams; calls under way end with an unknown outcome. Idempotent."""
         self._is_closed = True
+        self._end_spare_dials()
         for stream in list(self._streams.values()):
             stream.abort("this server is shutting down")
 
@@ -143,8 +150,10 @@ class CallClient:
 
     def _keep(self, stream: _CallingEnd) -> None:
         """Keep a stream whose call has ended, unless an answer may still arrive on it."""
-        is_wanted = stream.member == self._member and len(self._idle) < IDLE_CONNECTIONS_MAX
-        if is_wanted and stream.is_open and stream.answer is None:
+        is_usable = stream.member == self._member and stream.is_open and stream.answer is None
+        if is_usable and self._dials is not None and self._dials.offer(stream):
+            return
+        if is_usable and len(self._idle) < IDLE_CONNECTIONS_MAX:
             stream.idle_since = self._loop.time()
             self._idle.append(stream)
         else:
@@ -178,11 +187,27 @@ class CallClient:
         self._opening[opening] = member
         try:
             async with opening:
-                return await self._ping(member, deadline) or await self._open(member, deadline)
+                return await self._ping(member, deadline) or await self._take(member, deadline)
         except TimeoutError:
             raise TransportError(f"{member.id} is no longer the leader") from None
         finally:
             del self._opening[opening]
+
+    async def _take(self, member: Leader, deadline: float) -> _CallingEnd:
+        """Return a new stream, or one whose call ends before that is open."""
+        # Later than a dial's own timeout, whose error says more, and earlier than the caller's.
+        with suppress(TimeoutError):
+            async with asyncio.timeout(0.95 * (deadline - self._loop.time())):
+                while member == self._member and self._dials is not None:
+                    if (stream := await self._dials.take(deadline)).is_open:
+                        return stream
+                    stream.abort()
+                return await self._open(member, deadline)
+        raise TransportError(f"{member.address} accepted no stream in time")
+
+    def _end_spare_dials(self) -> None:
+        if self._dials is not None:
+            self._dials.end_spare()
 
     def _end_dials(self, leader: Leader) -> None:
         for opening, member in self._opening.items():

@@ -37,6 +37,9 @@ class Background:
         self._claims = RemoteClaims(self._sender)
         self.locks = LockKeeper(self._claims, self._sender.tasks.owner, settings.timeout)
         """Only coroutines of `submit` may use it."""
+        self.own_host = self._sender.own_host
+        if self.own_host is not None:
+            self.own_host.on_state_lost = self.locks.lose_all
         self._pid = os.getpid()
         self._mutex = threading.Lock()
         self._running: tuple[asyncio.AbstractEventLoop, Callable[[], object]] | None = None

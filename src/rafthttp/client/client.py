@@ -13,14 +13,13 @@ from collections.abc import AsyncGenerator, Callable, Generator, Mapping, Sequen
 from concurrent.futures import Future
 from contextlib import _AsyncGeneratorContextManager, asynccontextmanager, contextmanager, suppress
 from pathlib import Path
-from typing import Any, Concatenate, ParamSpec, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar
 
 from rafthttp.client.background import Background
 from rafthttp.client.invocation import Invocation
 from rafthttp.client.settings import ClientSettings
 from rafthttp.http.security.access import HeadersFactory
 from rafthttp.http.security.tls_files import TLSFiles
-from rafthttp.http.validation import parse_path
 from rafthttp.raft.errors import ConfigError, ShutdownError
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.state.locks.block import Canceller
@@ -28,14 +27,20 @@ from rafthttp.state.locks.hold import Hold, current_task
 from rafthttp.state.locks.keeper import LockKeeper
 from rafthttp.state.locks.lock import Lock
 
+if TYPE_CHECKING:
+    from rafthttp.node.node import Node
+
 P = ParamSpec("P")
 R = TypeVar("R")
 
 
 class _BaseClient:
+    _blocks: bool
+    """Whether a call blocks its thread."""
+
     def __init__(
         self,
-        members: Sequence[str] | None = None,
+        members: Node[Any] | Sequence[str] | None = None,
         *,
         key_file: str | Path | None = None,
         tls: TLSFiles | None = None,
@@ -46,7 +51,7 @@ class _BaseClient:
         timeout = seconds_of(timeout, "timeout")
         if not timeout > 0:
             raise ConfigError(f"timeout is {timeout}; it must be above 0")
-        self._settings = ClientSettings(members, key_file, tls, parse_path(path), headers, timeout)
+        self._settings = ClientSettings.of(members, key_file, tls, path, headers, timeout)
         self._backgrounds: dict[int, Background] = {}
         """By process id. A forked child must use neither the session nor the connections of its
         parent: its commands would be taken for repetitions of the parent's."""
@@ -55,7 +60,10 @@ class _BaseClient:
     def _background(self) -> Background:
         pid = os.getpid()
         found = self._backgrounds.get(pid)
-        return found or self._backgrounds.setdefault(pid, Background(self._settings))
+        background = found or self._backgrounds.setdefault(pid, Background(self._settings))
+        if background.own_host is not None:
+            background.own_host.prepare(blocks=self._blocks)
+        return background
 
     def _send(self, call: Invocation) -> Future[bytes]:
         if call.request_id == "":
@@ -64,12 +72,10 @@ class _BaseClient:
             return self._background().submit(lambda sender: sender.send(call, sender.timeout))
         return self._background().submit(lambda sender: sender.send_in_session(call))
 
-    def _hold(
-        self, name: str, ttl: Duration, timeout: Duration | None, *, blocks: bool
-    ) -> tuple[Hold, Background]:
+    def _hold(self, name: str, ttl: Duration, timeout: Duration | None) -> tuple[Hold, Background]:
         hold, background = Hold(name, ttl, timeout), self._background()
         hold.client = self
-        hold.enter(blocks=blocks)
+        hold.enter(blocks=self._blocks)
         return hold, background
 
     def _close(self) -> None:
@@ -78,9 +84,9 @@ class _BaseClient:
 
 
 class Client(_BaseClient):
-    """Commands, queries and locks for a program that is no member: Celery, Flask, Django, a script.
+    """Commands, queries and locks for Django, Flask, Celery or a script.
 
-        client = Client(["10.0.0.1:8000", "10.0.0.2:8000", "10.0.0.3:8000"])
+        client = Client(node)  # or Client(["10.0.0.1:8000", "10.0.0.2:8000", "10.0.0.3:8000"])
         client.call(Seats.book, "A1", user="ann")
 
     A client has no copy of the state and no port. It tries one member after the other, and each
@@ -88,7 +94,9 @@ class Client(_BaseClient):
     connects at its first use, and threads, greenlets of gevent and forked processes may share it.
 
     Args:
-        members: `HOST:PORT` or the URL of each member; by default from RAFTHTTP_MEMBERS.
+        members: `HOST:PORT` or the URL of each member; by default from RAFTHTTP_MEMBERS. Or a
+            `Node`: the client then asks this host's member first, and takes the other members,
+            `path`, the secret, `tls`, `headers` and `dial` from the node. It starts no member.
         key_file: file with the key from `rafthttp secret --client`; by default from
             RAFTHTTP_CLIENT_KEY_FILE. It is read again when it changes. On the host of a member, a
             client without it derives the key from the secret file that a `Node` would use.
@@ -101,6 +109,8 @@ class Client(_BaseClient):
     Raises:
         ConfigError: `timeout` or `path` is not valid. The first use checks the other settings.
     """
+
+    _blocks = True
 
     def call(
         self, function: Callable[Concatenate[Any, P], R], /, *args: P.args, **kwargs: P.kwargs
@@ -151,7 +161,7 @@ class Client(_BaseClient):
             LockLostError: at the end of the block, if the lock was lost while it ran.
             Exception: the other errors of `Node.lock`.
         """
-        hold, background = self._hold(name, ttl, timeout, blocks=True)
+        hold, background = self._hold(name, ttl, timeout)
         try:
             _result(background.submit(lambda _: background.locks.take(hold)))
             yield Lock._of(hold)
@@ -179,6 +189,8 @@ class Client(_BaseClient):
 
 class AsyncClient(_BaseClient):
     """`Client` for `await`, with the same arguments. Several event loops may share one."""
+
+    _blocks = False
 
     async def call(
         self, function: Callable[Concatenate[Any, P], R], /, *args: P.args, **kwargs: P.kwargs
@@ -212,7 +224,7 @@ class AsyncClient(_BaseClient):
         self, name: str, ttl: Duration, timeout: Duration | None, creator: asyncio.Task[Any] | None
     ) -> AsyncGenerator[Lock]:
         loop = asyncio.get_running_loop()
-        hold, background = self._hold(name, ttl, timeout, blocks=False)
+        hold, background = self._hold(name, ttl, timeout)
         canceller = Canceller(hold, creator)
 
         def on_lost() -> None:

@@ -6,15 +6,21 @@ import os
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TYPE_CHECKING, Any, cast
 
 from rafthttp.http.address_lists import names_tls, parse_addresses, split_list
+from rafthttp.http.outgoing.dial import Dial
 from rafthttp.http.security.access import HeadersFactory
 from rafthttp.http.security.roles import Role, role_key
 from rafthttp.http.security.secret_files import shared_secret_file
 from rafthttp.http.security.tls_files import TLSFiles
+from rafthttp.http.validation import parse_path
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.inputs import parse_file_path
 from rafthttp.raft.types import ServerAddress
+
+if TYPE_CHECKING:
+    from rafthttp.node.node import Node
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +45,38 @@ class ClientSettings:
     path: str
     headers: HeadersFactory | None
     timeout: float
+    node: Node[Any] | None = None
+    """Has the settings that were not given."""
+    dial: Dial | None = None
+
+    @classmethod
+    def of(
+        cls,
+        members: Node[Any] | Sequence[str] | None,
+        key_file: str | Path | None,
+        tls: TLSFiles | None,
+        path: str,
+        headers: HeadersFactory | None,
+        timeout: float,
+    ) -> ClientSettings:
+        """Return the settings for the arguments of `Client`. Nothing is read yet.
+
+        Raises:
+            ConfigError: the path is malformed or not the node's, or the node has an `FSM`.
+        """
+        path = parse_path(path)
+        if not hasattr(members, "_runner"):  # importing `Node` would take time
+            return cls(members, key_file, tls, path, headers, timeout)
+        node = cast("Node[Any]", members)
+        if node._typed is None:
+            raise ConfigError(
+                "a client needs a node with a StateMachine; use Node.apply for an FSM"
+            )
+        if path not in ("/raft", node.path):
+            raise ConfigError(f"path is {path!r}, but the node's is {node.path!r}: leave it out")
+        given = node._runner.arguments.connections
+        dial = given.dial if tls is None else None
+        return cls(None, key_file, tls, node.path, headers or given.headers, timeout, node, dial)
 
     def find_members(self) -> tuple[list[ServerAddress], TLSFiles | None]:
         """Return the addresses of the members, and the files for TLS if they use it.
@@ -46,6 +84,10 @@ class ClientSettings:
         Raises:
             ConfigError: there is no member, or an address is malformed.
         """
+        if self.node is not None:
+            known = self.node._host.settings()
+            addresses = filter(None, dict.fromkeys((known.address, *(known.members or ()))))
+            return list(addresses), self.tls or known.tls
         given = os.environ.get("RAFTHTTP_MEMBERS", "") if self.members is None else self.members
         members = split_list(given, "members")
         if not members:
@@ -66,5 +108,7 @@ class ClientSettings:
         """
         if path := self.key_file or os.environ.get("RAFTHTTP_CLIENT_KEY_FILE"):
             return KeyFile(parse_file_path(path), has_secrets=False)
+        if self.node is not None and (path := self.node._host.settings().secret_file):
+            return KeyFile(path, has_secrets=True)
         path = os.environ.get("RAFTHTTP_SECRET_FILE") or shared_secret_file()
         return KeyFile(parse_file_path(path), has_secrets=True)

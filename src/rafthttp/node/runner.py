@@ -7,6 +7,7 @@ process. `Runner` exists as long as its node. `Lifetime` (`lifetime.py`) is its 
 from __future__ import annotations
 
 import asyncio
+import os
 from contextlib import AsyncExitStack
 from dataclasses import replace
 
@@ -36,6 +37,7 @@ class Runner:
         running: the same if the member runs in this process, and None in a worker.
         worker: the same in an ASGI worker, and None elsewhere.
         has_wsgi: whether the node was added to a WSGI application.
+        pid: of the process that has started it. A forked child has only a copy of its parts.
         is_mounted: whether an application starts the jobs, after its own start-up.
         start_error: why a request could not start the node, or None.
         admission: a `MemberSetup`, which may be replaced before the first start.
@@ -65,6 +67,7 @@ class Runner:
         self.running: NodeParts | None = None
         self.worker: WorkerParts | None = None
         self.has_wsgi = False
+        self.pid = 0
         self.is_mounted = False
         self.start_error: str | None = None
         self.admission = MemberSetup()
@@ -76,6 +79,16 @@ class Runner:
     @property
     def _name(self) -> str:
         return "the node" if self.settings.id is None else f"node {self.settings.id}"
+
+    @property
+    def keeps_data(self) -> bool:
+        """Whether the state outlives the latest start."""
+        return self.settings.data_dir is not None or self.arguments.stores is not None
+
+    def leave_to_parent(self) -> None:
+        """In a forked child, forget the parent's run, so that the node can be started here."""
+        self.serving = self.running = self.worker = None
+        self.lifetime = Lifetime(self._name, self._start, self._hand_over)
 
     def why_not_running(self) -> str:
         """Return a sentence for those who call the node while it does not run."""
@@ -187,7 +200,7 @@ class Runner:
         worker.start_tasks(stack, self.end_changes)
 
     def _serve(self, serving: Serving, stack: AsyncExitStack) -> None:
-        self.serving, self._was_started = serving, True
+        self.serving, self._was_started, self.pid = serving, True, os.getpid()
         stack.callback(self._forget_running)
 
     async def _abandon_work(self, coordination: Coordination | None) -> None:

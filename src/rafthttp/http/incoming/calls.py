@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Final, TypeAlias
 
@@ -59,12 +59,19 @@ class CallServer:
     Args:
         budget: Bounds the calls in progress.
         forward: Returns the function that answers calls, which may be replaced at any time.
+        operations: By their codes.
 
     Attributes:
         send_receipt: Delivers a receipt to a member. Without it, no receipts are sent.
     """
 
-    def __init__(self, budget: CallBudget, forward: Callable[[], _Forward | None]) -> None:
+    def __init__(
+        self,
+        budget: CallBudget,
+        forward: Callable[[], _Forward | None],
+        operations: Sequence[str] = OPERATIONS,
+    ) -> None:
+        self._operations = operations
         self._forward = forward
         self.send_receipt: Callable[[ServerID, Receipt], Awaitable[None]] | None = None
         self._budget = budget
@@ -84,7 +91,7 @@ class CallServer:
             assert forward is not None, "without it, no call stream is accepted"
             return forward(ForwardRequest(op, headers, body, principal))
 
-        served = _ServedStream(stream, self._budget, timeout)
+        served = _ServedStream(stream, self._budget, timeout, self._operations)
         task = start_task(self._run(served, answer))
         self._streams[served] = task
         task.add_done_callback(lambda _: self._streams.pop(served))
@@ -139,7 +146,10 @@ class CallServer:
 class _ServedStream:
     """The answering end of one stream; implements `StreamReceiver`."""
 
-    def __init__(self, stream: Stream, budget: CallBudget, timeout: float) -> None:
+    def __init__(
+        self, stream: Stream, budget: CallBudget, timeout: float, operations: Sequence[str]
+    ) -> None:
+        self._operations = operations
         self._loop = asyncio.get_running_loop()
         self._stream = stream
         self._budget = budget
@@ -200,7 +210,7 @@ class _ServedStream:
             return
         self._cancel_timer()
         code, body, has_more = read
-        if has_more or code >= len(OPERATIONS):
+        if has_more or code >= len(self._operations):
             self._abort("it sent something other than one call")
             return
         self._calls += 1
@@ -211,7 +221,7 @@ class _ServedStream:
             self._write(self._refusal or ForwardResponse(200))
             self._release()
         else:
-            self._call.set_result((OPERATIONS[code], body))
+            self._call.set_result((self._operations[code], body))
 
     def closed(self, error: Exception | None) -> None:
         del error  # the caller reports it

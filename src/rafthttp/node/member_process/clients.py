@@ -1,10 +1,29 @@
-"""`LocalClients`: answers the calls of this host's clients."""
+"""`LocalClients`: answers the calls of this host's clients (`workers/client_frames.py`).
+
+The socket has proven their user, so they sign nothing, and `authorize` is not asked.
+"""
 
 from __future__ import annotations
 
+import asyncio
+import os
 import socket
+from dataclasses import replace
+from typing import Final
 
+from rafthttp.http.headers import Headers
+from rafthttp.http.incoming.budgets import CallBudget
+from rafthttp.http.incoming.calls import STREAMS_MAX, CallServer
+from rafthttp.http.messages import NOTHING_DONE, ForwardRequest, ForwardResponse
+from rafthttp.http.security.access import Principal
+from rafthttp.node.forwarding.batches import BATCH_SIZE_BYTES_MAX
 from rafthttp.node.member_process.served import ServedNode
+from rafthttp.node.workers.client_frames import OPERATIONS, ClientHello, welcome
+from rafthttp.node.workers.messages import receive_frame
+from rafthttp.raft.transport.socket_stream import TransportStream
+
+_EXTRA_BYTES: Final = 2 * BATCH_SIZE_BYTES_MAX
+"""Beside the largest command, as by HTTP: a request may describe the client's class."""
 
 
 class LocalClients:
@@ -12,9 +31,29 @@ class LocalClients:
 
     def __init__(self, node: ServedNode) -> None:
         self._node = node
+        self._memory = os.urandom(16)
+        budget = CallBudget(STREAMS_MAX, node.config.entry_size_bytes_max + _EXTRA_BYTES)
+        self._calls = CallServer(budget, lambda: self._answer, OPERATIONS)
 
     async def serve(self, sock: socket.socket, descriptors: list[int]) -> None:
         """Serve one connection (`local_server.Serve`)."""
+        for descriptor in descriptors:
+            os.close(descriptor)
+        hello = await receive_frame(sock, ClientHello)
+        if self._calls.is_full:
+            return
+        _, stream = await asyncio.get_running_loop().connect_accepted_socket(
+            TransportStream, socket.socket(fileno=sock.detach())
+        )
+        stream.write(welcome(b"" if self._node._runner.keeps_data else self._memory))
+        self._calls.serve(stream, Headers(()), Principal(hello.name), self._node.timeout)
 
     async def close(self) -> None:
-        """End all connections."""
+        """End all connections, each once its call is answered."""
+        await self._calls.close()
+
+    async def _answer(self, request: ForwardRequest) -> ForwardResponse:
+        handler = self._node.handler
+        if handler is None or handler.forward is None:
+            return ForwardResponse(503, b"the member is stopping", NOTHING_DONE)
+        return await handler.forward(replace(request, client=request.principal.name))

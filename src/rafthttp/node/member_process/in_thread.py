@@ -1,21 +1,137 @@
-"""`MemberThread`: the member on a thread of this process, for tests."""
+"""`MemberThread`: the member on a thread of this process, for tests.
+
+It runs alone and in memory, whatever the settings are, and listens nowhere: `Client(node)` calls
+into its event loop. So mocks apply to it, and no development server is touched.
+"""
 
 from __future__ import annotations
 
+import asyncio
+import os
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future
+from contextlib import ExitStack
+from dataclasses import replace
+
+from rafthttp.http.security.identity import Identity
+from rafthttp.http.security.secret_files import new_secret
+from rafthttp.node.assembly import MemberSetup
 from rafthttp.node.member_process.served import ServedNode
+from rafthttp.node.settings import NodeSettings
+from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.types import ServerID
+
+
+class _Alone(MemberSetup):
+    """Uses no variable and no file."""
+
+    def complete(self, settings: NodeSettings, **_: bool) -> NodeSettings:
+        return NodeSettings(settings.id, members=())
+
+    async def identity(self, server_id: ServerID, *_: NodeSettings | Supervisor) -> Identity:
+        return Identity(server_id, [new_secret()])
 
 
 class MemberThread:
-    """Runs one node, which `Client(node)` reaches at `Host.private_place`."""
+    """Runs one node. Each start begins with a fresh state."""
 
     def __init__(self, node: ServedNode) -> None:
         self._node = node
+        self._mutexes: dict[int, threading.Lock] = {}
+        """By process id: a forked child may have inherited a locked one."""
+        self._run: ExitStack | None = None
+        """Stops the member, and gives the node its settings back."""
+        self._pid = 0
+        self._is_in_block = False
 
     def keep_running(self) -> None:
         """Start the member for the rest of this process, unless it runs."""
+        with self._mutex():
+            if self._run is None and self._node._runner.serving is None:
+                self._start()
 
     def enter(self) -> None:
-        """Begin the block of `with node:`."""
+        """Begin the block of `with node:`.
+
+        Raises:
+            RuntimeError: the node is in such a block, or was started in another way.
+        """
+        with self._mutex():
+            if self._is_in_block or (self._run is None and self._node._runner.serving is not None):
+                raise RuntimeError(
+                    "this node is running, and `with node:` would end its state. Use one block at a"
+                    " time, and none beside `async with node:` or the lifespan of an application"
+                )
+            self._stop()
+            self._start()
+            self._is_in_block = True
 
     def exit(self) -> None:
-        """End it."""
+        """Stop the member."""
+        with self._mutex():
+            self._is_in_block = False
+            self._stop()
+
+    def _mutex(self) -> threading.Lock:
+        """Return the lock of this process. In a forked child, first forget the parent's member."""
+        pid, new = os.getpid(), threading.Lock()
+        with new:
+            mutex = self._mutexes.setdefault(pid, new)
+            if mutex is new and self._run is not None:
+                self._is_in_block = False
+                self._node._runner.leave_to_parent()
+                self._stop()
+        return mutex
+
+    def _start(self) -> None:
+        runner, host = self._node._runner, self._node._host
+        with ExitStack() as stack:
+            for owner, name, value in (
+                (host, "runs_member", True),
+                (host, "is_on_thread", True),
+                (runner, "admission", _Alone()),
+                (runner, "arguments", replace(runner.arguments, stores=None)),
+                (runner, "settings", runner.settings),
+                (runner, "is_mounted", False),
+            ):
+                stack.callback(setattr, owner, name, getattr(owner, name))
+                setattr(owner, name, value)
+            started = Future[Callable[[], object]]()
+            thread = threading.Thread(
+                target=lambda: asyncio.run(self._serve(started)),
+                name="rafthttp-member",
+                daemon=True,
+            )
+            thread.start()
+            stack.callback(_end, os.getpid(), thread, started)
+            started.result()
+            self._run = stack.pop_all()
+        if self._pid != os.getpid():
+            self._pid = os.getpid()
+            # `atexit` is too late: Python has closed the executors, and waited for the jobs.
+            threading._register_atexit(self.exit)  # type: ignore[attr-defined]
+
+    def _stop(self) -> None:
+        run, self._run = self._run, None
+        if run is not None:
+            run.close()
+
+    async def _serve(self, started: Future[Callable[[], object]]) -> None:
+        loop, stop = asyncio.get_running_loop(), asyncio.Event()
+        lifetime = self._node._runner.lifetime
+        try:
+            await lifetime.start()
+        except BaseException as error:  # noqa: BLE001 - raised by `_start`
+            started.set_exception(error)
+            return
+        started.set_result(lambda: loop.call_soon_threadsafe(stop.set))
+        await stop.wait()
+        await lifetime.stop(0)
+
+
+def _end(pid: int, thread: threading.Thread, started: Future[Callable[[], object]]) -> None:
+    if pid == os.getpid():
+        if started.exception() is None:
+            started.result()()
+        thread.join()

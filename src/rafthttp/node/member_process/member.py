@@ -16,6 +16,7 @@ from typing import Final
 from rafthttp.node.member_process.calls import serve_question
 from rafthttp.node.member_process.clients import LocalClients
 from rafthttp.node.member_process.feed import Feeds
+from rafthttp.node.member_process.kept_stream import keep_call_stream
 from rafthttp.node.member_process.loaded_code import LoadedCode
 from rafthttp.node.member_process.local_server import LocalServer, Serve
 from rafthttp.node.member_process.passed import PassedSockets
@@ -104,6 +105,9 @@ class Member:
             stack.push_async_callback(server.close)
             stack.push_async_callback(node.stop)  # a hand-over may need new connections
             stack.push_async_callback(self._tasks.close)
+            self._tasks.keep(
+                "keeps a call stream open", lambda: keep_call_stream(node._runner), is_needed=False
+            )
             on_serving()
             self._report_start(predecessor)
             reason = await self._live()

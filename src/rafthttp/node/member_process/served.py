@@ -9,12 +9,14 @@ from rafthttp.http.messages import Request, Response
 from rafthttp.node.given_state import GivenState, TypedState
 from rafthttp.node.runner import Runner
 from rafthttp.node.workers.host import Host
+from rafthttp.raft.config import Config
 from rafthttp.state.jobs.jobs import Jobs
 
 
 class ServedNode(Protocol):
     """What the member process needs of a `Node`."""
 
+    config: Config
     path: str
     timeout: float
     _runner: Runner

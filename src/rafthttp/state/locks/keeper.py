@@ -184,6 +184,15 @@ class LockKeeper:
         for hold in list(self._timers):
             self._lose(hold)
 
+    def lose_all(self) -> None:
+        """Treat all claims as removed, because the cluster has lost its state. Waiters ask anew."""
+        for hold in self._holds:
+            if hold.lease is not None:
+                self._leases.drop(hold.lease)
+        self._lose_ended()
+        for wake in self._wakes.values():
+            wake()
+
     # -- waiting
 
     def _check_wanted(self, hold: Hold) -> None:

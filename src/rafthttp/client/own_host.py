@@ -1,0 +1,200 @@
+"""`OwnHost`: how `Client(node)` reaches the member of its host, or says why it cannot.
+
+If the node runs in this process, a call goes to its event loop; otherwise to the local socket. Only
+a worker waits for a member, because only a worker starts one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import socket
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final
+
+from rafthttp.client.django_tests import is_in_django_test
+from rafthttp.client.local_socket import LocalSocket
+from rafthttp.client.order import NoMemberError
+from rafthttp.http.headers import Headers
+from rafthttp.http.messages import ForwardRequest, ForwardResponse
+from rafthttp.http.security.access import Principal
+from rafthttp.node.operations.client_format import CALL
+from rafthttp.node.parts import NodeParts
+from rafthttp.raft.errors import ConfigError, ForwardError, Outcome
+from rafthttp.raft.storage.system import IS_WINDOWS, lock_file
+from rafthttp.raft.support.tasks import start_task
+from rafthttp.raft.types import ServerAddress
+
+if TYPE_CHECKING:
+    from rafthttp.node.node import Node
+
+_log: Final = logging.getLogger("rafthttp.node")
+
+GRACE_SECONDS: Final = 1.0
+"""How long a program that is no worker waits until a worker begins to replace a dead member."""
+
+_REMEDY: Final = (
+    "Only a web server starts a member: start it with the same RAFTHTTP_ variables, and send it a"
+    " request. A node without workers needs RAFTHTTP_ADDRESS. In a test, write `with node:`"
+)
+
+
+class OwnHost:
+    """The way of one client to its node's member. All but `prepare` runs on the client's loop.
+
+    Args:
+        node: the node.
+        name: of the client.
+
+    Attributes:
+        on_state_lost: called when a member has ended that had its state only in memory.
+
+    Raises:
+        ConfigError: a setting of the node is malformed.
+    """
+
+    def __init__(self, node: Node[Any], name: str) -> None:
+        self.on_state_lost: Callable[[], None] = lambda: None
+        self._node = node
+        self._name = name
+        self._address = node._host.settings().address
+        self._socket = LocalSocket(name, self._connect, self._note_memory)
+        self._has_member = False
+        """Whether the last attempt has found one."""
+        self._memory: object = b""
+        self._answering: set[asyncio.Task[ForwardResponse]] = set()
+        """Tasks on the node's loop."""
+
+    def prepare(self, *, blocks: bool) -> None:
+        """Get ready for a call, on the thread that makes it.
+
+        Raises:
+            RuntimeError: the call `blocks` the event loop that must answer it.
+        """
+        running = self._running_here()
+        if running is None:
+            if is_in_django_test():
+                self._node._host.serve_test_client()
+        elif blocks and asyncio._get_running_loop() is running.loop:
+            raise RuntimeError(
+                "Client would block the event loop of its own node, which must answer it, and"
+                " nothing was done. In an async def, use AsyncClient(node) or the node itself"
+            )
+
+    def admits(self, address: ServerAddress) -> bool:
+        """Return whether to ask an address by HTTP. A worker would wait for itself at its own."""
+        if self._node._host.is_on_thread:
+            return False
+        return address != self._address or not (self._has_member or self._is_worker)
+
+    async def call(self, body: bytes, seconds: float) -> ForwardResponse:
+        """Send a request once; see `LocalSocket.call`."""
+        self._has_member = True
+        try:
+            if (running := self._running_here()) is not None:
+                return await self._call_here(running, body, seconds)
+            return await self._socket.call(body, seconds)
+        except NoMemberError:
+            self._has_member = False
+            raise
+
+    def is_in_vain(self, seconds: float) -> bool:
+        """Return whether to give up, after no member has listened anywhere for so long."""
+        if self._is_worker:
+            return self._node._host.failure is not None
+        return seconds >= GRACE_SECONDS and not self._is_starting()
+
+    def close(self) -> None:
+        """Close the connections."""
+        self._socket.close()
+
+    @property
+    def _is_worker(self) -> bool:
+        runner = self._node._runner
+        is_asgi = runner.serving is not None and runner.pid == os.getpid()
+        return is_asgi or self._node._host.is_wsgi_worker
+
+    def _running_here(self) -> NodeParts | None:
+        runner = self._node._runner
+        return runner.running if runner.pid == os.getpid() else None
+
+    def _note_memory(self, memory: object) -> None:
+        """Notice a new state. It gives the same fences again, so no lock of the old one counts."""
+        before, self._memory = self._memory, memory
+        if before and before != memory:
+            self.on_state_lost()
+
+    def _connect(self) -> socket.socket:
+        host = self._node._host
+        if host.is_on_thread:
+            text = "it runs on a thread of the parent process. Write `with node:` in this one, too"
+            raise NoMemberError(text, outcome=Outcome.DEFINITE)
+        try:
+            if IS_WINDOWS:
+                raise FileNotFoundError  # it has no local socket
+            place = host.place()
+            return place.connect(0)
+        except BlockingIOError:
+            raise ForwardError("it accepts no connection", outcome=Outcome.DEFINITE) from None
+        except (FileNotFoundError, ConnectionRefusedError):
+            if self._is_worker:
+                text = host.failure or "the member process is still starting"
+            else:
+                text = f"no member of the node in {host.origin.module} runs here. {_REMEDY}"
+        except (OSError, ConfigError) as error:
+            text = (
+                f"the local socket cannot be used ({error}). Run this program as the user of the"
+                " web server, or set RAFTHTTP_MEMBERS and RAFTHTTP_CLIENT_KEY_FILE for it"
+            )
+        raise NoMemberError(text, outcome=Outcome.DEFINITE)
+
+    def _is_starting(self) -> bool:
+        if IS_WINDOWS or "rafthttp.node.member_process.__main__" in sys.modules:
+            return False  # a member that calls during its imports would wait for itself
+        try:
+            with self._node._host.place().starting.open("rb") as file:
+                lock_file(file.fileno())
+        except BlockingIOError:
+            return True
+        except (OSError, ConfigError):
+            pass
+        return False
+
+    async def _call_here(self, running: NodeParts, body: bytes, seconds: float) -> ForwardResponse:
+        self._note_memory(b"" if self._node._runner.keeps_data else running.tasks)
+        loop, ended = asyncio.get_running_loop(), asyncio.Event()
+        request = ForwardRequest(CALL, Headers(()), body, Principal(self._name), self._name)
+        responses: list[ForwardResponse] = []
+
+        async def answer() -> ForwardResponse:
+            assert running.handler.forward is not None, "a node answers forwarded requests"
+            return await running.handler.forward(request)
+
+        def begin() -> None:
+            self._answering.add(task := start_task(answer()))
+            task.add_done_callback(end)
+
+        def end(task: asyncio.Task[ForwardResponse]) -> None:
+            self._answering.remove(task)
+            if not task.cancelled():
+                if (error := task.exception()) is None:
+                    responses.append(task.result())
+                else:
+                    _log.error("a call of %s failed: internal error", self._name, exc_info=error)
+            with suppress(RuntimeError):  # the client was closed
+                loop.call_soon_threadsafe(ended.set)
+
+        try:
+            running.loop.call_soon_threadsafe(begin)
+        except RuntimeError:
+            text = "the event loop of the node has ended"
+            raise NoMemberError(text, outcome=Outcome.DEFINITE) from None
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await ended.wait()
+        if not responses:
+            raise ForwardError("the node in this process did not answer", outcome=Outcome.UNKNOWN)
+        return responses[0]

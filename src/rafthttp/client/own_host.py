@@ -10,7 +10,6 @@ import asyncio
 import logging
 import os
 import socket
-import sys
 from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
@@ -23,6 +22,7 @@ from rafthttp.http.messages import ForwardRequest, ForwardResponse
 from rafthttp.http.security.access import Principal
 from rafthttp.node.operations.client_format import CALL
 from rafthttp.node.parts import NodeParts
+from rafthttp.node.workers.host import Host
 from rafthttp.raft.errors import ConfigError, ForwardError, Outcome
 from rafthttp.raft.storage.system import IS_WINDOWS, lock_file
 from rafthttp.raft.support.tasks import start_task
@@ -86,7 +86,7 @@ class OwnHost:
 
     def admits(self, address: ServerAddress) -> bool:
         """Return whether to ask an address by HTTP. A worker would wait for itself at its own."""
-        if self._node._host.is_on_thread:
+        if self._node._host.private_place is not None:  # a test reaches no real member
             return False
         return address != self._address or not (self._has_member or self._is_worker)
 
@@ -113,9 +113,9 @@ class OwnHost:
 
     @property
     def _is_worker(self) -> bool:
-        runner = self._node._runner
-        is_asgi = runner.serving is not None and runner.pid == os.getpid()
-        return is_asgi or self._node._host.is_wsgi_worker
+        runner, host = self._node._runner, self._node._host
+        is_asgi = runner.worker is not None and runner.pid == os.getpid() and not host.is_guest
+        return is_asgi or host.is_wsgi_worker
 
     def _running_here(self) -> NodeParts | None:
         runner = self._node._runner
@@ -129,9 +129,6 @@ class OwnHost:
 
     def _connect(self) -> socket.socket:
         host = self._node._host
-        if host.is_on_thread:
-            text = "it runs on a thread of the parent process. Write `with node:` in this one, too"
-            raise NoMemberError(text, outcome=Outcome.DEFINITE)
         try:
             if IS_WINDOWS:
                 raise FileNotFoundError  # it has no local socket
@@ -152,7 +149,7 @@ class OwnHost:
         raise NoMemberError(text, outcome=Outcome.DEFINITE)
 
     def _is_starting(self) -> bool:
-        if IS_WINDOWS or "rafthttp.node.member_process.__main__" in sys.modules:
+        if IS_WINDOWS or Host.is_member_process:
             return False  # a member that calls during its imports would wait for itself
         try:
             with self._node._host.place().starting.open("rb") as file:

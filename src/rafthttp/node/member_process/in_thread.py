@@ -1,24 +1,35 @@
 """`MemberThread`: the member on a thread of this process, for tests.
 
-It runs alone and in memory, whatever the settings are, and listens nowhere: `Client(node)` calls
-into its event loop. So mocks apply to it, and no development server is touched.
+It runs alone and in memory, whatever the settings are, with a local socket of its own. So mocks
+apply to it, and no development server is touched.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
+import shutil
+import tempfile
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
-from contextlib import ExitStack
+from contextlib import AsyncExitStack, ExitStack
 from dataclasses import replace
+from functools import partial
+from pathlib import Path
 
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.secret_files import new_secret
 from rafthttp.node.assembly import MemberSetup
+from rafthttp.node.member_process.calls import serve_question
+from rafthttp.node.member_process.clients import LocalClients
+from rafthttp.node.member_process.local_server import LocalServer, Serve
+from rafthttp.node.member_process.passed import PassedSockets
 from rafthttp.node.member_process.served import ServedNode
 from rafthttp.node.settings import NodeSettings
+from rafthttp.node.workers import messages
+from rafthttp.node.workers.place import Place, temporary_parent
+from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import ServerID
 
@@ -86,10 +97,12 @@ class MemberThread:
 
     def _start(self) -> None:
         runner, host = self._node._runner, self._node._host
+        place = Place(Path(tempfile.mkdtemp(prefix="rafthttp-test-", dir=temporary_parent())))
         with ExitStack() as stack:
+            stack.callback(_remove, os.getpid(), place)
             for owner, name, value in (
                 (host, "runs_member", True),
-                (host, "is_on_thread", True),
+                (host, "private_place", place),
                 (runner, "admission", _Alone()),
                 (runner, "arguments", replace(runner.arguments, stores=None)),
                 (runner, "settings", runner.settings),
@@ -119,15 +132,36 @@ class MemberThread:
 
     async def _serve(self, started: Future[Callable[[], object]]) -> None:
         loop, stop = asyncio.get_running_loop(), asyncio.Event()
-        lifetime = self._node._runner.lifetime
-        try:
-            await lifetime.start()
-        except BaseException as error:  # noqa: BLE001 - raised by `_start`
-            started.set_exception(error)
-            return
-        started.set_result(lambda: loop.call_soon_threadsafe(stop.set))
-        await stop.wait()
-        await lifetime.stop(0)
+        node = self._node
+        async with AsyncExitStack() as stack:
+            try:
+                await node._runner.lifetime.start()
+                stack.push_async_callback(node._runner.lifetime.stop, 0)
+                if not IS_WINDOWS:  # `Client` needs no socket in this process
+                    self._listen(stack)
+            except BaseException as error:  # noqa: BLE001 - raised by `_start`
+                started.set_exception(error)
+                return
+            started.set_result(lambda: loop.call_soon_threadsafe(stop.set))
+            await stop.wait()
+
+    def _listen(self, stack: AsyncExitStack) -> None:
+        """Serve a test client's probes, the metrics, and the clients of forked children."""
+        node = self._node
+        passed, clients = PassedSockets(node), LocalClients(node)
+        services: dict[bytes, Serve] = {
+            messages.PASSED: passed.serve,
+            messages.CLIENT: clients.serve,
+            messages.QUESTION: partial(serve_question, node),
+        }
+        server = LocalServer(node._host.place(), services, "the member's thread")
+        for part in (passed, clients, server):
+            stack.push_async_callback(part.close)
+
+
+def _remove(pid: int, place: Place) -> None:
+    if pid == os.getpid():
+        shutil.rmtree(place.directory, ignore_errors=True)
 
 
 def _end(pid: int, thread: threading.Thread, started: Future[Callable[[], object]]) -> None:

@@ -63,7 +63,6 @@ class Host:
         is_guest: whether this is a script, which attaches but neither starts nor replaces a member.
         runs_member: whether the member itself runs in this process.
         private_place: where it listens, if it runs on a thread.
-        is_on_thread: whether it runs on a thread, for tests.
         run_on_thread: starts it there, unless it runs.
         failure: why the last member did not start; None once this process is attached.
     """
@@ -96,7 +95,6 @@ class Host:
         self.runs_member = False
         self.is_guest = False
         self.private_place: Place | None = None
-        self.is_on_thread = False
         self.run_on_thread: Callable[[], None] = lambda: None
         self.failure: str | None = None
         self._created_in = os.getpid()
@@ -169,7 +167,7 @@ class Host:
     def serve_test_client(self) -> None:
         """Make this process a worker. Without settings, the member runs on a thread of it."""
         settings = self.settings()
-        if self.private_place is None and not (settings.data_dir or settings.members):
+        if not (settings.data_dir or settings.members):
             self.run_on_thread()
         self.keep_attached()
 

@@ -144,6 +144,10 @@ class Place:
 
 def _temporary(*key: object) -> Path:
     digest = hashlib.sha256(repr(key).encode()).hexdigest()[:16]
+    return Path(temporary_parent(), f"rafthttp-{os.geteuid()}-{digest}")
+
+
+def temporary_parent() -> str:
+    """Return the directory in which private ones are made."""
     # TMPDIR may differ between a server and a script, and may be too long for a socket.
-    parent = _SHARED if os.access(_SHARED, os.W_OK | os.X_OK) else tempfile.gettempdir()
-    return Path(parent, f"rafthttp-{os.geteuid()}-{digest}")
+    return _SHARED if os.access(_SHARED, os.W_OK | os.X_OK) else tempfile.gettempdir()

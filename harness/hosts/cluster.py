@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, Final, Self, TypeVar
 
 from harness.hosts.host import Host
+from harness.hosts.processes import guarded
 from harness.hosts.servers import TODAY, Server
 from harness.release_clusters import APPLICATIONS
 from harness.servers.ports import free_ports
@@ -58,6 +59,7 @@ class Hosts:
         self._secret = new_secret()
         write_secret(self.secret_file, self._secret)
         self._starts = starts
+        self._guard = ExitStack()
         self._hosts = [
             Host(directory, f"n{number + 1}", port, servers[number])
             for number, port in enumerate(free_ports(len(servers)))
@@ -95,16 +97,18 @@ class Hosts:
         return self._hosts[number]
 
     def __enter__(self) -> Self:
+        self._guard.enter_context(guarded(*(host.code for host in self)))
         try:
             if self._starts:
                 self.start()
         except BaseException:
-            self._abandon()
+            with self._guard:
+                self._abandon()
             raise
         return self
 
     def __exit__(self, failure: object, *_: object) -> None:
-        with ExitStack() as on_failure:
+        with self._guard, ExitStack() as on_failure:
             on_failure.callback(self._abandon)
             if failure is None:
                 self.stop()

@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple
 
 import psutil
 
-from harness.hosts.processes import kill, working_in
+from harness.hosts.processes import kill_all_in, working_in
 from harness.hosts.servers import Server
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
@@ -156,8 +156,7 @@ class Host:
         if self.process is not None:
             self.process.kill()
             self.process.wait()
-        while left := self.processes():  # a worker may just have started a member
-            kill(*left)
+        kill_all_in(self.code)
 
     def output(self) -> str:
         """Return what all its servers and members have printed."""

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import os
 import signal
+import subprocess
+import sys
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -52,7 +54,35 @@ def paused(*pids: int) -> Generator[None]:
         _send(signal.SIGCONT, pids)
 
 
+@contextmanager
+def guarded(*directories: Path) -> Generator[None]:
+    """Kill the processes in some directories if this process dies before the block ends."""
+    # The shell costs nothing while it waits. Its input ends without a line if this process dies.
+    script = 'read line || exec "$0" -P "$@"'
+    with subprocess.Popen(  # noqa: S603 - our own program
+        ["/bin/sh", "-c", script, sys.executable, __file__, *directories],
+        stdin=subprocess.PIPE,
+        env=os.environ | {"PYTHONPATH": str(Path(__file__).parents[2])},
+        start_new_session=True,
+    ) as guard:
+        try:
+            yield
+        finally:
+            guard.communicate(b"\n")
+
+
+def kill_all_in(directory: Path) -> None:
+    """Kill the processes in a directory, also those that they start meanwhile."""
+    while left := working_in(directory):
+        kill(*left)
+
+
 def _send(number: signal.Signals, pids: tuple[int, ...]) -> None:
     for pid in pids:
         with suppress(ProcessLookupError):
             os.kill(pid, number)
+
+
+if __name__ == "__main__":
+    for argument in sys.argv[1:]:
+        kill_all_in(Path(argument))

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from harness.hosts import Hosts, single
+from harness.hosts.processes import working_in
 from harness.waiting import wait_until
 
 pytestmark = pytest.mark.process
@@ -23,3 +24,17 @@ def test_a_process_that_is_left_fails_the_test_and_is_killed(
         with pytest.raises(AssertionError, match=f"left processes running: {{{left.pid}"), hosts:
             pass
         assert left.wait() == -9
+
+
+KILLED_TEST = """
+import os, pathlib, sys
+from harness.hosts import Hosts, single
+with Hosts(pathlib.Path(sys.argv[1]), single(), size=1, starts=False) as (host,):
+    host.start()
+    os.kill(os.getpid(), 9)
+"""
+
+
+def test_the_hosts_of_a_test_that_is_killed_end_too(tmp_path: Path) -> None:
+    assert subprocess.call([sys.executable, "-c", KILLED_TEST, tmp_path]) == -9
+    wait_until(lambda: not working_in(tmp_path.resolve()), "the server ends")

@@ -151,7 +151,8 @@ class WsgiFront:
         if not size_bytes:
             return b""
         body, is_whole = bytearray(), False
-        timer = threading.Timer(self._passer.timeout, _end_input, [connection])
+        is_late = threading.Event()
+        timer = threading.Timer(self._passer.timeout, _end_input, [connection, is_late])
         timer.start()
         try:
             with suppress(OSError):
@@ -161,7 +162,7 @@ class WsgiFront:
                     piece := environ["wsgi.input"].read(min(left, _PIECE_SIZE_BYTES))
                 ):
                     body += piece
-                is_whole = is_chunked or len(body) == size_bytes
+                is_whole = not is_late.is_set() if is_chunked else len(body) == size_bytes
         finally:
             timer.cancel()
         if len(body) > largest:
@@ -171,7 +172,8 @@ class WsgiFront:
         return bytes(body)
 
 
-def _end_input(connection: socket.socket) -> None:
+def _end_input(connection: socket.socket, is_late: threading.Event) -> None:
+    is_late.set()
     with suppress(OSError):
         connection.shutdown(socket.SHUT_RD)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Iterable
 from functools import partial
+from types import GeneratorType
 from typing import Any, Final
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
@@ -48,17 +49,27 @@ class WsgiErrorAnswers:
                 replacement.append(body)
             return start_response(status, headers, *exc_info, **named)
 
+        def answer_raised(error: RaftError) -> bytes:
+            status, headers, body = _answer(error, [])
+            # With `exc_info`, the web server raises the error again if it has sent a head.
+            start_response(status, headers, sys.exc_info() if has_begun else None)
+            return body
+
+        def answering(pieces: Iterable[bytes]) -> Iterable[bytes]:
+            try:
+                yield from pieces
+            except RaftError as error:
+                yield answer_raised(error)
+
         token = caught_errors.set(errors)
         try:
             response = self._app(environ, start_or_replace)
         except RaftError as error:
-            status, headers, body = _answer(error, [])
-            start_response(status, headers, sys.exc_info() if has_begun else None)
-            return [body]
+            return [answer_raised(error)]
         finally:
             caught_errors.reset(token)
         if not replacement:
-            return response
+            return answering(response) if isinstance(response, GeneratorType) else response
         if (close := getattr(response, "close", None)) is not None:
             close()
         return replacement

@@ -1,0 +1,81 @@
+"""An ASGI worker passes connections of uvicorn, also from behind middleware, and serves tests."""
+
+import asyncio
+import logging
+import random
+
+import httpx
+import pytest
+from starlette.middleware.base import BaseHTTPMiddleware
+
+from harness.servers.echoing_member import echoing_member
+from harness.servers.endpoints import uvicorn_server
+from rafthttp.http import raft_protocol
+from rafthttp.node.web.asgi_passing import AsgiPasser
+from rafthttp.node.workers.passing import Passer
+
+LARGEST = 400_000
+
+
+def endpoint(host, timeout=60):
+    passer = AsgiPasser(Passer(host, timeout, LARGEST))
+
+    async def app(scope, receive, send):
+        await passer.serve("/raft", scope, receive, send)
+
+    return app
+
+
+async def read_first(request, call_next):
+    await request.body()
+    return await call_next(request)
+
+
+async def call_at_once(request, call_next):
+    return await call_next(request)
+
+
+async def put(port, field, body):
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    writer.write(b"PUT /api/raft?op=a HTTP/1.1\r\nHost: a\r\n%b\r\n\r\n%b" % (field, body))
+    head, _, text = (await reader.read()).partition(b"\r\n\r\n")
+    writer.close()
+    return int(head.split()[1]), text
+
+
+def framings(body):
+    yield b"Content-Length: %d" % len(body), body
+    chunk = b"%x\r\n%b\r\n" % (len(body), body) if body else b""
+    yield b"Transfer-Encoding: chunked", chunk + b"0\r\n\r\n"
+
+
+@pytest.mark.parametrize("http", ["h11", "httptools", raft_protocol()])
+@pytest.mark.parametrize("dispatch", [None, read_first, call_at_once])
+async def test_bodies_of_any_size_and_framing_reach_the_member(http, dispatch, caplog):
+    choices = random.Random(31)
+    with echoing_member() as host:
+        app = endpoint(host) if dispatch is None else BaseHTTPMiddleware(endpoint(host), dispatch)
+        async with uvicorn_server(app, http, 0) as (port, _):
+            for size in (0, 1, LARGEST, *(choices.randrange(LARGEST) for _ in range(3))):
+                body = bytes(choices.choices(b"\r\na", k=1000)) * (size // 1000) + bytes(size % 1000)
+                for field, sent in framings(body):
+                    assert await put(port, field, sent) == (200, b"PUT /raft?op=a\n" + body)
+    assert not [record for record in caplog.records if record.levelno >= logging.WARNING]
+
+
+async def test_a_worker_that_reads_the_body_keeps_the_limits():
+    with echoing_member() as host:
+        app = BaseHTTPMiddleware(endpoint(host), call_at_once)
+        async with uvicorn_server(app, "h11", 0) as (port, _):
+            for field, sent in framings(bytes(LARGEST + 1)):
+                assert (await put(port, field, sent))[0] == 413
+        async with uvicorn_server(endpoint(host, 0.05), "h11", 0) as (port, _):
+            assert (await put(port, b"Content-Length: 8", b""))[0] == 408
+            assert (await put(port, b"Transfer-Encoding: chunked", b"8\r\nhalf"))[0] == 408
+
+
+async def test_a_test_client_gets_the_answer_of_the_member():
+    with echoing_member() as host:
+        async with httpx.AsyncClient(transport=httpx.ASGITransport(endpoint(host))) as client:
+            response = await client.put("http://test/raft?op=a", content=b"body")
+    assert response.text == "PUT /raft?op=a\nbody"

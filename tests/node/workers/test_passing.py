@@ -1,0 +1,84 @@
+"""A worker passes a connection, or knows that the member has done nothing with it."""
+
+import socket
+import tempfile
+import time
+from pathlib import Path
+
+import pytest
+
+from harness.servers.echoing_member import echoing_member, host_at
+from rafthttp.node.workers import passing
+from rafthttp.node.workers.messages import PASSED, framed
+from rafthttp.node.workers.passing import CONFIRMED, PassedRequest, Passer, head_of
+from rafthttp.raft.errors import ConfigError
+
+REQUEST = PassedRequest(head_of("GET", "/raft", "1.1", [("Host", "a")]), "https")
+
+
+@pytest.fixture
+def lonely(monkeypatch):
+    """A host without a member."""
+    monkeypatch.setattr(passing, "WAIT_SECONDS", 0.05)
+    with tempfile.TemporaryDirectory() as directory:
+        yield host_at(Path(directory))
+
+
+def refusal_text(host):
+    refusal = Passer(host, 60, 0).ask(REQUEST)
+    assert (refusal.status, dict(refusal.headers)["Raft-Outcome"]) == (503, "definite")
+    return refusal.body.decode()
+
+
+def test_the_member_answers_with_the_scheme_that_the_worker_saw():
+    with echoing_member() as host:
+        response = Passer(host, 60, 0).ask(REQUEST)
+    assert (response.body, response.headers) == (b"GET /raft\n", (("scheme", "https"),))
+
+
+def test_without_a_member_the_answer_is_definite_and_has_the_reason(lonely):
+    assert "is starting or has ended" in refusal_text(lonely)
+    lonely.failure = "no module\nnamed shop"
+    assert refusal_text(lonely).endswith("does not run: no module named shop\n")
+
+    def malformed():
+        raise ConfigError("RAFTHTTP_MEMBERS is malformed")
+
+    lonely.place = malformed
+    assert "RAFTHTTP_MEMBERS is malformed" in refusal_text(lonely)
+
+
+def test_a_member_that_does_not_confirm_never_gets_the_request(lonely):
+    with socket.socket(socket.AF_UNIX) as listening:
+        listening.bind(str(lonely.place().socket))
+        listening.listen()
+        assert "is busy or stopped" in refusal_text(lonely)
+        with listening.accept()[0] as late:
+            assert (late.recv(100), late.recv(100)) == (PASSED, b"")
+
+
+@pytest.mark.parametrize("sent_bytes", [0, 3, 20, -1])
+def test_the_member_drops_a_connection_whose_worker_gives_up(sent_bytes):
+    client, passed = socket.socketpair()
+    with echoing_member() as host, client:
+        with host.place().connect(60) as member, passed:
+            socket.send_fds(member, [PASSED], [passed.fileno()])
+            assert member.recv(1) == CONFIRMED
+            member.sendall(framed(REQUEST)[:sent_bytes])
+        client.settimeout(60)
+        assert client.recv(1) == b""
+
+
+def test_a_request_waits_for_a_member_that_is_starting(lonely):
+    with echoing_member() as host:
+        places = iter([lonely.place()] * 3 + [host.place()])
+        lonely.place = lambda: next(places)
+        client, passed = socket.socketpair()
+        with client, passed:
+            assert Passer(lonely, 60, 0).pass_on(passed, REQUEST, time.monotonic() + 60) is None
+            assert client.recv(12) == b"HTTP/1.1 200"
+
+
+def test_a_line_break_in_a_value_begins_no_field():
+    head = head_of("GET", "/raft", "1.1", [("A", "b\r\n c\nD: é")])
+    assert head == b"GET /raft HTTP/1.1\r\nA: b   c D: \xe9\r\n\r\n"

@@ -15,6 +15,11 @@ from rafthttp.node.web.asgi_passing import AsgiPasser
 from rafthttp.node.workers.passing import Passer
 
 LARGEST = 400_000
+LOGGING = {"log_config": None, "log_level": "info"}
+HANDSHAKE = (
+    b"GET /raft?a HTTP/1.1\r\nHost: a\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
+    b"Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\r\n"
+)
 
 
 def endpoint(host, timeout=60):
@@ -43,6 +48,12 @@ async def put(port, field, body):
     return int(head.split()[1]), text
 
 
+def remarks(caplog):
+    """Return the warnings of the log, and its lines about requests."""
+    lines = [(one.levelno, one.getMessage()) for one in caplog.records]
+    return [text for level, text in lines if level > logging.INFO or "/raft" in text]
+
+
 def framings(body):
     yield b"Content-Length: %d" % len(body), body
     chunk = b"%x\r\n%b\r\n" % (len(body), body) if body else b""
@@ -55,12 +66,14 @@ async def test_bodies_of_any_size_and_framing_reach_the_member(http, dispatch, c
     choices = random.Random(31)
     with echoing_member() as host:
         app = endpoint(host) if dispatch is None else BaseHTTPMiddleware(endpoint(host), dispatch)
-        async with uvicorn_server(app, http, 0) as (port, _):
+        async with uvicorn_server(app, http, 0, **LOGGING) as (port, _):
             for size in (0, 1, LARGEST, *(choices.randrange(LARGEST) for _ in range(3))):
-                body = bytes(choices.choices(b"\r\na", k=1000)) * (size // 1000) + bytes(size % 1000)
+                body = bytes(choices.choices(b"\r\na", k=1000)) * (size // 1000) + bytes(
+                    size % 1000
+                )
                 for field, sent in framings(body):
                     assert await put(port, field, sent) == (200, b"PUT /raft?op=a\n" + body)
-    assert not [record for record in caplog.records if record.levelno >= logging.WARNING]
+    assert not remarks(caplog)
 
 
 async def test_a_worker_that_reads_the_body_keeps_the_limits():
@@ -70,8 +83,20 @@ async def test_a_worker_that_reads_the_body_keeps_the_limits():
             for field, sent in framings(bytes(LARGEST + 1)):
                 assert (await put(port, field, sent))[0] == 413
         async with uvicorn_server(endpoint(host, 0.05), "h11", 0) as (port, _):
-            assert (await put(port, b"Content-Length: 8", b""))[0] == 408
             assert (await put(port, b"Transfer-Encoding: chunked", b"8\r\nhalf"))[0] == 408
+
+
+@pytest.mark.filterwarnings("ignore:The `websockets` implementation is deprecated")
+@pytest.mark.parametrize("ws", ["websockets", "websockets-sansio", "wsproto"])
+async def test_the_handshake_of_a_websocket_is_passed_without_a_line_in_the_log(ws, caplog):
+    with echoing_member() as host:
+        async with uvicorn_server(endpoint(host), "h11", 0, ws=ws, **LOGGING) as (port, _):
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            caplog.clear()
+            writer.write(HANDSHAKE)
+            assert (await reader.read()).endswith(b"\r\n\r\nGET /raft?a\n")
+            writer.close()
+    assert not remarks(caplog)
 
 
 async def test_a_test_client_gets_the_answer_of_the_member():

@@ -6,7 +6,6 @@ Members send several requests a second, which would bury the application's own l
 from __future__ import annotations
 
 import logging
-import sys
 from collections.abc import Generator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -56,8 +55,6 @@ def without_this_request() -> Generator[None]:
     """Drop a WSGI server's line for a passed request: it would not have the member's status."""
     for name in _WSGI_LOGS:
         logging.getLogger(name).addFilter(_is_not_passed)  # once, however often it is called
-    if (route := getattr(sys.modules.get("uwsgi"), "route", None)) is not None:
-        route("donotlog", "")
     _is_passed.set(True)
     try:
         yield

@@ -1,7 +1,7 @@
 """Take the connection of a request away from uvicorn, and pass it to the member process.
 
 ASGI has no way to do that. This module uses the object of uvicorn that runs the application for one
-request or WebSocket, which has had `scope` and `transport` since 0.30.
+request or WebSocket, which has had `scope`, `transport` and `body` since 0.30.
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ class AsgiPasser:
         # The member reads the rest of a body, unless uvicorn decodes it or middleware may have it.
         is_whole = not is_direct or "Transfer-Encoding" in request.headers
         try:
-            body = await (self._read_body if is_whole else self._read_beginning)(request)
+            body = await self._read_body(request) if is_whole else bytes(owner.body)
             if owner.transport.is_closing() or owner.transport.get_write_buffer_size():
                 raise RequestRefusedError(503, "the connection is in use", headers=NOTHING_DONE)
         except RequestRefusedError as error:
@@ -92,19 +92,15 @@ class AsgiPasser:
         passed = _passed(request, path, body, is_whole, _unparsed(owner))
         return Response(await self._pass(owner, request.method, passed), close=True)
 
-    async def _read_beginning(self, request: Request) -> bytes:
-        try:
-            async with asyncio.timeout(self._passer.timeout):
-                return await request.read_chunk() if request.has_body else b""
-        except TimeoutError:
-            raise RequestRefusedError(408, "the body did not arrive in time") from None
-
     async def _read_body(self, request: Request) -> bytes:
         async def keep(body: bytes) -> ForwardResponse:
             return ForwardResponse(200, body)
 
         if not request.has_body:
             return b""
+        length, largest = request.headers.get("Content-Length"), self._passer.body_size_bytes_max
+        if length is not None and length.isdecimal() and int(length) > largest:
+            raise RequestRefusedError(413, f"the body is larger than {largest} bytes")
         return (await self._bodies.run(request, self._passer.timeout, keep)).body
 
     async def _pass_websocket(self, owner: Any, path: str, scope: Scope) -> None:
@@ -187,9 +183,9 @@ def _unparsed(owner: Any) -> bytes:
 def _passed(
     request: Request, path: str, body: bytes, is_whole: bool, unparsed: bytes = b""
 ) -> PassedRequest:
-    """Return a request for the member. The web server has answered its `Expect`."""
+    """Return a request for the member, with the whole decoded body or with its beginning."""
     is_resized = is_whole and request.has_body
-    dropped = ("expect", "transfer-encoding", "content-length") if is_resized else ("expect",)
+    dropped = ("expect", "transfer-encoding", "content-length") if is_resized else ()
     fields = [field for field in request.headers if field[0] not in dropped]
     if is_resized:
         fields.append(("content-length", str(len(body))))

@@ -16,6 +16,7 @@ import pytest
 
 from harness.hosts import DJANGO, FASTAPI, FLASK, Hosts, gunicorn, paused, single, uvicorn, uwsgi
 from harness.releases import LAST_WITH_FORMAT_1, build
+from harness.servers.ports import free_ports
 from harness.servers.table import TlsFiles
 from harness.servers.worker_table import ACCEPTED, REFUSED
 from harness.waiting import TIMEOUT_SECONDS, wait_until
@@ -268,6 +269,41 @@ def test_the_503_of_a_member_that_cannot_start_has_the_reason(tmp_path):
         wait_until(lambda: "no such table" in host.request("GET", "/raft/healthz").text)
         assert host.request("GET", "/raft/healthz").status == 503
         assert host.request("GET", "/process").status == 200
+
+
+def test_a_raft_error_of_a_django_view_gives_503_or_504(tmp_path):
+    with Hosts(tmp_path, gunicorn(app=DJANGO, workers=1), size=1, starts=False) as (host,):
+        host.edit("threaded.py", "import Client", "import Client, Outcome, RaftError")
+        host.edit(
+            "threaded.py", "return client.call(", 'raise RaftError("why", outcome=Outcome(name))#'
+        )
+        host.start()
+        host.wait_ready()
+        assert host.try_call("definite") == (503, '{"error":"why","outcome":"definite"}')
+        assert host.try_call("unknown") == (504, '{"error":"why","outcome":"unknown"}')
+
+
+def test_the_test_client_of_flask_finds_a_member_without_settings(tmp_path):
+    program = (
+        "from flask_app import app; client = app.test_client();"
+        " print(client.get('/raft/healthz').text, client.get('/raft/readyz').text)"
+    )
+    with Hosts(tmp_path, gunicorn(), size=1, has_settings=False, starts=False) as (host,):
+        done = host.run("-c", program)
+        assert done.stdout.split() == ["ok", "ok"], done
+        assert not host.processes()
+
+
+@pytest.mark.soak
+def test_uwsgi_passes_only_the_connections_of_its_http_socket(tmp_path):
+    routed, internal = (f"127.0.0.1:{port}" for port in free_ports(2))
+    server = uwsgi("--socket", internal, "--http", routed, "--http-to", internal, workers=1)
+    with (
+        Hosts(tmp_path, server, size=1),
+        closing(http.client.HTTPConnection(routed, timeout=TIMEOUT_SECONDS)) as connection,
+    ):
+        connection.request("GET", "/raft/readyz")
+        assert connection.getresponse().status == 501
 
 
 @pytest.mark.parametrize("name", each(name for row in REFUSED.values() for name in row))

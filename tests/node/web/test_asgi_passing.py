@@ -10,6 +10,7 @@ from starlette.middleware.base import BaseHTTPMiddleware
 
 from harness.servers.echoing_member import echoing_member
 from harness.servers.endpoints import uvicorn_server
+from harness.waiting import until
 from rafthttp.http import raft_protocol
 from rafthttp.node.web.asgi_passing import AsgiPasser
 from rafthttp.node.workers.passing import Passer
@@ -73,6 +74,16 @@ async def test_bodies_of_any_size_and_framing_reach_the_member(http, dispatch, c
                 )
                 for field, sent in framings(body):
                     assert await put(port, field, sent) == (200, b"PUT /raft?op=a\n" + body)
+    assert not remarks(caplog)
+
+
+@pytest.mark.parametrize("http", ["h11", "httptools", raft_protocol()])
+async def test_a_request_ends_although_another_was_pipelined_behind_it(http, caplog):
+    with echoing_member() as host:
+        async with uvicorn_server(endpoint(host), http, 0, **LOGGING) as (port, server):
+            behind = b"GET /raft HTTP/1.1\r\nHost: a\r\n\r\n"
+            assert await put(port, b"Content-Length: 0", behind) == (200, b"PUT /raft?op=a\n")
+            await until(lambda: not server.server_state.tasks)
     assert not remarks(caplog)
 
 

@@ -1,7 +1,7 @@
 """Take the connection of a request away from uvicorn, and pass it to the member process.
 
 ASGI has no way to do that. This module uses the object of uvicorn that runs the application for one
-request or WebSocket, which has had `scope`, `transport` and `body` since 0.30.
+request or WebSocket, and only what that has had since 0.30.
 """
 
 from __future__ import annotations
@@ -90,6 +90,10 @@ class AsgiPasser:
         except ConnectionError:
             return text_response(400, "the connection is closed", close=True)
         passed = _passed(request, path, body, is_whole, _unparsed(owner))
+        # Now uvicorn sends and logs no response. With httptools, it would mark only the last of
+        # several pipelined requests.
+        owner.disconnected = True
+        owner.message_event.set()
         return Response(await self._pass(owner, request.method, passed), close=True)
 
     async def _read_body(self, request: Request) -> bytes:
@@ -115,6 +119,9 @@ class AsgiPasser:
         scheme = "https" if scope.get("scheme") == "wss" else "http"
         if not owner.transport.is_closing():
             await self._pass(owner, "GET", PassedRequest(head, scheme))
+        receive = getattr(owner, "asgi_receive", None) or owner.receive
+        while (await receive())["type"] != "websocket.disconnect":
+            pass  # from then on uvicorn expects no answer
         if (started := getattr(owner, "handshake_started_event", None)) is not None:
             # `--ws websockets` would log that the application has not answered.
             owner.handler_task.cancel()
@@ -135,12 +142,7 @@ class AsgiPasser:
                 refuse(connection, method, refusal)
                 return refusal.status
 
-        status = await self._on_thread(pass_or_refuse)
-        # From then on uvicorn expects no response, and logs none.
-        receive = getattr(owner, "asgi_receive", None) or owner.receive
-        while not (await receive())["type"].endswith(".disconnect"):
-            pass
-        return status
+        return await self._on_thread(pass_or_refuse)
 
     async def _on_thread(self, function: Callable[..., _T], *args: object) -> _T:
         """Call a function, also if the request is cancelled meanwhile: it may own a connection."""

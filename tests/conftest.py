@@ -107,3 +107,13 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if hasattr(config, "workerinput"):
         items.sort(key=lambda item: not item.nodeid.startswith((*CLUSTERS, "tests/docs/")))
         items.sort(key=lambda item: not item.nodeid.startswith("tests/harness/"))
+
+
+@pytest.fixture(params=["alone", pytest.param("worker", marks=pytest.mark.slow)])
+def both_modes(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Run a test again, with ASGI workers in place of its module's `Node` and of `TypedNodes`."""
+    if request.param == "worker":
+        from harness.servers.worker_nodes import WorkerNode
+
+        monkeypatch.setattr(request.module, "Node", WorkerNode, raising=False)
+        monkeypatch.setattr("harness.servers.typed_nodes.Node", WorkerNode)

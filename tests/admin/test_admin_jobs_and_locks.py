@@ -111,6 +111,7 @@ async def test_names_and_errors_stay_text_and_need_the_token(monkeypatch):
     assert found == set(re.findall(r"(?m)^\| `(raft_(?:job|lock)\S+)`", REFERENCE.read_text()))
 
 
+@pytest.mark.usefixtures("both_modes")
 async def test_a_job_that_fails_is_shown_with_its_error_and_counted():
     node = Node(Empty)
 
@@ -128,6 +129,7 @@ async def test_a_job_that_fails_is_shown_with_its_error_and_counted():
     assert lines[-1].isprintable()
 
 
+@pytest.mark.usefixtures("both_modes")
 async def test_a_short_wait_is_counted_but_gets_no_series_of_its_own(monkeypatch):
     monkeypatch.setattr(collector, "_NAMED_WAIT_SECONDS", 3600)
     async with Node(Empty) as node:

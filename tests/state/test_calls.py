@@ -62,6 +62,7 @@ class Bytes(FSM):
     def restore(self, source: object) -> None: ...
 
 
+@pytest.mark.usefixtures("both_modes")
 async def test_every_node_calls_reads_and_gets_exceptions_as_themselves(tmp_path: Path) -> None:
     async with TypedNodes(tmp_path, Seats) as nodes:
         for number, node in nodes.running.items():
@@ -108,6 +109,7 @@ async def test_each_call_is_applied_once_while_leaders_come_and_go(tmp_path: Pat
         assert len(known) + 3 <= total <= len(answers) + 3
 
 
+@pytest.mark.usefixtures("both_modes")
 async def test_a_request_with_a_key_is_applied_once_and_answered_again(tmp_path: Path) -> None:
     async with TypedNodes(tmp_path, Seats) as nodes:
         for node in nodes.running.values():
@@ -119,6 +121,7 @@ async def test_a_request_with_a_key_is_applied_once_and_answered_again(tmp_path:
         assert (await nodes.running[0].read()).taken == {3: "ada"}
 
 
+@pytest.mark.usefixtures("both_modes")
 async def test_the_result_of_a_query_is_a_copy() -> None:
     async with Node(Seats) as node:
         await node.call(Seats.book, 1, by="ada")
@@ -215,6 +218,7 @@ async def test_wrong_use_is_refused_with_a_sentence_that_says_what_to_write() ->
         await Node(Bytes()).call(Bytes.snapshot)
 
 
+@pytest.mark.usefixtures("both_modes")
 async def test_a_first_call_without_a_leader_does_not_blame_the_release(tmp_path: Path) -> None:
     members = ["127.0.0.1:1", "127.0.0.1:2"]
     node = Node(Seats, address=members[0], members=members, data_dir=tmp_path, timeout=0.1)

@@ -60,6 +60,7 @@ async def test_a_refusal_is_kept_as_long_as_its_key_and_a_dropped_result_says_su
         assert node.state.calls == calls
 
 
+@pytest.mark.usefixtures("both_modes")
 async def test_answers_that_are_too_large_to_keep_still_say_what_happened():
     async with Node(Shop) as node:
         assert len(await node.call_once("bought", Shop.buy, 20_000)) == 20_000
@@ -73,6 +74,7 @@ async def test_answers_that_are_too_large_to_keep_still_say_what_happened():
         assert node.state.calls == 2
 
 
+@pytest.mark.usefixtures("both_modes")
 async def test_arguments_that_format_1_cannot_write_are_compared_too():
     async with Node(Shop) as node:
         with pytest.raises(OverflowError):

@@ -36,6 +36,7 @@ def booked(index: int, seat: str) -> Change:
     return Change(index, "book", {"seat": seat, "user": "ann"})
 
 
+@pytest.mark.usefixtures("both_modes")
 async def test_an_iterator_resumes_on_another_member(tmp_path: Path) -> None:
     async with TypedNodes(tmp_path, Seats) as nodes:
         await nodes.running[0].call(Seats.book, "A1")
@@ -53,6 +54,7 @@ async def test_an_iterator_resumes_on_another_member(tmp_path: Path) -> None:
             assert await following(changes, 2) == [second, third]
 
 
+@pytest.mark.usefixtures("both_modes")
 async def test_an_index_that_is_too_old_or_foreign_begins_again(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -137,6 +139,7 @@ async def test_large_commands_behind_small_ones_stay_within_the_limit(
         assert len(node._typed.fsm.history.after(0)) == 1
 
 
+@pytest.mark.usefixtures("both_modes")
 async def test_iterators_end_with_the_node() -> None:
     async with Node(Seats) as node:
         changes = node.changes()

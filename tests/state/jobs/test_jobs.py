@@ -29,6 +29,7 @@ async def has_length(events: list[Any], count: int) -> None:
     await until(lambda: len(events) >= count, f"{count} events")
 
 
+@pytest.mark.usefixtures("both_modes")
 async def test_a_job_runs_on_one_node_and_a_clean_stop_hands_it_over(tmp_path: Path) -> None:
     running: list[int] = []
     fences: list[int] = []
@@ -51,6 +52,7 @@ async def test_a_job_runs_on_one_node_and_a_clean_stop_hands_it_over(tmp_path: P
         assert fences == sorted(set(fences))
 
 
+@pytest.mark.usefixtures("both_modes")
 async def test_a_job_with_once_is_repeated_until_it_ends_and_never_again(tmp_path: Path) -> None:
     begun: list[int] = []
 
@@ -91,6 +93,7 @@ async def test_each_scheduled_run_is_done_once_and_knows_when_it_was_due(tmp_pat
     assert {due.microsecond % 200_000 for due in runs} == {0}
 
 
+@pytest.mark.usefixtures("both_modes")
 async def test_a_run_that_failed_is_not_repeated_with_retry_false() -> None:
     runs: list[datetime] = []
     node = Node(Empty)
@@ -105,6 +108,7 @@ async def test_a_run_that_failed_is_not_repeated_with_retry_false() -> None:
     assert runs == sorted(set(runs))
 
 
+@pytest.mark.usefixtures("both_modes")
 async def test_jobs_run_only_while_the_application_has_what_it_opened() -> None:
     node = Node(Empty)
     events: list[str] = []

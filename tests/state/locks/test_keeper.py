@@ -47,6 +47,7 @@ async def hold(node: Node[Empty], held: list[Lock], *, ttl: float = 10) -> None:
         await asyncio.Event().wait()
 
 
+@pytest.mark.usefixtures("both_modes")
 async def test_requests_for_a_lock_are_served_in_order_with_rising_fences(tmp_path: Path) -> None:
     async with TypedNodes(tmp_path, Empty) as nodes:
         served: list[tuple[int, int]] = []
@@ -72,6 +73,7 @@ async def test_requests_for_a_lock_are_served_in_order_with_rising_fences(tmp_pa
         await until(lambda: not any(map(claims, nodes.running.values())), "no claim is left")
 
 
+@pytest.mark.usefixtures("both_modes")
 async def test_a_lock_is_renewed_while_its_block_runs() -> None:
     async with Node(Empty) as node, node.lock("x", ttl=0.5) as lock:
         for _ in range(4):
@@ -101,6 +103,7 @@ async def test_the_block_is_cancelled_when_its_node_is_cut_off(tmp_path: Path) -
         assert refused.value.outcome is Outcome.DEFINITE
 
 
+@pytest.mark.usefixtures("both_modes")
 async def test_a_node_that_stops_gives_its_locks_back_at_once(tmp_path: Path) -> None:
     async with TypedNodes(tmp_path, Empty) as nodes:
         held: list[Lock] = []
@@ -117,6 +120,7 @@ async def test_a_node_that_stops_gives_its_locks_back_at_once(tmp_path: Path) ->
         waiter.cancel()
 
 
+@pytest.mark.usefixtures("both_modes")
 async def test_a_cancelled_or_failed_block_gives_its_lock_back() -> None:
     async with Node(Empty) as node:
         held: list[Lock] = []
@@ -172,6 +176,7 @@ async def test_a_lock_that_was_given_back_can_be_taken_without_waiting(tmp_path:
                 pass
 
 
+@pytest.mark.usefixtures("both_modes")
 async def test_exactly_one_of_many_attempts_gets_a_free_lock() -> None:
     refused: list[Exception] = []
 
@@ -233,6 +238,7 @@ async def test_a_follower_keeps_the_order_of_its_waiters_and_hears_of_each_hand_
     assert served == list(range(20))
 
 
+@pytest.mark.usefixtures("both_modes")
 async def test_waiters_get_an_error_when_their_node_stops_and_leave_the_queue() -> None:
     async with Node(Empty) as node:
         tasks = [asyncio.create_task(hold(node, [], ttl=600)) for _ in range(3)]

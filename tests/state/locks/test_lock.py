@@ -99,6 +99,7 @@ async def test_a_client_that_is_closed_waits_for_a_thread_and_releases_its_lock(
         await until(lambda: not claims(node), "the release, long before the ttl")
 
 
+@pytest.mark.usefixtures("both_modes")
 async def test_a_thread_gets_arguments_and_context_and_gives_its_result_or_error():
     user = ContextVar("user")
     user.set("ann")
@@ -147,6 +148,7 @@ async def test_more_threads_than_the_executor_has_work_at_once():
         assert len(set(await asyncio.gather(*(meet(str(one)) for one in range(40))))) == 40
 
 
+@pytest.mark.usefixtures("both_modes")
 async def test_a_thread_reaches_its_node():
     async def nested():
         async with node.lock("x"):
@@ -160,6 +162,7 @@ async def test_a_thread_reaches_its_node():
             lock.from_thread(node.read())
 
 
+@pytest.mark.usefixtures("both_modes")
 async def test_an_application_closes_what_it_opened_after_the_thread_of_a_cancelled_request():
     @asynccontextmanager
     async def lifespan(_):

@@ -1,0 +1,87 @@
+"""With workers, a test or a script runs the member itself; wrong uses name their remedy."""
+
+import runpy
+import warnings
+from pathlib import Path
+
+import pytest
+from aiohttp import web
+from fastapi import FastAPI
+
+from harness.servers.typed_nodes import Empty, EmptyFSM
+from rafthttp import ConfigError, Node, ShutdownError, StateMachine, command
+from rafthttp.http.servers.aiohttp import setup
+
+
+class Counter(StateMachine):
+    count: int
+
+    @command
+    def add(self) -> int:
+        self.count += 1
+        return self.count
+
+
+def at_top_of_a_module(directory: Path, text: str) -> Node:
+    """Return the `node` of a module with this text."""
+    path = directory / "application.py"
+    path.write_text(text)
+    names = {"Node": Node, "Counter": Counter}
+    return runpy.run_path(str(path), names)["node"]
+
+
+def test_a_test_client_gets_a_fresh_node_in_its_own_process(tmp_path: Path) -> None:
+    with warnings.catch_warnings(action="ignore"):  # of the version of httpx
+        from fastapi.testclient import TestClient
+    node = at_top_of_a_module(tmp_path, "node = Node(Counter, workers=True)")
+    app = node.mount(FastAPI())
+
+    @app.post("/")
+    async def add() -> int:
+        return await node.call(Counter.add)
+
+    for _ in range(2):
+        with TestClient(app) as client:
+            assert [client.post("/").json() for _ in range(2)] == [1, 2]
+            assert client.get("/raft/healthz").status_code == 200
+            assert node.raft.applied_index > 0
+    assert node._host.uses_workers
+
+
+async def test_the_variable_is_read_at_each_start(monkeypatch: pytest.MonkeyPatch) -> None:
+    node = Node(Empty)
+    monkeypatch.setenv("RAFTHTTP_WORKERS", "1")
+    with pytest.raises(ConfigError, match="at the top of a module"):
+        await node.start()
+    with pytest.raises(ConfigError, match="workers need a StateMachine"):
+        await Node(EmptyFSM()).start()
+    monkeypatch.delenv("RAFTHTTP_WORKERS")
+    async with node:
+        await node.read()
+
+
+async def test_a_node_of_the_first_release_ignores_the_variable(monkeypatch) -> None:
+    monkeypatch.setenv("RAFTHTTP_WORKERS", "1")
+    with pytest.warns(DeprecationWarning, match="Node"):
+        node = Node("n1", "127.0.0.1:1", fsm=EmptyFSM(), bootstrap=True)
+    async with node:
+        await node.apply(b"")
+
+
+async def test_the_process_of_a_wsgi_application_is_sent_to_the_client(tmp_path: Path) -> None:
+    node = at_top_of_a_module(tmp_path, "node = Node(Counter)")
+    assert node.state.count == 0
+    with pytest.raises(ShutdownError, match=r"never started.*node\.wsgi.*Client\(node\)"):
+        await node.read()
+    node.wsgi(lambda environ, start_response: [])
+    with pytest.raises(ShutdownError, match=r"no copy of the state.*Client\(node\)"):
+        _ = node.state
+    with pytest.raises(ShutdownError, match=r"no copy of the state.*Client\(node\)"):
+        await node.call(Counter.add)
+
+
+async def test_aiohttp_refuses_workers() -> None:
+    app = web.Application()
+    setup(app, Node(Empty, workers=True))
+    with pytest.raises(ConfigError, match=r"aiohttp cannot have workers\. Run one process"):
+        await web.AppRunner(app).setup()

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.hosts import Host, Hosts, gunicorn, uvicorn
+from harness.hosts import FASTAPI, Host, Hosts, Server, gunicorn, uvicorn
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
 pytestmark = pytest.mark.process
@@ -138,3 +138,25 @@ def use(name):
         for name, kind in (("state", "Shutdown"), ("raft", "Runtime"), ("handler", "Runtime")):
             answer = json.loads(one.request("GET", f"/use/{name}").text)
             assert "Client(node)" in answer[f"{kind}Error"]
+
+
+@pytest.mark.parametrize(
+    "server",
+    [
+        uvicorn("--lifespan", "off", workers=2),
+        uvicorn(workers=1),
+        pytest.param(gunicorn("--preload", app=FASTAPI, workers=2), marks=pytest.mark.soak),
+    ],
+    ids=["first request", "one process", "gunicorn"],
+)
+def test_without_settings_all_workers_share_the_state_of_a_member_process(
+    tmp_path: Path, server: Server
+) -> None:
+    with Hosts(tmp_path, server, 1, has_settings=False, starts=False) as (one,):
+        one.start()
+        wait_until(lambda: one.request("GET", "/count").status == 200)
+        assert one.member() not in one.wait_for_workers()
+        for count in range(1, 11):
+            one.write("a")
+            assert one.request("GET", "/count").value() == count
+        assert one.request("POST", "/hold/0").status == 200

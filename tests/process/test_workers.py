@@ -28,7 +28,7 @@ async def lifespan(app):
 
 app = Node(Empty).mount(Starlette(lifespan=lifespan))
 """
-REMEDY = "run one worker on each host (--workers 1), and use rafthttp.Client in all other processes"
+REMEDY = "for several, write Node(..., workers=True) or set RAFTHTTP_WORKERS=1. Or run one worker"
 GUNICORN = "gunicorn --no-control-socket -k uvicorn.workers.UvicornWorker -b 127.0.0.1:8000"
 AT_ADDRESS = "another process already runs a node at "
 

@@ -9,7 +9,7 @@ from aiohttp import web
 from fastapi import FastAPI
 
 from harness.servers.typed_nodes import Empty, EmptyFSM
-from rafthttp import ConfigError, Node, ShutdownError, StateMachine, command
+from rafthttp import Client, ConfigError, Node, ShutdownError, StateMachine, command
 from rafthttp.http.servers.aiohttp import setup
 
 
@@ -78,6 +78,16 @@ async def test_the_process_of_a_wsgi_application_is_sent_to_the_client(tmp_path:
         _ = node.state
     with pytest.raises(ShutdownError, match=r"no copy of the state.*Client\(node\)"):
         await node.call(Counter.add)
+
+
+async def test_a_process_that_only_has_a_client_is_shown_no_empty_state() -> None:
+    node = Node(Counter)
+    with Client(node):
+        with pytest.raises(ShutdownError, match=r"Celery tasks and scripts call `Client\(node\)`"):
+            _ = node.state
+        async with node:
+            await node.call(Counter.add)
+        assert node.state.count == 1
 
 
 async def test_aiohttp_refuses_workers() -> None:

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from harness.hosts import FASTAPI, Host, Hosts, Server, gunicorn, uvicorn
+from harness.servers.processes import ServeCluster
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
 pytestmark = pytest.mark.process
@@ -160,3 +161,10 @@ def test_without_settings_all_workers_share_the_state_of_a_member_process(
             one.write("a")
             assert one.request("GET", "/count").value() == count
         assert one.request("POST", "/hold/0").status == 200
+
+
+def test_rafthttp_serve_ignores_the_variable(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setenv("RAFTHTTP_WORKERS", "1")
+    with closing(ServeCluster(tmp_path, 1)) as cluster:
+        node = cluster.start_all()
+        assert cluster.http.get(f"{node.url}/status").json()["pid"] == node.process.pid

@@ -74,6 +74,7 @@ class ClientSettings:
             )
         if path not in ("/raft", node.path):
             raise ConfigError(f"path is {path!r}, but the node's is {node.path!r}: leave it out")
+        node._note_client()
         given = node._runner.arguments.connections
         dial = given.dial if tls is None else None
         return cls(None, key_file, tls, node.path, headers or given.headers, timeout, node, dial)

@@ -315,6 +315,7 @@ class Node(Generic[M]):
         if not self.path.endswith(path) or not path.startswith("/"):
             raise ConfigError(f"cannot mount at {path!r}: the node's path is {self.path!r}")
         runner = self._runner
+        runner.has_mount = True
         mounted: App = mount(
             app,
             Mount(
@@ -333,9 +334,10 @@ class Node(Generic[M]):
         """This process's copy of the state. It may be behind: see `read`.
 
         Raises:
-            ShutdownError: this is a WSGI application, which has no copy. Call a query.
+            ShutdownError: this process has no copy, because it uses `wsgi` or only a
+                `Client(node)`. Call a query.
         """
-        if self._runner.has_wsgi and self._runner.serving is None and self._host.uses_workers:
+        if self._runner.lacks_state:
             raise ShutdownError(self._runner.why_not_running())
         state: M = self._given.state
         return state
@@ -692,6 +694,12 @@ class Node(Generic[M]):
         )
 
     # -- inside
+
+    def _note_client(self) -> None:
+        """Let `state` check whether this process has a copy, as it may only have the client."""
+        self._runner.has_client = True
+        if self._runner.lacks_state:
+            vars(self).pop("state", None)
 
     def _refuse_workers(self, server: str) -> None:
         """Raise `ConfigError` if this node has workers, whose sockets a server cannot pass on."""

@@ -37,6 +37,8 @@ class Runner:
         running: the same if the member runs in this process, and None in a worker.
         worker: the same in an ASGI worker, and None elsewhere.
         has_wsgi: whether the node was added to a WSGI application.
+        has_mount: the same for an ASGI application.
+        has_client: whether it was given to a `Client`.
         pid: of the process that has started it. A forked child has only a copy of its parts.
         is_mounted: whether an application starts the jobs, after its own start-up.
         start_error: why a request could not start the node, or None.
@@ -66,7 +68,7 @@ class Runner:
         self.serving: Serving | None = None
         self.running: NodeParts | None = None
         self.worker: WorkerParts | None = None
-        self.has_wsgi = False
+        self.has_wsgi = self.has_mount = self.has_client = False
         self.pid = 0
         self.is_mounted = False
         self.start_error: str | None = None
@@ -84,6 +86,13 @@ class Runner:
     def keeps_data(self) -> bool:
         """Whether the state outlives the latest start."""
         return self.settings.data_dir is not None or self.arguments.stores is not None
+
+    @property
+    def lacks_state(self) -> bool:
+        """Whether this process only calls the member, as a WSGI worker or a Celery task does."""
+        if self.serving is not None or Host.is_member_process:
+            return False
+        return self.has_wsgi or (self.has_client and not self.has_mount and not self._was_started)
 
     def leave_to_parent(self) -> None:
         """In a forked child, forget the parent's run, so that the node can be started here."""

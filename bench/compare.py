@@ -33,6 +33,7 @@ FIGURES = (
     "typed_calls",
     "exact_values",
     "locks_and_jobs",
+    "workers",
     "snapshot",
     "failover",
     "stalls",

@@ -1,0 +1,25 @@
+"""The benchmark of workers runs, and compares each round with that of a single process."""
+
+from pathlib import Path
+
+import pytest
+
+from bench.figures.workers import ASGI, CASES, WSGI, Case, measure, time_line
+
+pytestmark = pytest.mark.process
+
+
+def test_only_an_asgi_worker_has_a_goal_and_a_read_has_the_stricter_one() -> None:
+    ms, single_ms = [1.4, 14.0, 9.0], [1.0, 10.0, 2.0]
+    write, read = Case("write", "the leader", False), Case("read", "the leader", False)
+    assert time_line(write, ASGI, ms, single_ms).measured.startswith("1.4 times (1.4-4.5, n=3)")
+    assert time_line(write, ASGI, ms, single_ms).met is True
+    assert time_line(read, ASGI, ms, single_ms).met is False
+    assert time_line(write, WSGI, ms, single_ms).met is None
+
+
+@pytest.mark.soak
+def test_a_quick_run_has_every_time_and_every_size(tmp_path: Path) -> None:
+    lines = measure(True, tmp_path).lines
+    assert sum("worker_ms" in line.data for line in lines) == 2 * len(CASES)
+    assert sum("pss_mb" in line.data for line in lines) == 7

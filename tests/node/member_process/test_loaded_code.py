@@ -1,0 +1,54 @@
+"""Which workers make a member outdated."""
+
+import sys
+import time
+from types import ModuleType
+
+import pytest
+
+from rafthttp.node.member_process.loaded_code import LoadedCode
+from rafthttp.node.workers.messages import Hello
+
+
+def hello(born, origin=b"one", modules=()):
+    return Hello(1, born, origin, None, False, modules=modules)
+
+
+@pytest.fixture
+def file(tmp_path, monkeypatch):
+    module = ModuleType("imported")
+    module.__file__ = str(tmp_path / "imported.py")
+    monkeypatch.setitem(sys.modules, "imported", module)
+    (tmp_path / "imported.py").write_text("one")
+    return tmp_path / "imported.py"
+
+
+@pytest.mark.parametrize("change", [lambda file: file.write_text("other"), lambda f: f.unlink()])
+def test_a_changed_file_counts_only_for_a_worker_that_is_newer_than_the_member(file, change):
+    began = time.time() + 10
+    code = LoadedCode(hello(began - 2), began, [])
+    assert not code.welcome(hello(began + 1)).is_outdated
+    change(file)
+    assert code.welcome(hello(began + 1)).is_outdated
+    assert not code.welcome(hello(began - 1)).is_outdated
+
+
+def test_a_file_that_changes_during_the_imports_may_have_been_missed(file):
+    began = time.time() - 10
+    assert LoadedCode(hello(began), began, []).welcome(hello(time.time())).is_outdated
+
+
+def test_an_older_worker_never_brings_its_settings_back(file):
+    born = time.time() + 10
+    code = LoadedCode(hello(born), born + 2, [])
+    assert code.welcome(hello(born + 1, b"other")).is_outdated
+    assert not code.welcome(hello(born - 1, b"other")).is_outdated
+
+
+def test_a_successor_for_a_late_job_also_gets_the_other_jobs(file):
+    born = time.time() + 10
+    code = LoadedCode(hello(born, modules=("a",)), born, ["b"])
+    assert not code.welcome(hello(born, modules=("b",))).is_outdated
+    welcome = code.welcome(hello(born, modules=("c",)))
+    assert (welcome.is_outdated, welcome.modules) == (True, ("a", "b"))
+    assert not code.welcome(hello(0.0, modules=("removed",))).is_outdated

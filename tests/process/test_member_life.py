@@ -146,6 +146,20 @@ def test_sigterm_to_all_makes_the_member_hand_over_and_end_behind_its_workers(tm
         assert load.failures() == []
 
 
+@soak
+def test_a_member_stays_after_its_removal_or_a_failure_of_its_disk(tmp_path):
+    with Hosts(tmp_path, gunicorn(workers=1)) as hosts:
+        leader = hosts.leader()
+        removed = hosts.others(leader)[0]
+        members = [leader.member(), removed.member()]
+        hosts.administer(lambda one: one.leave(removed.address, PROMPT_SECONDS_MAX))
+        wait_until(lambda: removed.request("GET", "/raft/readyz").status == 503)
+        psutil.Process(members[0]).rlimit(psutil.RLIMIT_FSIZE, (1, 1))
+        assert leader.try_call("write", "a").status in (503, 504)
+        wait_until(lambda: "must be started again" in leader.request("GET", "/raft/healthz").text)
+        assert [leader.member(), removed.member()] == members
+
+
 SERVERS = {
     "gunicorn": gunicorn(workers=2),
     "uwsgi": uwsgi(workers=2),

@@ -3,8 +3,10 @@
 import os
 import runpy
 import socket
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 
 import pytest
 
@@ -15,12 +17,12 @@ from rafthttp.node.workers.messages import WORKER, Hello, Welcome, framed, read_
 
 HEAD = """
 from rafthttp import Node, StateMachine
-from rafthttp.raft import MemoryStore
+from rafthttp.raft import FSM, MemoryStore
 
 class Count(StateMachine):
     count: int = 0
 
-class Bytes:
+class Bytes(FSM):
     def apply(self, entry): ...
     def snapshot(self): ...
     def restore(self, source): ...
@@ -55,6 +57,12 @@ def test_a_node_that_no_other_process_can_run_is_refused(tmp_path, expression, m
 def test_windows_is_refused(tmp_path, monkeypatch):
     monkeypatch.setattr(host_module, "IS_WINDOWS", True)
     with pytest.raises(ConfigError, match="Windows has none. Use WSL"):
+        node_of(tmp_path, "Node(Count)").wsgi(application)
+
+
+def test_an_old_uwsgi_without_threads_is_refused(tmp_path, monkeypatch):
+    monkeypatch.setitem(sys.modules, "uwsgi", SimpleNamespace(has_threads=0))
+    with pytest.raises(ConfigError, match="--enable-threads"):
         node_of(tmp_path, "Node(Count)").wsgi(application)
 
 

@@ -34,8 +34,10 @@ class LoadedCode:
         self._changed_at = max((at for at in times if at <= now), default=0.0)
 
     def has_changed(self) -> bool:
-        """Return whether a file has changed since its import, or may have during the imports."""
-        return self._changed_at > self._began - _CLOCK_TICK_SECONDS or any(
+        """Return whether a file has changed since its import, or may have."""
+        later = (_status(path) for path in _imported_files() - self._stamps.keys())
+        times = (self._changed_at, *(status.st_ctime for status in later if status is not None))
+        return any(self._began - _CLOCK_TICK_SECONDS < at <= time.time() for at in times) or any(
             _stamp(_status(path)) != stamp for path, stamp in self._stamps.items()
         )
 

@@ -157,6 +157,8 @@ class Host:
                 "workers need a StateMachine: each has a copy of the state, and the apply of an FSM"
                 " may have effects. Run one worker, without workers=True or RAFTHTTP_WORKERS"
             )
+        if not getattr(sys.modules.get("uwsgi"), "has_threads", True):
+            raise ConfigError("a worker needs threads: run uWSGI with --enable-threads")
         if self._has_own_stores:
             raise ConfigError(
                 "workers cannot have a log_store: each of them would open it. Pass data_dir=,"

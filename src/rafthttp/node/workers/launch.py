@@ -91,7 +91,7 @@ def launch(
         with closing(starting):
             last, now = starting.read(), time.time()
             # A member that was started before this worker's birth may have had other code.
-            counts = order.hello.born <= last.began <= now
+            counts = min(order.hello.born, since) <= last.began <= now
             number = 1
             if last.ended is None:
                 if counts and last.began >= since:

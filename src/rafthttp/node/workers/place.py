@@ -89,6 +89,8 @@ class Place:
                 make_directory(directory)
                 found = directory.lstat()
             except OSError as error:
+                if isinstance(error, FileNotFoundError) and directory != self.data_dir:
+                    continue  # a member that ends has just removed it; `launch` sees that
                 raise ConfigError(f"the directory {directory} cannot be used: {error}") from error
             if found.st_uid != os.geteuid() or not stat.S_ISDIR(found.st_mode):
                 raise ConfigError(

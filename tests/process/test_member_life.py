@@ -121,7 +121,7 @@ def test_a_member_outlasts_its_limit_if_workers_are_only_idle(tmp_path, has_sett
         host.variables["JOB_SECONDS"] = "1"
         host.edit("shared.py", "await node.call(Ledger.note_run, os.getpid())", "print('tick')")
         host.start()
-        host.wait_ready()
+        wait_until(lambda: host.request("GET", "/raft/healthz").status == 200)
         host.write("a")
         member = host.member()
         kill(*host.workers())
@@ -181,7 +181,9 @@ SERVERS = {
     ],
 )
 def test_nothing_is_left_after_the_server_has_ended(tmp_path, name, number):
-    with Hosts(tmp_path, SERVERS[name], size=1, has_settings=False) as (host,):
+    with one_host(tmp_path, SERVERS[name], has_settings=False) as (host,):
+        host.start()
+        wait_until(lambda: host.request("GET", "/raft/healthz").status == 200)
         member = host.member()
         connections = psutil.Process(member).net_connections("unix")
         (directory,) = {Path(one.laddr).parent for one in connections if one.laddr}

@@ -169,7 +169,7 @@ def test_the_classes_of_a_script_stay_the_same_and_its_server_needs_the_guard(tm
     with one_host(tmp_path, server, has_settings=False) as (host,):
         (host.code / "script.py").write_text(SCRIPT)
         host.start()
-        host.wait_ready()
+        wait_until(lambda: host.request("GET", "/raft/healthz").status == 200)
         assert host.request("GET", "/").value() == [True]
         host.stop()
         host.edit("script.py", 'if __name__ == "__main__":\n    ', "")

@@ -14,6 +14,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack, suppress
+from functools import partial
 from typing import ClassVar, Final
 
 import msgspec
@@ -29,6 +30,7 @@ from rafthttp.raft.errors import ConfigError, ShutdownError
 from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.inputs import parse_choice
+from rafthttp.raft.support.threads import start_thread
 
 _log: Final = logging.getLogger("rafthttp.workers")
 
@@ -180,9 +182,8 @@ class Host:
             return
         attached = threading.Event()
         if self._lifelines.setdefault(pid, attached) is attached:
-            threading.Thread(
-                target=self._stay_attached, args=(attached,), name="rafthttp-worker", daemon=True
-            ).start()
+            stay = partial(self._stay_attached, attached)
+            start_thread(threading.Thread(target=stay, name="rafthttp-worker", daemon=True))
 
     def attach(
         self, *, has_copy: bool, is_first: bool, stop: threading.Event | None = None

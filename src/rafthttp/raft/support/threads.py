@@ -1,0 +1,24 @@
+"""Start a background thread in a process that belongs to a web server."""
+
+from __future__ import annotations
+
+import signal
+import sys
+import threading
+
+
+def start_thread(thread: threading.Thread) -> None:
+    """Start a thread that gets none of uWSGI's signals.
+
+    uWSGI ends a worker from inside a signal handler, and hangs if that runs on a thread of Python.
+    """
+    if sys.platform == "win32" or "uwsgi" not in sys.modules:
+        thread.start()
+        return
+    numbers = {signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM}
+    blocked = signal.pthread_sigmask(signal.SIG_BLOCK, numbers)  # the thread inherits the mask
+    try:
+        thread.start()
+    finally:
+        # Greenlets share one mask, so the one from before may be another caller's.
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, numbers - blocked)

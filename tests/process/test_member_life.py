@@ -76,7 +76,9 @@ def test_a_reload_replaces_the_member_only_if_new_code_can_be_imported(tmp_path,
         with Load(hosts.others(host)) as load:
             reload(host)
             assert host.member() == member
-            broken = "from rafthttp.node.workers.host import Host\nassert not Host.is_member_process"
+            broken = (
+                "from rafthttp.node.workers.host import Host\nassert not Host.is_member_process"
+            )
             host.edit("shared.py", NODE, f"{broken}\n{NODE}")
             reload(host)
             host.wait_for_output("the member keeps its old code: the member process did not start")
@@ -178,6 +180,7 @@ SERVERS = {
         pytest.param(name, number, marks=() if (name, number) == ("flask", "SIGKILL") else soak)
         for name in SERVERS
         for number in ("SIGTERM", "SIGINT", "SIGQUIT", "SIGKILL")
+        if (name, number) != ("uwsgi", "SIGQUIT")  # with --die-on-term, that reloads
     ],
 )
 def test_nothing_is_left_after_the_server_has_ended(tmp_path, name, number):

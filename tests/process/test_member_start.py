@@ -5,7 +5,6 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-import psutil
 import pytest
 
 from harness.hosts import DJANGO, Hosts, Server, gunicorn, kill, single, uvicorn
@@ -91,7 +90,7 @@ def wait_for_probe(host, text):
 
 def test_ten_workers_at_once_start_one_member(tmp_path):
     with one_host(tmp_path, gunicorn("--preload", workers=10)) as (host,):
-        in_member(host, "print('member imports')")
+        in_member(host, "import sys; print('member imports', 'flask' in sys.modules)")
         host.start()
         wait_until(lambda: len(host.workers()) == 10)
         with ThreadPoolExecutor(20) as pool:
@@ -99,7 +98,7 @@ def test_ten_workers_at_once_start_one_member(tmp_path):
         host.wait_ready()
         assert host.write("a") == 0
         assert host.output().count("member imports") == 1
-        assert "flask" not in "".join(one.path for one in psutil.Process(host.member()).memory_maps())
+        assert "member imports False" in host.output()
 
 
 def test_a_wsgi_worker_names_the_line_of_a_failed_import_and_tries_again(tmp_path):
@@ -139,7 +138,8 @@ def test_an_asgi_server_does_not_start_without_its_member(tmp_path, code, reason
 @pytest.mark.parametrize("is_replacement", [False, True])
 @pytest.mark.parametrize("victim", ["os.getpid()", "os.getppid()"])
 @pytest.mark.parametrize(
-    "step", ["__init__", "_greet_predecessor", "_occupy", "_start_node", "_report_start", "_welcome"]
+    "step",
+    ["__init__", "_greet_predecessor", "_occupy", "_start_node", "_report_start", "_welcome"],
 )
 def test_a_kill_at_any_step_of_a_start_ends_with_one_member(tmp_path, step, victim, is_replacement):
     code = f"""from rafthttp.node.member_process.member import Member

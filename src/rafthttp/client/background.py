@@ -18,6 +18,7 @@ from rafthttp.client.remote_claims import RemoteClaims
 from rafthttp.client.sender import Sender
 from rafthttp.client.settings import ClientSettings
 from rafthttp.raft.errors import Outcome, ShutdownError
+from rafthttp.raft.support.threads import start_thread
 from rafthttp.state.locks.hold import works_under_lock
 from rafthttp.state.locks.keeper import LockKeeper
 
@@ -119,7 +120,7 @@ def _start_thread(function: Callable[[], None]) -> Callable[[], object]:
     if green_threads.uses_gevent():
         return green_threads.start_thread(function).result
     thread = threading.Thread(target=function, name="rafthttp-client", daemon=True)
-    thread.start()
+    start_thread(thread)
     return thread.join
 
 

@@ -16,8 +16,8 @@ from rafthttp.node.workers import host as host_module
 from rafthttp.node.workers.messages import WORKER, Hello, Welcome, framed, read_frame
 
 HEAD = """
-from rafthttp import Node, StateMachine
-from rafthttp.raft import FSM, MemoryStore
+from rafthttp import FSM, Node, StateMachine
+from rafthttp.raft import MemoryStore
 
 class Count(StateMachine):
     count: int = 0

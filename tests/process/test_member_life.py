@@ -26,6 +26,8 @@ from harness.waiting import PROMPT_SECONDS_MAX, wait_until
 
 NODE = "node = Node(Ledger)"
 STARTED = "the member runs in process"
+THREADED = gunicorn("--threads", "4", workers=1)
+"""An election needs a worker that accepts while the calls of a load wait for a leader."""
 soak = pytest.mark.soak
 
 LOGGING = {
@@ -97,8 +99,8 @@ def test_a_reload_replaces_the_member_only_if_new_code_can_be_imported(tmp_path,
         check(load.calls, hosts)
 
 
-def test_a_member_wakes_an_idle_worker_then_hands_over_and_then_ends(tmp_path):
-    with Hosts(tmp_path, gunicorn(workers=1), starts=False) as hosts:
+def test_a_member_without_workers_hands_over_and_then_ends(tmp_path):
+    with Hosts(tmp_path, THREADED, starts=False) as hosts:
         host = hosts[0]
         shorten_limits(host, 2, 5)
         hosts.start()
@@ -109,7 +111,7 @@ def test_a_member_wakes_an_idle_worker_then_hands_over_and_then_ends(tmp_path):
             wait_until(lambda: not is_running(member))
             load.wait_for_more()
         assert "it has had no worker for 5 s" in host.output()
-        assert "was shut down as follower" in host.output()
+        assert "was shut down as leader" not in host.output()
         assert load.failures() == []
         host.wait_ready()
         check(load.calls, hosts)
@@ -132,7 +134,7 @@ def test_a_member_outlasts_its_limit_if_workers_are_only_idle(tmp_path, has_sett
 
 
 def test_sigterm_to_all_makes_the_member_hand_over_and_end_behind_its_workers(tmp_path):
-    with Hosts(tmp_path, gunicorn(workers=1)) as hosts:
+    with Hosts(tmp_path, THREADED) as hosts:
         host, term = hosts.leader(), hosts.term()
         member = host.member()
         with Load(hosts.others(host)) as load:

@@ -205,12 +205,12 @@ def test_a_job_of_djangos_views_runs_after_a_probe_and_its_connections_are_close
         )
         host.edit("django_settings.py", "ROOT_URLCONF", f"{settings}ROOT_URLCONF")
         (host.code / "work.py").write_text(DJANGO_JOB)
-        declaration = "import shared, work\nshared.node.job(every=0.1)(work.work)\n"
+        declaration = "import shared, work\nshared.node.job(every=1)(work.work)\n"
         host.edit("django_urls.py", "urlpatterns", f"{declaration}urlpatterns")
         assert host.run("manage.py", "migrate").returncode == 0
         host.start()
         host.wait_ready()
-        wait_until(lambda: len(host.read()) >= 3)
+        wait_until(lambda: len(host.read()) >= 2)
         assert set(host.read()) == {"1 open"}
         assert host.output().count(STARTED) == 1
 

@@ -91,6 +91,7 @@ class Host:
         self._job_names = job_names
         self._has_own_stores = has_own_stores
         self._told_modules = 0
+        self._refusal: str | None = None
         self._tidied: set[Place] = set()
         self._follows_log: tuple[int, int] | None = None
         """The process ids of the worker and of the member whose lines it logs."""
@@ -138,6 +139,11 @@ class Host:
 
     def place(self) -> Place:
         """Return where the member listens, or raise `ConfigError`."""
+        if self._refusal is not None:  # neither calls nor requests may reach that member
+            raise ConfigError(self._refusal)
+        return self._own_place()
+
+    def _own_place(self) -> Place:
         return self.private_place or Place.of(self.settings(), self.origin)
 
     def finds_member(self) -> bool:
@@ -223,7 +229,7 @@ class Host:
             raise ConfigError("the application runs its web server or its node when it is imported")
         if self.is_guest:
             return self._attach_guest(has_copy, stop)
-        place, since = self.place(), time.time()
+        place, since = self._own_place(), time.time()
         with ExitStack() as held:  # an outdated member has a worker until its successor serves
             while not stop.is_set():
                 place.prepare()
@@ -232,6 +238,7 @@ class Host:
                 held.close()
                 if sock is not None:
                     held.enter_context(sock)
+                self._refusal = welcome.refusal
                 if welcome.refusal is not None:
                     raise ConfigError(welcome.refusal)
                 if sock is None or welcome.is_outdated:

@@ -1,0 +1,94 @@
+"""The frames of a client on the local socket, against the member's own side."""
+
+import asyncio
+import socket
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+
+import pytest
+
+from harness.waiting import until
+from rafthttp.client.local_socket import LocalSocket
+from rafthttp.http import ForwardResponse
+from rafthttp.node.member_process.clients import LocalClients
+from rafthttp.raft.config import Config
+from rafthttp.raft.errors import ForwardError, Outcome
+
+
+@asynccontextmanager
+async def connected():
+    """Yield both ends. The member echoes each body; `slow` only once it is `released`."""
+    ends = SimpleNamespace(requests=[], sockets=[], memories=[], released=asyncio.Event())
+
+    async def forward(request):
+        ends.requests.append(request)
+        if request.body == b"slow":
+            await ends.released.wait()
+        return ForwardResponse(200, request.body)
+
+    async def serve(sock):
+        with sock:
+            await asyncio.get_running_loop().sock_recv(sock, 1)
+            await ends.member.serve(sock, [])
+
+    def connect():
+        ours, theirs = socket.socketpair()
+        theirs.setblocking(False)
+        ends.sockets.append(ours)
+        serving.create_task(serve(theirs))
+        return ours
+
+    node = SimpleNamespace(
+        config=Config(entry_size_bytes_max=1 << 20),
+        timeout=60,
+        handler=SimpleNamespace(forward=forward),
+        _runner=SimpleNamespace(keeps_data=False),
+    )
+    ends.member = LocalClients(node)
+    ends.client = LocalSocket("ann", connect, ends.memories.append)
+    async with asyncio.TaskGroup() as serving:
+        yield ends
+    ends.released.set()
+    ends.client.close()
+    await ends.member.close()
+
+
+async def test_calls_of_any_size_get_their_own_answers_on_kept_connections():
+    async with connected() as ends:
+        for _ in range(3):
+            bodies = [bytes([size % 251]) * size for size in (0, 1, 70_000, 1 << 20)]
+            answers = await asyncio.gather(*(ends.client.call(body, 60) for body in bodies))
+            assert [answer.body for answer in answers] == bodies
+        assert len(ends.sockets) == 4
+        assert {(one.op, one.client) for one in ends.requests} == {("call", "ann")}
+
+
+async def test_a_request_that_is_too_large_is_refused():
+    async with connected() as ends:
+        assert (await ends.client.call(bytes(4 << 20), 60)).status == 413
+        assert (await ends.client.call(b"next", 60)).body == b"next"
+
+
+async def test_nobody_gets_an_answer_that_comes_after_its_timeout():
+    async with connected() as ends:
+        await ends.client.call(b"first", 60)
+        with pytest.raises(ForwardError, match="no answer") as caught:
+            await ends.client.call(b"slow", 0.01)
+        assert caught.value.outcome is Outcome.UNKNOWN
+        ends.released.set()
+        assert (await ends.client.call(b"next", 60)).body == b"next"
+
+
+async def test_a_member_that_does_not_greet_gets_no_call():
+    ours, theirs = socket.socketpair()
+    with theirs, pytest.raises(ForwardError, match="no answer") as caught:
+        await LocalSocket("ann", lambda: ours, print).call(b"a", 0.01)
+    assert caught.value.outcome is Outcome.DEFINITE
+    await until(lambda: ours.fileno() < 0)
+
+
+async def test_the_client_learns_at_once_that_a_state_in_memory_has_ended():
+    async with connected() as ends:
+        await ends.client.call(b"first", 60)
+        await ends.member.close()
+        await until(lambda: [*map(len, ends.memories)] == [16, 0])

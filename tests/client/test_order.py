@@ -1,0 +1,75 @@
+"""Which member `Client(node)` asks, while that of its own host comes and goes."""
+
+import random
+
+import pytest
+
+from harness.waiting import until
+from rafthttp import Node, StateMachine
+from rafthttp.client.order import LOCAL, NoMemberError
+from rafthttp.client.sender import Sender
+from rafthttp.client.settings import ClientSettings
+from rafthttp.node.operations.client_format import Open
+from rafthttp.raft.errors import ForwardError
+
+OWN, SECOND, THIRD = "127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"
+
+
+class Empty(StateMachine):
+    count: int = 0
+
+
+class Members:
+    """A client whose members answer with their address, unless they have an error."""
+
+    def __init__(self):
+        node = Node(Empty, address=OWN, members=[OWN, SECOND, THIRD])
+        self.sender = Sender(ClientSettings.of(node, None, None, "/raft", None, 60))
+        self.sender._request = self._request
+        self.errors, self.asked = {}, []
+
+    async def _request(self, address, request, _):
+        if isinstance(request, Open):
+            self.asked.append(address)
+        if address == LOCAL:
+            self.sender.own_host._has_member = self.errors.get(LOCAL) is not NoMemberError
+        if error := self.errors.get(address):
+            raise error("no")
+        return address
+
+    async def call(self):
+        self.asked.clear()
+        await self.sender.send(Open(), 60)
+        return self.asked
+
+
+async def test_a_missing_member_is_used_again_by_the_first_call_after_its_return():
+    members = Members()
+    members.errors = {LOCAL: NoMemberError, OWN: ForwardError}
+    assert await members.call() == [LOCAL, OWN, SECOND]
+    assert await members.call() == [LOCAL, SECOND]
+    members.errors = {}
+    assert await members.call() == [LOCAL]
+
+
+async def test_a_silent_member_delays_one_call_and_is_used_again_when_it_answers():
+    members = Members()
+    members.errors = {LOCAL: ForwardError}
+    assert await members.call() == [LOCAL, SECOND]
+    assert await members.call() == [SECOND]
+    members.errors = {}
+    await until(lambda: not members.sender.tasks.tasks)
+    assert await members.call() == [LOCAL]
+
+
+@pytest.mark.parametrize("seed", range(10))
+async def test_one_round_finds_the_only_member_that_works(seed):
+    chance, members = random.Random(seed), Members()
+    for _ in range(50):
+        working = chance.choice([LOCAL, SECOND, THIRD])
+        failing = [one for one in (LOCAL, OWN, SECOND, THIRD) if one != working]
+        members.errors = {one: chance.choice([NoMemberError, ForwardError]) for one in failing}
+        asked = await members.call()
+        assert asked[-1] == working
+        assert len(asked) == len({*asked})
+    await members.sender.close()

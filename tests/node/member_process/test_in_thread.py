@@ -1,0 +1,158 @@
+"""The member on a thread: `with node:`, and the test clients of Flask and Django."""
+
+import os
+import subprocess
+import sys
+import threading
+
+import flask
+import pytest
+
+from rafthttp import Client, LockLostError, Node, StateMachine, command
+
+
+class Counter(StateMachine):
+    count: int = 0
+
+    @command
+    def add(self) -> int:
+        self.count += 1
+        return self.count
+
+
+def test_each_block_has_a_fresh_state_and_touches_nothing_of_the_settings(tmp_path, monkeypatch):
+    monkeypatch.setenv("RAFTHTTP_MEMBERS", "127.0.0.1:1,127.0.0.1:2,127.0.0.1:3")
+    node, threads = Node(Counter, data_dir=tmp_path / "data"), {*threading.enumerate()}
+    with Client(node) as client:
+        for _ in range(2):
+            with node:
+                assert [client.call(Counter.add), client.call_once("key", Counter.add)] == [1, 2]
+                directory = node._host.place().directory
+            assert not directory.exists()
+    assert not (tmp_path / "data").exists()
+    assert {*threading.enumerate()} <= threads
+
+
+def test_a_lock_of_an_earlier_state_is_lost_although_its_fence_may_be_given_again():
+    node = Node(Counter)
+    with Client(node) as client:
+        block = client.lock("one", ttl=600)
+        with node:
+            lock = block.__enter__()
+        with node:
+            client.call(Counter.add)
+            assert lock.lost
+            with pytest.raises(LockLostError):
+                block.__exit__(None, None, None)
+
+
+def test_a_block_inside_a_block_is_refused():
+    node = Node(Counter)
+    with node, Client(node) as client:
+        client.call(Counter.add)
+        with pytest.raises(RuntimeError, match="one block at a time"), node:
+            pass
+        assert client.call(Counter.add) == 2
+
+
+node = Node(Counter)
+
+
+def test_the_test_client_of_flask_starts_the_member_and_reaches_its_probes():
+    app = flask.Flask(__name__)
+    app.wsgi_app = node.wsgi(app.wsgi_app)
+    with Client(node) as client:
+        app.post("/")(lambda: str(client.call(Counter.add)))
+        assert [app.test_client().post("/").text for _ in range(2)] == ["1", "2"]
+        assert app.test_client().get("/raft/readyz").status_code == 200
+        with node:
+            assert app.test_client().post("/").text == "1"
+
+
+SITE = """
+import os
+from django.http import HttpResponse
+from django.urls import path
+from rafthttp import Client, Node, StateMachine, command, query
+
+SECRET_KEY, ROOT_URLCONF, ALLOWED_HOSTS = "test", "site_", ["testserver"]
+
+class Counter(StateMachine):
+    count: int = 0
+
+    @command
+    def add(self) -> int:
+        self.count += 1
+        return self.count
+
+    @query
+    def pid(self) -> int:
+        return os.getpid()
+
+node = Node(Counter)
+client = Client(node)
+urlpatterns = [path("", lambda _: HttpResponse(str(client.call(Counter.add))))]
+
+@node.job
+def work(lock):
+    while not lock.cancelled:
+        client.call(Counter.pid)
+        __import__("time").sleep(0.01)
+"""
+
+TESTS = """
+import os
+from django.test import SimpleTestCase
+from site_ import Counter, client
+
+client.call(Counter.add)  # before the runner forks
+
+class First(SimpleTestCase):
+    def setUp(self):
+        self.count = client.call(Counter.add)
+
+    def test_view(self):
+        self.assertEqual(int(self.client.get("/").content), self.count + 1)
+        self.assertEqual(client.call(Counter.pid), os.getpid())
+
+class Second(First):
+    pass
+"""
+
+SHELL = "from django.test import Client; print(Client().get('/').content.decode())"
+
+FORK = """
+import multiprocessing
+from site_ import Counter, client, node
+with node:
+    child = multiprocessing.get_context("fork").Process(target=client.call, args=[Counter.add])
+    client.call(Counter.add), child.start(), child.join()
+    print(client.call(Counter.add))
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("arguments", "last_line"),
+    [
+        (["-m", "django", "test", "-v0", "--parallel", "2"], "OK"),
+        (["-m", "django", "shell", "-v0", "-c", SHELL], "1"),
+        (["-c", FORK], "3"),
+    ],
+    ids=["runner", "test client alone", "fork"],
+)
+def test_django_needs_no_setting_and_nothing_is_printed_at_the_end(tmp_path, arguments, last_line):
+    (tmp_path / "site_.py").write_text(SITE)
+    (tmp_path / "tests.py").write_text(TESTS)
+    done = subprocess.run(
+        [sys.executable, "-W", "ignore::DeprecationWarning", *arguments],
+        cwd=tmp_path,
+        env={**os.environ, "DJANGO_SETTINGS_MODULE": "site_"},
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+    )
+    lines = (done.stdout + done.stderr).splitlines()
+    lines = [line for line in lines if "was blocked for" not in line]  # on a busy machine
+    assert (done.returncode, lines[-1]) == (0, last_line), lines

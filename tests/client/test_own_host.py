@@ -71,7 +71,7 @@ async def test_another_process_asks_by_http_with_the_settings_of_the_node(tmp_pa
     settings = {"address": f"127.0.0.1:{port}", "secret_file": secret, "path": "/inner/raft"}
     async with (
         Node(Counter, **settings) as node,
-        await Listener.start(node.handler, "127.0.0.1", port, path=node.path),
+        Listener(node.handler, "127.0.0.1", port, path=node.path),
         AsyncClient(Node(Counter, headers=headers, **settings)) as client,
     ):
         assert await client.call(Counter.add) == 1

@@ -64,7 +64,8 @@ def test_the_test_client_of_flask_starts_the_member_and_reaches_its_probes():
     with Client(node) as client:
         app.post("/")(lambda: str(client.call(Counter.add)))
         assert [app.test_client().post("/").text for _ in range(2)] == ["1", "2"]
-        assert app.test_client().get("/raft/readyz").status_code == 200
+        probe = app.test_client().get("/raft/healthz")
+        assert probe.status_code == 200, probe.text
         with node:
             assert app.test_client().post("/").text == "1"
 

@@ -5,18 +5,23 @@ import random
 import pytest
 
 from harness.waiting import until
-from rafthttp import Node, StateMachine
+from rafthttp import Node, StateMachine, command
+from rafthttp.client.invocation import Invocation
 from rafthttp.client.order import LOCAL, NoMemberError
 from rafthttp.client.sender import Sender
 from rafthttp.client.settings import ClientSettings
 from rafthttp.node.operations.client_format import Open
-from rafthttp.raft.errors import ForwardError
+from rafthttp.raft.errors import ForwardError, Outcome, SessionExpiredError
 
 OWN, SECOND, THIRD = "127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"
 
 
 class Empty(StateMachine):
     count: int = 0
+
+    @command
+    def add(self) -> None:
+        self.count += 1
 
 
 class Members:
@@ -60,6 +65,27 @@ async def test_a_silent_member_delays_one_call_and_is_used_again_when_it_answers
     members.errors = {}
     await until(lambda: not members.sender.tasks.tasks)
     assert await members.call() == [LOCAL]
+
+
+@pytest.mark.parametrize("is_in_memory", [True, False])
+async def test_a_command_that_may_be_applied_goes_only_to_a_new_state_again(is_in_memory):
+    sender = Sender(ClientSettings.of(Node(Empty), None, None, "/raft", None, 60))
+    lost = ForwardError("it has closed the connection", outcome=Outcome.UNKNOWN)
+    answers = [bytes(16), lost, SessionExpiredError("expired"), b"1" * 16, b"done"]
+
+    async def request(*_):
+        sender.own_host._note_memory(bytes([len(answers) > 3]) if is_in_memory else b"")
+        if isinstance(answer := answers.pop(0), Exception):
+            raise answer
+        return answer
+
+    sender._request = request
+    call = sender.send_in_session(Invocation(Empty.add, (), {}, None))
+    if is_in_memory:
+        assert await call == b"done"
+    else:
+        with pytest.raises(SessionExpiredError, match="may have been applied"):
+            await call
 
 
 @pytest.mark.parametrize("seed", range(10))

@@ -8,9 +8,18 @@ import pytest
 from harness.hosts import DJANGO, Hosts, gunicorn, kill, paused
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.process
 
 SCRIPT = "import threaded; print(threaded.call('count', b''))"
+
+PATCHED = """
+from gevent import monkey; monkey.patch_all()
+from flask_app import app, node
+print(app.test_client().post("/call/write", data='["a"]').json)
+with node:
+    print(app.test_client().post("/hold/0").status_code, app.test_client().get("/count").json)
+print(app.test_client().get("/raft/healthz").status_code)
+"""
 
 TASKS = """
 from celery import Celery
@@ -41,7 +50,7 @@ def test_celery_commands_and_scripts_use_the_member_of_their_host_and_start_none
         (host.code / "queue").mkdir()
         sent = host.run("-c", "import tasks; [tasks.write.delay(str(n)) for n in range(6)]")
         assert sent.returncode == 0, sent.stderr
-        command = "-m celery -A tasks worker -c 2 --without-mingle --without-gossip".split()
+        command = ["-m", "celery", "-A", "tasks", "worker", "-c", "2", "--without-mingle", "--without-gossip"]
         with subprocess.Popen(
             [sys.executable, *command], cwd=host.code, env=host.environment()
         ) as celery:
@@ -52,6 +61,13 @@ def test_celery_commands_and_scripts_use_the_member_of_their_host_and_start_none
         assert sorted(host.read()) == [*"012345", "first", "import", "import"]
         kill(host.member())
         assert host.write("again") == 0  # the state and the session were in memory
+
+
+def test_the_test_client_of_flask_works_in_a_process_that_gevent_has_patched(tmp_path):
+    with Hosts(tmp_path, gunicorn(), size=1, has_settings=False, starts=False) as (host,):
+        done = host.run("-c", PATCHED)
+        assert (done.returncode, done.stdout) == (0, "0\n200 0\n200\n"), done.stderr
+        assert "Traceback" not in done.stderr
 
 
 def test_a_worker_says_why_its_member_cannot_start(tmp_path):

@@ -10,6 +10,7 @@ import asyncio
 import logging
 import os
 import socket
+import threading
 from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
@@ -51,6 +52,7 @@ class OwnHost:
 
     Attributes:
         on_state_lost: called when a member has ended that had its state only in memory.
+        states_lost: how often that has happened.
 
     Raises:
         ConfigError: a setting of the node is malformed.
@@ -58,6 +60,7 @@ class OwnHost:
 
     def __init__(self, node: Node[Any], name: str) -> None:
         self.on_state_lost: Callable[[], None] = lambda: None
+        self.states_lost = 0
         self._node = node
         self._name = name
         self._address = node._host.settings().address
@@ -79,6 +82,8 @@ class OwnHost:
             if is_in_django_test():
                 self._node._host.serve_test_client()
         elif blocks and asyncio._get_running_loop() is running.loop:
+            if getattr(running.loop, "_thread_id", None) not in (None, threading.get_ident()):
+                return  # under gevent, the thread of a job is a greenlet beside the loop
             raise RuntimeError(
                 "Client would block the event loop of its own node, which must answer it, and"
                 " nothing was done. In an async def, use AsyncClient(node) or the node itself"
@@ -125,6 +130,7 @@ class OwnHost:
         """Notice a new state. It gives the same fences again, so no lock of the old one counts."""
         before, self._memory = self._memory, memory
         if before and before != memory:
+            self.states_lost += 1
             self.on_state_lost()
 
     def _connect(self) -> socket.socket:

@@ -192,6 +192,10 @@ class Sender:
             if self._http is not None:
                 await self._http.close()
 
+    @property
+    def _states_lost(self) -> int:
+        return 0 if self.own_host is None else self.own_host.states_lost
+
     async def send_in_session(self, call: Invocation) -> Any:
         """Send a command under the next number of the session; otherwise the same as `send`."""
         loop = asyncio.get_running_loop()
@@ -200,7 +204,7 @@ class Sender:
             async with self._opening:  # calls before this one have earlier deadlines
                 if self._session is None or self._session.is_full:
                     self._session = ClientSession(await self.send(Open(), deadline - loop.time()))
-                session = self._session
+                session, states_lost = self._session, self._states_lost
             number = session.begin()
             try:
                 call.request_id = number
@@ -208,7 +212,8 @@ class Sender:
             except SessionExpiredError as error:
                 if self._session is session:
                     self._session = None
-                if error.outcome is Outcome.UNKNOWN:
+                # What an earlier attempt did to a state in memory has ended with that state.
+                if error.outcome is Outcome.UNKNOWN and states_lost == self._states_lost:
                     raise
             finally:
                 session.end(number)

@@ -7,8 +7,10 @@ apply to it, and no development server is touched.
 from __future__ import annotations
 
 import asyncio
+import importlib
 import os
 import shutil
+import sys
 import tempfile
 import threading
 from collections.abc import Callable
@@ -111,13 +113,8 @@ class MemberThread:
                 stack.callback(setattr, owner, name, getattr(owner, name))
                 setattr(owner, name, value)
             started = Future[Callable[[], object]]()
-            thread = threading.Thread(
-                target=lambda: asyncio.run(self._serve(started)),
-                name="rafthttp-member",
-                daemon=True,
-            )
-            thread.start()
-            stack.callback(_end, os.getpid(), thread, started)
+            join = _start_thread(lambda: asyncio.run(self._serve(started)))
+            stack.callback(_end, os.getpid(), join, started)
             started.result()
             self._run = stack.pop_all()
         if self._pid != os.getpid():
@@ -159,13 +156,26 @@ class MemberThread:
             stack.push_async_callback(part.close)
 
 
+def _start_thread(function: Callable[[], None]) -> Callable[[], object]:
+    """Call a function on a real thread, and return what waits for its end."""
+    monkey = sys.modules.get("gevent.monkey")
+    if monkey is not None and monkey.is_module_patched("threading"):
+        # On a greenlet, the event loop would seem to run in all other greenlets, too.
+        wait: Callable[[], object]
+        wait = importlib.import_module("gevent").get_hub().threadpool.spawn(function).get
+        return wait
+    thread = threading.Thread(target=function, name="rafthttp-member", daemon=True)
+    thread.start()
+    return thread.join
+
+
 def _remove(pid: int, place: Place) -> None:
     if pid == os.getpid():
         shutil.rmtree(place.directory, ignore_errors=True)
 
 
-def _end(pid: int, thread: threading.Thread, started: Future[Callable[[], object]]) -> None:
+def _end(pid: int, join: Callable[[], object], started: Future[Callable[[], object]]) -> None:
     if pid == os.getpid():
         if started.exception() is None:
             started.result()()
-        thread.join()
+        join()

@@ -50,7 +50,17 @@ def test_celery_commands_and_scripts_use_the_member_of_their_host_and_start_none
         (host.code / "queue").mkdir()
         sent = host.run("-c", "import tasks; [tasks.write.delay(str(n)) for n in range(6)]")
         assert sent.returncode == 0, sent.stderr
-        command = ["-m", "celery", "-A", "tasks", "worker", "-c", "2", "--without-mingle", "--without-gossip"]
+        command = [
+            "-m",
+            "celery",
+            "-A",
+            "tasks",
+            "worker",
+            "-c",
+            "2",
+            "--without-mingle",
+            "--without-gossip",
+        ]
         with subprocess.Popen(
             [sys.executable, *command], cwd=host.code, env=host.environment()
         ) as celery:
@@ -72,7 +82,7 @@ def test_the_test_client_of_flask_works_in_a_process_that_gevent_has_patched(tmp
 
 def test_a_worker_says_why_its_member_cannot_start(tmp_path):
     with Hosts(tmp_path, gunicorn(workers=1), size=1, has_settings=False, starts=False) as (host,):
-        failing = "if 'gunicorn' not in __import__('sys').modules: raise OSError('no licence')\n"
+        failing = "import sys\nif 'gunicorn' not in sys.modules: raise OSError('no licence')\n"
         host.edit("shared.py", "node = Node(", failing + "node = Node(")
         host.edit("threaded.py", "Client(node)", "Client(node, timeout=600)")
         host.start()

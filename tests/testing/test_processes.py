@@ -6,6 +6,7 @@ import asyncio
 import logging
 import sys
 import time
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +15,7 @@ import pytest
 from fastapi import FastAPI, HTTPException
 
 from harness.pages import blocks
-from rafthttp import Node, StateMachine, command, query
+from rafthttp import Client, Node, StateMachine, command, query
 from rafthttp.testing import TestCluster
 
 ROOT = Path(__file__).parents[2]
@@ -169,10 +170,15 @@ async def test_an_application_that_does_not_start_is_reported_with_its_last_line
 
 @pytest.mark.filterwarnings("ignore:Using `httpx`")  # newer releases of Starlette want another one
 async def test_the_examples_of_the_page_run(monkeypatch: pytest.MonkeyPatch) -> None:
-    alone, several, simulated = blocks("docs/how-to/building/test-your-application.md", "python")
+    page = blocks("docs/how-to/building/test-your-application.md", "python")
+    alone, fixture, several, simulated = page
     monkeypatch.setattr(sys, "path", [str(ROOT / "examples"), *sys.path])
     names: dict[str, Any] = {}
-    exec(alone + several + simulated, names)  # a page is run as it stands
+    exec(alone + fixture + several + simulated, names)  # a page is run as it stands
     await asyncio.to_thread(names["test_a_booking"])
+    seats = names["Seats"]
+    for _ in range(2):  # the second booking would fail in the same state
+        with contextmanager(names["fresh_state"].__wrapped__)(), Client(names["node"]) as client:
+            await asyncio.to_thread(client.call, seats.book, "A1", "ann")
     await names["test_no_booking_is_lost"]()
     await asyncio.to_thread(names["test_all_copies_agree"])

@@ -200,6 +200,18 @@ async def test_the_states_of_member_processes_are_compared(app: str) -> None:
         await broken()
 
 
+@pytest.mark.slow
+@pytest.mark.process
+async def test_the_copy_of_each_worker_is_compared() -> None:
+    async def broken() -> None:
+        async with TestCluster(ASGI, 1, workers=2) as cluster:
+            await call(cluster, "n1", "book", seat="A1")
+            (await post(cluster, "n1", "change_the_copy")).raise_for_status()
+
+    with pytest.raises(AssertionError, match=r"states differ.* n1 \(worker \d+\)"):
+        await broken()
+
+
 KILLED_TEST = """
 import asyncio, os, signal, sys
 from rafthttp.testing import TestCluster

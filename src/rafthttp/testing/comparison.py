@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from http import HTTPStatus
 from typing import Final
 
@@ -11,21 +12,38 @@ import msgspec
 from rafthttp.http.outgoing.requests import MemberClient
 from rafthttp.http.validation import parse_address
 from rafthttp.node.agreement import STATE, WHOLE
+from rafthttp.state.replica.inspection import OF_COMMAND
 from rafthttp.state.replica.whole_state import WholeState
+from rafthttp.testing.hosts.copies import state_of_copy
+from rafthttp.testing.hosts.member import Member
+from rafthttp.testing.hosts.roles import Role
 
 _ANSWER_SECONDS: Final = 10.0
 
 
-class NoMemberProcessError(Exception):
-    """The host has no member process now. Its workers are starting one."""
+class NotNowError(Exception):
+    """A process that has a copy of the state is being replaced."""
 
 
-async def whole_state(client: MemberClient, address: str) -> WholeState | None:
-    """Ask a member for the checksums of its state; None if it has no `StateMachine`.
+async def states_of(client: MemberClient, member: Member) -> list[tuple[str, WholeState | None]]:
+    """Return the checksums of a member's state, and of its workers' copies, each with a name.
 
     Raises:
-        NoMemberProcessError: ask again later.
+        NotNowError: ask again later.
     """
+    states = [(member.id, await _whole_state(client, member.environment["RAFTHTTP_ADDRESS"]))]
+    group = member.running_group()
+    for pid in group.running(Role.COPY):
+        state = await state_of_copy(group.directory, pid)
+        if state is None:
+            raise NotNowError
+        findings = tuple(one for one in state.findings if not one.startswith(OF_COMMAND))
+        states.append((f"{member.id} (worker {pid})", replace(state, findings=findings)))
+    return states
+
+
+async def _whole_state(client: MemberClient, address: str) -> WholeState | None:
+    """Ask a member for the checksums of its state; None if it has no `StateMachine`."""
     response = await client.call(
         parse_address(address),
         "PUT",
@@ -36,7 +54,7 @@ async def whole_state(client: MemberClient, address: str) -> WholeState | None:
         keep_alive=False,
     )
     if response.status == HTTPStatus.SERVICE_UNAVAILABLE:
-        raise NoMemberProcessError
+        raise NotNowError
     if response.status != HTTPStatus.OK:
         return None
     return msgspec.msgpack.decode(response.body, type=WholeState)
@@ -62,7 +80,7 @@ def are_equal(states: Sequence[tuple[str, WholeState | None]]) -> bool:
     if len({state.checksum for state in known.values()}) > 1:
         raise AssertionError(
             "the members' states differ: a command must not use clocks, random numbers, files or"
-            " the order of a set. Their checksums: "
+            " the order of a set, and nothing else may change the state. Their checksums: "
             + ", ".join(f"{name} {state.checksum:08x}" for name, state in known.items())
         )
     return True

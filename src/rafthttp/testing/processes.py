@@ -28,7 +28,7 @@ from rafthttp.http.security.secret_files import read_lines, write_secret
 from rafthttp.node.membership.form_cluster import form_cluster
 from rafthttp.raft.errors import ConfigError, RaftHttpError
 from rafthttp.raft.support.durations import Duration, seconds_of
-from rafthttp.testing.comparison import NoMemberProcessError, are_equal, whole_state
+from rafthttp.testing.comparison import NotNowError, are_equal, states_of
 from rafthttp.testing.hosts import roles
 from rafthttp.testing.hosts.group import ProcessGroup
 from rafthttp.testing.hosts.member import Member
@@ -51,8 +51,8 @@ class TestCluster:
             assert httpx.get(f"{cluster.url('n2')}/seats").json() == {"A1": "ann"}
 
     Each member is a real web server with a port and a data directory of its own: uvicorn for an
-    ASGI application, gunicorn for a WSGI application. If the block ends
-    without an exception, the states of all members that run are compared (`compare`).
+    ASGI application, gunicorn for a WSGI application. If the block ends without an exception, the
+    states of all members that run are compared (`compare`).
 
     Args:
         app: the application or a function that makes it, as `MODULE:ATTRIBUTE`.
@@ -289,7 +289,7 @@ class TestCluster:
             raise TimeoutError(f"no member became the leader within {timeout:g} s") from None
 
     async def compare(self, timeout: Duration = 30.0) -> None:
-        """Check that all members that run have the same state, also after a restart.
+        """Check that all members that run, and their workers, have one state, also after a restart.
 
         Members whose `Node` has an `FSM` instead of a `StateMachine` are not compared.
 
@@ -315,16 +315,15 @@ class TestCluster:
             await client.close()
 
     async def _are_equal(self, client: MemberClient, members: list[Member]) -> bool:
-        addresses = [one.environment["RAFTHTTP_ADDRESS"] for one in members]
         try:
-            states = await asyncio.gather(*(whole_state(client, one) for one in addresses))
-        except NoMemberProcessError:
+            states = [state for one in members for state in await states_of(client, one)]
+        except NotNowError:
             return False
-        for state in states:  # the lines that they printed may not be read yet
+        for _, state in states:  # the lines that they printed may not be read yet
             self._findings |= dict.fromkeys(state.findings if state else ())
         if self._findings:
             raise AssertionError("\n".join(list(self._findings)[:_FINDINGS_MAX]))
-        return are_equal([(one.id, state) for one, state in zip(members, states, strict=True)])
+        return are_equal(states)
 
     async def _is_ready(self, member: Member) -> bool:
         workers = len(member.worker_pids)

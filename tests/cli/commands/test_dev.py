@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import pty
 import shlex
+import shutil
 import socket
 import subprocess
 import sys
@@ -100,6 +101,28 @@ def test_no_process_outlives_a_killed_terminal_not_even_a_paused_one() -> None:
         wait_until(lambda: "pausing n2" in output(), "n2 is paused")
         process.kill()
     wait_until(lambda: all(is_free(port + number) for number in range(3)), "all have ended")
+
+
+def test_keys_kill_a_worker_and_the_member_process_of_a_django_project(tmp_path: Path) -> None:
+    project = shutil.copytree(EXAMPLES / "django_project", tmp_path / "project")
+    port = str(free_ports(1)[0])
+    command = [sys.executable, "-m", "rafthttp", "dev", "theatre.wsgi:application", "--port", port]
+    url = f"http://127.0.0.1:{port}/seats"
+    with terminal(*command, "--nodes", "1", "--workers", "2", cwd=project) as started:
+        process, keys, output = started
+        wait_until(lambda: "m and 1   kill only the member" in output(), "the keys are explained")
+        wait_until(lambda: "q         stop all" in output(), "the last key is explained")
+        httpx.post(f"{url}/A1?user=ada", timeout=30).raise_for_status()
+        wait_until(lambda: "POST /seats/A1" in output(), "the access log")
+        os.write(keys, b"w1")
+        wait_until(lambda: output().count("Booting worker") == 3, "another worker")
+        os.write(keys, b"m1")
+        wait_until(lambda: "killing the member process of n1" in output(), "it is killed")
+        wait_until(lambda: answers(url), "another member process")
+        assert httpx.get(url, timeout=30).json() == {"A1": "ada"}
+        assert "GET /raft" not in output()
+        os.write(keys, b"q")
+        assert process.wait(30) == 0
 
 
 MISTAKES = """

@@ -11,7 +11,7 @@ import uvicorn
 from uvicorn.supervisors import multiprocess
 
 from rafthttp.http import raft_protocol
-from rafthttp.testing.hosts import preparation, reporting, roles
+from rafthttp.testing.hosts import copies, preparation, reporting, roles
 from rafthttp.testing.hosts.loading import load
 
 _TARGET: Final = "_RAFTHTTP_TEST_APPLICATION"
@@ -19,8 +19,7 @@ _TARGET: Final = "_RAFTHTTP_TEST_APPLICATION"
 
 def serve_alone(app: Any, port: int) -> None:
     """Serve in this process until SIGTERM."""
-    server = uvicorn.Server(uvicorn.Config(app, **_options(port)))
-    _set_up_logs()
+    server = uvicorn.Server(uvicorn.Config(lambda: _served(app), factory=True, **_options(port)))
     server.run()
     if not server.started:
         sys.exit(3)  # uvicorn has logged why
@@ -38,8 +37,7 @@ def serve_in_workers(target: str, port: int, workers: int) -> None:
 def load_in_worker() -> Any:
     """Return the application, in a new worker."""
     preparation.prepare_server()
-    app = load(os.environ[_TARGET])
-    _set_up_logs()
+    app = _served(load(os.environ[_TARGET]))
     roles.register(roles.Role.WORKER)
     return app
 
@@ -54,9 +52,12 @@ def _options(port: int) -> dict[str, Any]:
     }
 
 
-def _set_up_logs() -> None:
+def _served(app: Any) -> Any:
+    """Prepare this process. uvicorn calls its factory on the event loop."""
     logging.getLogger("uvicorn.access").addFilter(_is_logged)
     reporting.show_log()
+    copies.offer_copy()
+    return app
 
 
 def _is_logged(record: logging.LogRecord) -> bool:

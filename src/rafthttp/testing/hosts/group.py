@@ -30,6 +30,7 @@ class ProcessGroup:
 
     Attributes:
         server: the first process of the web server.
+        directory: where the processes note their roles.
         reading: passes on what the processes print, and ends behind the last of them.
     """
 
@@ -37,7 +38,7 @@ class ProcessGroup:
         self, guard: Process, server: Process, directory: Path, on_line: Callable[[str], None]
     ) -> None:
         self.server = server
-        self._guard, self._directory = guard, directory
+        self._guard, self.directory = guard, directory
         self.reading = start_task(self._read(on_line))
 
     @classmethod
@@ -80,7 +81,7 @@ class ProcessGroup:
 
     def running(self, role: Role) -> list[int]:
         """Return the ids of the processes that have this role now."""
-        return roles.running(self._directory, role)
+        return roles.running(self.directory, role)
 
     def pause(self) -> None:
         """Let all processes but the guard stand still."""

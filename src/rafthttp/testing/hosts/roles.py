@@ -16,10 +16,12 @@ DIRECTORY: Final = "_RAFTHTTP_TEST_HOST"
 
 
 class Role(StrEnum):
-    """What a process does. A server that is a single process has no role."""
+    """What a process does. A server that is a single process is no `WORKER`."""
 
     WORKER = "worker"
     MEMBER = "member"
+    COPY = "copy"
+    """It has a copy of the state beside that of the member process."""
 
 
 def own_directory() -> Path:

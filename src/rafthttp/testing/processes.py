@@ -301,9 +301,7 @@ class TestCluster:
         """
         timeout = seconds_of(timeout, "timeout")
         members = [one for one in self.members.values() if one.runs and not one.paused]
-        secrets = (
-            read_lines(Path(members[0].environment["RAFTHTTP_SECRET_FILE"])) if members else ()
-        )
+        secrets = read_lines(Path(self.members["n1"].environment["RAFTHTTP_SECRET_FILE"]))
         client = MemberClient("/raft", dial_tcp(), identity=Identity("test", secrets))
         try:
             async with asyncio.timeout(timeout):

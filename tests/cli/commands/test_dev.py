@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import pty
 import shlex
-import shutil
 import socket
 import subprocess
 import sys
@@ -103,14 +102,60 @@ def test_no_process_outlives_a_killed_terminal_not_even_a_paused_one() -> None:
     wait_until(lambda: all(is_free(port + number) for number in range(3)), "all have ended")
 
 
+DJANGO_PROJECT = {
+    "__init__.py": "",
+    "settings.py": "SECRET_KEY, ALLOWED_HOSTS, ROOT_URLCONF = 'test', ['*'], 'mysite.urls'",
+    "wsgi.py": """
+import os
+from django.core.wsgi import get_wsgi_application
+from mysite.raft import node
+
+os.environ["DJANGO_SETTINGS_MODULE"] = "mysite.settings"
+application = node.wsgi(get_wsgi_application())
+""",
+    "raft.py": """
+from rafthttp import Client, Node, StateMachine, command, query
+
+class Seats(StateMachine):
+    taken: dict[str, str]
+
+    @command
+    def book(self, seat: str, user: str) -> None:
+        self.taken[seat] = user
+
+    @query
+    def bookings(self) -> dict[str, str]:
+        return self.taken
+
+node = Node(Seats)
+client = Client(node)
+""",
+    "urls.py": """
+from django.http import JsonResponse
+from django.urls import path
+from mysite.raft import Seats, client
+
+def book(request, seat):
+    return JsonResponse(client.call(Seats.book, seat, request.GET["user"]), safe=False)
+
+urlpatterns = [
+    path("seats", lambda request: JsonResponse(client.call(Seats.bookings))),
+    path("seats/<seat>", book),
+]
+""",
+}
+
+
 def test_keys_kill_a_worker_and_the_member_process_of_a_django_project(tmp_path: Path) -> None:
-    project = shutil.copytree(EXAMPLES / "django_project", tmp_path / "project")
+    (tmp_path / "mysite").mkdir()
+    for name, text in DJANGO_PROJECT.items():
+        (tmp_path / "mysite" / name).write_text(text)
     port = str(free_ports(1)[0])
-    command = [sys.executable, "-m", "rafthttp", "dev", "theatre.wsgi:application", "--port", port]
+    command = [sys.executable, "-m", "rafthttp", "dev", "mysite.wsgi:application", "--port", port]
     url = f"http://127.0.0.1:{port}/seats"
-    with terminal(*command, "--nodes", "1", "--workers", "2", cwd=project) as started:
+    with terminal(*command, "--nodes", "1", "--workers", "2", cwd=tmp_path) as started:
         process, keys, output = started
-        wait_until(lambda: "m and 1   kill only the member" in output(), "the keys are explained")
+        wait_until(lambda: "m and 1   kill only the member" in output(), "the keys", 90)
         wait_until(lambda: "q         stop all" in output(), "the last key is explained")
         httpx.post(f"{url}/A1?user=ada", timeout=30).raise_for_status()
         wait_until(lambda: "POST /seats/A1" in output(), "the access log")

@@ -99,7 +99,6 @@ async def test_a_client_runs_the_listed_tasks():
     async with served(node.mount(FastAPI()), listener), AsyncClient([node.address]) as client:
         await client.call(Counter.add)
         running = await asyncio.wrap_future(client._background().submit(names))
-    assert running == {
-        name for name, row in rows("Tasks of a client").items() if row[0] == "always"
-    }
+    lasting = ("always", "once it uses HTTP")
+    assert running == {name for name, row in rows("Tasks of a client").items() if row[0] in lasting}
     assert running

@@ -4,6 +4,7 @@ import asyncio
 import subprocess
 import sys
 from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 
@@ -106,6 +107,12 @@ def test_a_script_waits_for_a_member_that_is_starting(tmp_path):
 def test_a_node_that_does_not_fit_is_refused_at_once():
     with pytest.raises(ConfigError, match="leave it out"):
         Client(Node(Counter, path="/a"), path="/b")
+
+
+def test_uwsgi_without_threads_is_refused_with_the_remedy(monkeypatch):
+    monkeypatch.setitem(sys.modules, "uwsgi", SimpleNamespace(has_threads=0))
+    with pytest.raises(ConfigError, match="enable-threads"):
+        Node(Counter).wsgi(lambda *_: [])
 
 
 @pytest.mark.slow

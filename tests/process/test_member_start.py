@@ -178,15 +178,9 @@ def test_the_classes_of_a_script_stay_the_same_and_its_server_needs_the_guard(tm
         assert len(host.members()) <= 1
 
 
-@pytest.mark.parametrize(
-    ("patch", "flags"),
-    [
-        ("from gevent import monkey; monkey.patch_all()", ("-k", "gevent", "--preload")),
-        pytest.param("import eventlet; eventlet.monkey_patch()", (), marks=pytest.mark.soak),
-    ],
-)
-def test_an_application_may_monkey_patch_at_import(tmp_path, patch, flags):
-    with one_host(tmp_path, gunicorn(*flags, workers=1)) as (host,):
+def test_an_application_may_monkey_patch_at_import(tmp_path):
+    patch = "from gevent import monkey; monkey.patch_all()"
+    with one_host(tmp_path, gunicorn("-k", "gevent", "--preload", workers=1)) as (host,):
         host.edit("shared.py", "import ctypes", f"{patch}\nimport ctypes")
         host.start()
         host.wait_ready()

@@ -53,9 +53,11 @@ nav:
       - tutorial/cluster.md
       - tutorial/application.md
       - tutorial/three-hosts.md
+      - tutorial/django.md
   - Building:
       - how-to/building/share-state.md
       - how-to/building/take-a-lock.md
+      - how-to/building/use-workers.md
       - how-to/building/use-a-client.md
       - how-to/building/run-a-job.md
       - how-to/building/retry-safely.md
@@ -66,6 +68,7 @@ nav:
       - Set up:
           - how-to/operating/systemd.md
           - how-to/operating/kubernetes.md
+          - how-to/operating/gunicorn.md
           - how-to/operating/tls.md
           - how-to/operating/proxies.md
       - Run:

@@ -31,7 +31,10 @@ from rafthttp.http import Administrator, dial_tcp, read_secrets
 
 _PORTS: Final = (*range(8000, 8010), *range(8100, 8110))
 # These run until they are stopped. A reader opens another terminal for the next command.
-_SERVER: Final = re.compile(r"(\w+=\S+\s+)*(uvicorn|make run|rafthttp (serve|dev|cluster))\b")
+_SERVER: Final = re.compile(
+    r"(\w+=\S+\s+)*"
+    r"(uvicorn|gunicorn|python manage.py runserver|make run|rafthttp (serve|dev|cluster))\b"
+)
 # These change the shell itself, so they are repeated before every later command.
 _SETTING: Final = re.compile(r"(export|cd|source) ")
 _COMMAND: Final = re.compile(r"^\$ ((?:.*\\\n)*.*)\n?((?:(?!\$ ).*\n)*)", re.MULTILINE)
@@ -82,6 +85,7 @@ class Terminal:
             "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
             "COLUMNS": "200",
             "no_proxy": "*",
+            "GUNICORN_CMD_ARGS": "--no-control-socket",  # which is in the home directory
             # The default ports of uvicorn, `make run` and `rafthttp`.
             "UVICORN_PORT": self._ports["8000"],
             "PORT": self._ports["8101"],

@@ -27,8 +27,8 @@ PAGES = (
 )
 # These tell of the past, and may name what is gone.
 RECORDS = (ROOT / "CHANGELOG.md", *(ROOT / "docs" / "adr").glob("*.md"))
-# A path is written from the repository's root or, for the package's own code, from the package.
-PATH_ROOTS = (ROOT, ROOT / "src" / "rafthttp")
+# A path is written from the root of the repository, of the package, or of the Django project.
+PATH_ROOTS = (ROOT, ROOT / "src" / "rafthttp", ROOT / "examples" / "django_project")
 PATH_SUFFIXES = (".py", ".md", ".txt", ".toml", ".lua", ".sh", ".cfg", ".conf")
 
 

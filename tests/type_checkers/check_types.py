@@ -15,6 +15,7 @@ import pytest
 
 SAMPLE = Path(__file__).with_name("sample.py")
 EXAMPLES = Path(__file__).parents[2] / "examples"
+DJANGO_PROJECT = EXAMPLES / "django_project"
 
 
 def run(directory, *module):
@@ -43,7 +44,7 @@ def pyright(directory):
 
 @pytest.mark.parametrize("checker", [mypy, pyright])
 def test_the_checker_reports_each_mistake_of_the_sample_and_nothing_else(checker, tmp_path):
-    examples = list(EXAMPLES.rglob("*.py"))
+    examples = [path for path in EXAMPLES.rglob("*.py") if DJANGO_PROJECT not in path.parents]
     assert len({path.name for path in examples}) == len(examples) > 0
     for path in (SAMPLE, *examples):
         shutil.copy(path, tmp_path)
@@ -52,3 +53,10 @@ def test_the_checker_reports_each_mistake_of_the_sample_and_nothing_else(checker
     reported = checker(tmp_path)
     assert {place: text for place, text in reported.items() if place not in mistakes} == {}
     assert reported.keys() == mistakes != set()
+
+
+@pytest.mark.parametrize("checker", [mypy, pyright])
+def test_the_checker_accepts_the_django_project(checker, tmp_path):
+    generated = shutil.ignore_patterns("migrations", "settings.py")
+    shutil.copytree(DJANGO_PROJECT, tmp_path, ignore=generated, dirs_exist_ok=True)
+    assert checker(tmp_path) == {}

@@ -1,0 +1,95 @@
+"""The tutorial for Django, followed step by step, and the complete project that it leads to."""
+
+from __future__ import annotations
+
+import shutil
+import signal
+import sqlite3
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from harness.pages import ROOT, Terminal, block, blocks
+from harness.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.process]
+
+PAGE = "docs/tutorial/django.md"
+HOSTS = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
+PORT = {"runserver\n": "runserver 8000\n"}
+
+
+def append(path: Path, text: str) -> None:
+    path.write_text(f"{path.read_text()}\n{text}")
+
+
+def test_from_startproject_to_three_hosts(tmp_path: Path) -> None:
+    state, wsgi, urls = blocks(PAGE, "python")
+    create, develop, sell, start, book, go_on = blocks(PAGE, "console")
+    project = tmp_path / "project"
+    project.mkdir()
+    with Terminal(project, PORT) as terminal:
+        terminal.run(create)
+        (project / "theatre/raft.py").write_text(state)
+        (project / "theatre/urls.py").write_text(urls)
+        append(project / "theatre/wsgi.py", wsgi)
+        terminal.run(develop)
+        terminal.ready("127.0.0.1:8000", path="/raft/healthz")
+        terminal.run(sell)
+        terminal.servers[0].stop(signal.SIGINT)
+
+        append(project / "theatre/settings.py", terminal.local(f"ALLOWED_HOSTS = {list(HOSTS)}"))
+        terminal.run("$ rafthttp secret secret.txt")
+        for host in HOSTS:
+            terminal.directory = shutil.copytree(project, tmp_path / host)
+            terminal.run(start.replace(HOSTS[0], host, 1))
+        for server in terminal.servers[1:]:
+            server.wait_for("Listening at")
+        terminal.run(book)  # the other two hosts have had no request but those of the first
+        terminal.ready(*(f"{host}:8000" for host in HOSTS))
+        terminal.servers[1].stop(signal.SIGINT)
+        terminal.run(go_on)
+
+
+@pytest.fixture
+def project(tmp_path: Path) -> Path:
+    leftovers = shutil.ignore_patterns("db.sqlite3")
+    return shutil.copytree(ROOT / "examples/django_project", tmp_path / "theatre", ignore=leftovers)
+
+
+def test_the_project_passes_its_own_tests(project: Path) -> None:
+    with Terminal(project) as terminal:
+        terminal.run("$ python manage.py makemigrations --check\nNo changes detected\n")
+        assert "Ran 4 tests" in terminal.run("$ python manage.py test")
+
+
+def test_the_project_runs_as_its_first_lines_say(project: Path) -> None:
+    def has_recorded_a_sale() -> bool:
+        with closing(sqlite3.connect(project / "db.sqlite3")) as database:
+            return bool(database.execute("select 1 from seats_sales where sold = 1").fetchall())
+
+    lines = (project / "manage.py").read_text().split("\n\n")[1].splitlines()
+    migrate, serve, book, send, release, _ = (f"$ {line}\n" for line in lines)
+    with Terminal(project, PORT) as terminal:
+        terminal.environment |= {"SALES_EVERY_SECONDS": "1", "PYTHONUNBUFFERED": "1"}
+        terminal.run(migrate)
+        terminal.run(serve)
+        terminal.ready("127.0.0.1:8000", path="/raft/healthz")
+        assert '{"A1": "ada"}' in terminal.run(book)
+        with ThreadPoolExecutor(4) as pool:
+            answers = list(pool.map(terminal.run, [send] * 4))
+        assert sorted('"sent": true' in answer for answer in answers) == [False] * 3 + [True]
+        assert terminal.servers[0].output().count("Your seat is A1.") == 1
+        wait_until(has_recorded_a_sale, "the job has written a row")
+        assert "ada no longer has A1" in terminal.run(release)
+        assert "A1 is not booked" in terminal.run(release, exit_code=1)
+
+
+def test_the_lines_of_the_readme_make_django_a_member(project: Path) -> None:
+    """They stand in three files of the project."""
+    files = ("theatre/raft.py", "theatre/wsgi.py", "seats/views.py")
+    source = "".join((project / name).read_text() for name in files)
+    for line in block("README.md", "node.wsgi").splitlines():
+        assert line.partition("#")[0].strip() in source

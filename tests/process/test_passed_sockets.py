@@ -348,11 +348,26 @@ def test_three_hosts_with_different_servers_form_write_and_leave_no_process(tmp_
 
 @pytest.mark.soak
 @pytest.mark.parametrize("name", SERVERS)
-def test_hosts_form_and_write_beside_one_of_the_last_release(tmp_path, name):
-    server = SERVERS[name]
+def test_three_hosts_form_write_and_leave_no_process(tmp_path, name):
+    with Hosts(tmp_path, with_two_workers(SERVERS[name]), is_formed=False) as hosts:
+        write_on_each(hosts)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("name", ["sync", "httptools-uvloop"])
+def test_a_member_of_the_last_release_leads_and_follows(tmp_path, name):
+    with Hosts(tmp_path, single(build(LAST_WITH_FORMAT_1))) as hosts:
+        hosts[0].call("note_run", 0)  # the first command needs the same program on all members
+        for host in hosts.others(hosts[0]):
+            host.stop()
+            host.start(with_two_workers(SERVERS[name]))
+            host.wait_ready()
+        write_on_each(hosts)
+
+
+def with_two_workers(server):
     for flag in {"-w", "--processes", "--workers"} & {*server.command}:
         at = server.command.index(flag) + 1
         command = (*server.command[:at], "2", *server.command[at + 1 :])
         server = replace(server, command=command, workers=2)
-    with Hosts(tmp_path, [server, server, single(build(LAST_WITH_FORMAT_1))]) as hosts:
-        write_on_each(hosts)
+    return server

@@ -89,6 +89,14 @@ class OwnHost:
                 " nothing was done. In an async def, use AsyncClient(node) or the node itself"
             )
 
+    @property
+    def shared_address(self) -> ServerAddress | None:
+        """The member's address, if a call that waits may keep this process from accepting there."""
+        host = self._node._host
+        if not (self._address and host.is_wsgi_worker) or host.private_place is not None:
+            return None
+        return ServerAddress(self._address)
+
     def admits(self, address: ServerAddress) -> bool:
         """Return whether to ask an address by HTTP. A worker would wait for itself at its own."""
         if self._node._host.private_place is not None:  # a test reaches no real member

@@ -17,6 +17,7 @@ import msgspec
 from rafthttp.client.invocation import Invocation
 from rafthttp.client.order import LOCAL, NoMemberError, Order
 from rafthttp.client.settings import ClientSettings
+from rafthttp.client.starvation import Starvation
 from rafthttp.http.headers import Headers
 from rafthttp.http.messages import OUTCOME_HEADER
 from rafthttp.http.outgoing.connection import ClientResponse
@@ -37,6 +38,8 @@ from rafthttp.node.operations.client_format import (
     Acquire,
     ClientRequest,
     Open,
+    Renew,
+    RenewAll,
     Wait,
 )
 from rafthttp.raft.errors import (
@@ -145,6 +148,7 @@ class Sender:
         name = f"client-{os.getpid()}@{host}"
         self.tasks = Supervisor(name)
         self.own_host: OwnHost | None = None
+        self._starvation: Starvation | None = None
         self._http: MemberClient | None = None
         if settings.node is None:
             self._open_http()
@@ -152,6 +156,9 @@ class Sender:
             from rafthttp.client import own_host
 
             self.own_host = own_host.OwnHost(settings.node, name)
+            self._starvation = Starvation(
+                settings.node, self.own_host, addresses, self._request, self.tasks
+            )
         self._order = Order(addresses, self.own_host)
         self._has_others = len(addresses) > 1
         self._watch: asyncio.Task[None] | None = None
@@ -244,7 +251,11 @@ class Sender:
         limit = min(_ATTEMPT_SECONDS, attempt_seconds_max, self.timeout / 2)
         failures = _Failures(request, loop.time(), may_be_unknown=may_be_unknown)
         members = self._order.round()
+        # No worker waits for a renewal.
+        starvation = None if isinstance(request, Renew | RenewAll) else self._starvation
         while (left := deadline - loop.time()) > (_ATTEMPT_SECONDS_MIN if failures.reasons else 0):
+            if starvation is not None and (refusal := starvation.refusal()) is not None:
+                _raise_final(refusal, failures.outcome)
             if (address := next(members, None)) is None:
                 if failures.refusal is not None:
                     break
@@ -259,6 +270,8 @@ class Sender:
                 answer = await self._attempt(address, request, min(limit, left))
             except RaftError as error:
                 failures.note(address, error, loop.time(), deadline)
+                if starvation is not None:
+                    starvation.suspect()
                 if address == LOCAL and not isinstance(error, NoMemberError | VersionError):
                     self._avoid_local()
             else:
@@ -281,6 +294,8 @@ class Sender:
                 except NoMemberError:  # finding that out costs a call no time
                     return
                 except RaftError:
+                    if self._starvation is not None:
+                        self._starvation.suspect()
                     await asyncio.sleep(_PAUSE_SECONDS)
                 else:
                     return

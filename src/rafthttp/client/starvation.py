@@ -1,0 +1,168 @@
+"""`Starvation`: ends the calls of a WSGI worker whose waiting keeps the cluster from recovering.
+
+1. The member of a host has no leader, and every worker of that host waits in a call.
+2. The members need new connections to each other, and only a worker can accept one.
+3. A worker whose call times out takes the next request of the backlog, and waits again.
+
+So a worker that has waited in vain knocks at its own address. If nobody takes that request, and its
+member still cannot read, it refuses its calls for a time. The backlog then drains.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import logging
+import math
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final, Protocol
+from weakref import WeakKeyDictionary
+
+from rafthttp.client.order import LOCAL, NoMemberError
+from rafthttp.node.operations.client_format import ClientRequest, Look, Wait
+from rafthttp.raft.errors import OverloadedError, RaftError
+from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.types import ServerAddress
+
+_log: Final = logging.getLogger("rafthttp.workers")
+
+_PATIENCE_SECONDS: Final = 0.7
+"""For a read before the knock. With the failed attempt before it, an election is over by then."""
+
+_KNOCK_SECONDS: Final = 1.0
+"""For the knock, and for each later read."""
+
+_REFUSAL_SECONDS: Final = 3.0
+"""How long a refusal holds unless it is renewed: the client that renews it may be closed."""
+
+_OWN_READS: Final = 2
+"""After so many reads that failed at this host's member, a read at another one ends the refusal."""
+
+_AGAIN_SECONDS: Final = 30.0
+"""Between two refusals while other members can read. This one may be removed, or cut off."""
+
+_CAUSE: Final = (
+    "the member reaches no leader, and no worker of this host is free to accept the connections of"
+    " other members. So calls fail at once until a leader is reached"
+)
+
+_refused_until: Final[WeakKeyDictionary[object, float]] = WeakKeyDictionary()
+"""By node, because a view may create a client for each request."""
+
+
+class StarvedError(OverloadedError):
+    """The worker must be free to accept connections, and may not wait for a leader."""
+
+
+class Worker(Protocol):
+    """What `Starvation` depends on; see `OwnHost`."""
+
+    @property
+    def shared_address(self) -> ServerAddress | None:
+        """The member's address, if a call that waits may keep this process from accepting there."""
+        ...
+
+
+class Starvation:
+    """Decides for one client. All methods run on its event loop.
+
+    Args:
+        node: of the client.
+        worker: its process.
+        addresses: of the members.
+        ask: sends a request once, to an address or to `LOCAL`, and waits for so many seconds.
+        tasks: of the client.
+    """
+
+    def __init__(
+        self,
+        node: object,
+        worker: Worker,
+        addresses: Sequence[ServerAddress],
+        ask: Callable[[ServerAddress, ClientRequest, float], Awaitable[object]],
+        tasks: Supervisor,
+    ) -> None:
+        self._node = node
+        self._worker = worker
+        self._addresses = addresses
+        self._ask = ask
+        self._tasks = tasks
+        self._watch: asyncio.Task[None] | None = None
+        self._due = -math.inf
+        """From then on, calls are refused even though other hosts could answer them."""
+
+    def refusal(self) -> StarvedError | None:
+        """Return the error for a call that may not wait."""
+        if not self._is_refusing:
+            return None
+        self.suspect()
+        return StarvedError(_CAUSE)
+
+    def suspect(self) -> None:
+        """Note that an attempt has failed, and begin to find out whether calls may wait."""
+        is_idle = self._watch is None or self._watch.done()
+        if is_idle and (address := self._worker.shared_address) is not None:
+            self._watch = self._tasks.start("looks for a free worker", self._look(address))
+
+    @property
+    def _is_refusing(self) -> bool:
+        return bool(_refused_until) and time.monotonic() < _refused_until.get(self._node, 0.0)
+
+    async def _look(self, own: ServerAddress) -> None:
+        others = [one for one in self._addresses if one != own]
+        if not self._is_refusing:
+            if not await self._is_starved(own, others if time.monotonic() < self._due else ()):
+                return
+            if not self._is_refusing:  # another client may have been faster
+                _log.warning("%s", _CAUSE)
+        self._due = time.monotonic() + _AGAIN_SECONDS
+        for turn in itertools.count():
+            _refused_until[self._node] = time.monotonic() + _REFUSAL_SECONDS
+            asked = others if turn >= _OWN_READS else ()
+            if await self._why_no_read(asked, _KNOCK_SECONDS) is None:
+                break
+        if _refused_until.pop(self._node, None) is not None:
+            _log.info("the calls of this worker wait for their answers again")
+
+    async def _is_starved(self, own: ServerAddress, others: Sequence[ServerAddress]) -> bool:
+        if await self._why_no_read(others, _PATIENCE_SECONDS) is None:
+            return False
+        not_taken, error = await asyncio.gather(
+            self._try(own, Look("", 0, is_current=False), _KNOCK_SECONDS),
+            self._why_no_read(others, _KNOCK_SECONDS),
+        )
+        # A member that is silent, as during a long command, could not use a connection either.
+        return not (not_taken is None or error is None or isinstance(error.__cause__, OSError))
+
+    async def _why_no_read(
+        self, others: Sequence[ServerAddress], seconds: float
+    ) -> RaftError | None:
+        """Return the error of this host's member, after neither it nor `others` could read.
+
+        Returns:
+            None if one could. Also if this host has no member, because none needs its port then.
+        """
+        end = time.monotonic() + seconds
+        async with asyncio.TaskGroup() as group:
+            reads = [
+                group.create_task(self._try(one, Wait([], 0), seconds)) for one in (LOCAL, *others)
+            ]
+            for read in asyncio.as_completed(reads):
+                if await read is None or (
+                    reads[0].done() and isinstance(reads[0].result(), NoMemberError)
+                ):
+                    for other in reads:
+                        other.cancel()
+                    return None
+        await asyncio.sleep(end - time.monotonic())  # some errors come at once
+        return reads[0].result()
+
+    async def _try(
+        self, address: ServerAddress, request: ClientRequest, seconds: float
+    ) -> RaftError | None:
+        try:
+            await self._ask(address, request, seconds)
+        except RaftError as error:
+            return error
+        return None

@@ -1,0 +1,85 @@
+"""When a WSGI worker refuses its calls, and when it waits again."""
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from harness.waiting import until
+from rafthttp.client import starvation
+from rafthttp.client.order import LOCAL, NoMemberError
+from rafthttp.client.starvation import Starvation
+from rafthttp.raft.errors import ForwardError, Outcome, TimedOutError
+from rafthttp.raft.support.supervisor import Supervisor
+
+OWN, OTHER = "own:1", "other:1"
+SILENT = ForwardError("no answer")
+SILENT.__cause__ = TimeoutError()
+
+
+class Cluster:
+    """Stands for a node, too. At first, every request fails."""
+
+    def __init__(self):
+        self.errors = dict.fromkeys((LOCAL, OWN, OTHER), TimedOutError("no leader"))
+        self.worker = SimpleNamespace(shared_address=OWN)
+        self.tasks = Supervisor("client")
+
+    def client(self):
+        return Starvation(self, self.worker, [OWN, OTHER], self.ask, self.tasks)
+
+    async def ask(self, address, request, seconds):
+        await asyncio.sleep(0)
+        if self.errors[address] is not None:
+            raise self.errors[address]
+
+
+@pytest.fixture
+async def cluster(monkeypatch):
+    monkeypatch.setattr(starvation, "_PATIENCE_SECONDS", 0.001)
+    monkeypatch.setattr(starvation, "_KNOCK_SECONDS", 0.001)
+    monkeypatch.setattr(starvation, "_REFUSAL_SECONDS", 3600)
+    monkeypatch.setattr(starvation, "_AGAIN_SECONDS", 3600)
+    cluster = Cluster()
+    yield cluster
+    await cluster.tasks.close()
+
+
+@pytest.mark.parametrize("reader", [LOCAL, OTHER])
+async def test_all_clients_of_a_node_are_refused_until_a_member_reads(cluster, caplog, reader):
+    client = cluster.client()
+    client.suspect()
+    await until(client.refusal)
+    assert cluster.client().refusal().outcome is Outcome.DEFINITE
+    cluster.errors[reader] = None
+    await until(lambda: not cluster.tasks.tasks)
+    assert client.refusal() is None
+    assert caplog.text.count("no worker of this host is free") == 1
+
+
+@pytest.mark.parametrize(
+    "errors",
+    [{OWN: None}, {LOCAL: None}, {LOCAL: NoMemberError("it starts")}, {LOCAL: SILENT}],
+    ids=["a free worker", "a leader", "no member", "a silent member"],
+)
+async def test_calls_wait_if_that_hinders_nobody(cluster, caplog, errors):
+    cluster.errors.update(errors)
+    cluster.client().suspect()
+    await until(lambda: not cluster.tasks.tasks)
+    assert "no worker" not in caplog.text
+
+
+async def test_a_program_that_is_no_wsgi_worker_never_looks(cluster):
+    cluster.worker.shared_address = None
+    cluster.client().suspect()
+    assert cluster.tasks.tasks == []
+
+
+async def test_a_member_that_alone_has_no_leader_is_seldom_made_way_for(cluster, caplog):
+    cluster.errors[OTHER] = None
+    client = cluster.client()
+    for _ in range(3):
+        client.suspect()
+        await until(lambda: not cluster.tasks.tasks)
+    assert caplog.text.count("no worker of this host is free") == 1
+    assert client.refusal() is None

@@ -1,0 +1,119 @@
+"""A cluster recovers while more requests than there are workers wait for it at every host."""
+
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+import pytest
+
+from harness.hosts import Hosts, gunicorn
+from harness.hosts.history import check
+from harness.hosts.load import Load
+from harness.waiting import wait_until
+
+REFUSAL = "no worker of this host is free"
+WRITERS = 12
+"""For each host. Without refusals, a request would wait 10 s for every worker's share of them."""
+RECOVERY_SECONDS_MAX = 30
+"""It takes some seconds on a quiet machine."""
+
+soak = pytest.mark.soak
+ONE, THREE = gunicorn(workers=1), gunicorn(workers=3)
+THREADS = gunicorn("--threads", "2", workers=1)
+
+
+@contextmanager
+def promptly():
+    began = time.monotonic()
+    yield
+    print(f"took {time.monotonic() - began:.1f} s")
+    assert time.monotonic() - began < RECOVERY_SECONDS_MAX
+
+
+def refusals(load):
+    return [call for call in load.calls if REFUSAL in call.reply.text]
+
+
+def restart_all(hosts, load):
+    for host in hosts:
+        host.crash()
+    for host in hosts:
+        host.start()
+    for host in hosts:
+        host.member()
+    with promptly():
+        load.wait_for_more()
+
+
+def lose_quorum(hosts, load):
+    """Crash two hosts, and start one of them again. The two that run then need each other."""
+    left = hosts.others(hosts.leader())[0]
+    first, second = hosts.others(left)
+    first.crash()
+    second.crash()
+    with promptly():
+        wait_until(lambda: refusals(load), "a call is refused")
+        assert left.request("GET", "/raft/healthz").status == 200
+    first.start()
+    first.member()
+    with promptly():
+        since = time.monotonic()
+        wait_until(
+            lambda: any(one.reply.status == 200 and one.called > since for one in load.calls)
+        )
+    second.start()
+    load.wait_for_more()
+    assert REFUSAL in left.output()
+
+
+@pytest.mark.parametrize(
+    ("server", "fault"),
+    [
+        pytest.param(ONE, lose_quorum, id="1-quorum"),
+        pytest.param(THREE, lose_quorum, id="3-quorum", marks=soak),
+        pytest.param(THREADS, lose_quorum, id="threads-quorum", marks=soak),
+        pytest.param(ONE, restart_all, id="1-cold", marks=soak),
+        pytest.param(THREE, restart_all, id="3-cold", marks=soak),
+    ],
+)
+def test_saturated_hosts_recover(tmp_path, server, fault):
+    with Hosts(tmp_path, server) as hosts:
+        with Load([*hosts] * WRITERS) as load:
+            fault(hosts, load)
+        check(load.calls, hosts)
+
+
+@soak
+def test_a_call_waits_for_a_quorum_while_another_worker_is_free(tmp_path):
+    with Hosts(tmp_path, THREE) as hosts:
+        host = hosts[0]
+        for other in hosts.others(host):
+            other.stop()
+        reply = host.try_call("count")
+        assert reply.status == 503
+        assert "in time" in reply.text
+        assert REFUSAL not in host.output()
+
+
+@soak
+def test_the_only_worker_waits_for_a_held_lock_until_the_quorum_is_lost(tmp_path):
+    with Hosts(tmp_path, ONE, starts=False) as hosts, ThreadPoolExecutor() as pool:
+        holder, waiter, third = hosts
+        for host in hosts:
+            host.edit("shared.py", "LOCK_TTL_SECONDS = 2.0", "LOCK_TTL_SECONDS = 600.0")
+            host.edit("shared.py", "LOCK_WAIT_SECONDS = 5.0", "LOCK_WAIT_SECONDS = 600.0")
+        hosts.start()
+        hosts.lead(third)
+        pool.submit(holder.request, "POST", "/hold/6")
+        wait_until(hosts.holds_file.exists)
+        assert waiter.request("POST", "/hold/0").status == 200
+
+        size_bytes = hosts.holds_file.stat().st_size
+        pool.submit(holder.request, "POST", "/hold/600")
+        wait_until(lambda: hosts.holds_file.stat().st_size > size_bytes)
+        waiting = pool.submit(waiter.request, "POST", "/hold/0")
+        wait_until(lambda: waiter.request("GET", "/process", timeout=2).status != 200)
+        holder.crash()
+        third.crash()
+        assert waiting.result().status == 503
+        assert REFUSAL in waiting.result().text

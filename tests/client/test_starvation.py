@@ -35,14 +35,12 @@ class Cluster:
 
 
 @pytest.fixture
-async def cluster(monkeypatch):
+def cluster(monkeypatch):
     monkeypatch.setattr(starvation, "_PATIENCE_SECONDS", 0.001)
     monkeypatch.setattr(starvation, "_KNOCK_SECONDS", 0.001)
     monkeypatch.setattr(starvation, "_REFUSAL_SECONDS", 3600)
     monkeypatch.setattr(starvation, "_AGAIN_SECONDS", 3600)
-    cluster = Cluster()
-    yield cluster
-    await cluster.tasks.close()
+    return Cluster()
 
 
 @pytest.mark.parametrize("reader", [LOCAL, OTHER])

@@ -12,6 +12,7 @@ from harness.hosts.load import Load
 from harness.waiting import wait_until
 
 REFUSAL = "no worker of this host is free"
+STARTED = "the member runs in process"
 WRITERS = 12
 """For each host. Without refusals, a request would wait 10 s for every worker's share of them."""
 RECOVERY_SECONDS_MAX = 30
@@ -26,7 +27,6 @@ THREADS = gunicorn("--threads", "2", workers=1)
 def promptly():
     began = time.monotonic()
     yield
-    print(f"took {time.monotonic() - began:.1f} s")
     assert time.monotonic() - began < RECOVERY_SECONDS_MAX
 
 
@@ -40,7 +40,7 @@ def restart_all(hosts, load):
     for host in hosts:
         host.start()
     for host in hosts:
-        host.member()
+        host.wait_for_output(STARTED, 2)
     with promptly():
         load.wait_for_more()
 
@@ -55,7 +55,7 @@ def lose_quorum(hosts, load):
         wait_until(lambda: refusals(load), "a call is refused")
         assert left.request("GET", "/raft/healthz").status == 200
     first.start()
-    first.member()
+    first.wait_for_output(STARTED, 2)
     with promptly():
         since = time.monotonic()
         wait_until(

@@ -16,6 +16,7 @@ from rafthttp.http.outgoing.changes import Changed, request_change
 from rafthttp.http.outgoing.dial import Dial
 from rafthttp.http.outgoing.foreign_answer import ForeignAnswerLog
 from rafthttp.http.outgoing.requests import MemberClient
+from rafthttp.http.outgoing.spares import Spares, Target
 from rafthttp.http.security.access import HeadersFactory
 from rafthttp.http.streams.call_frames import QUERY
 from rafthttp.http.streams.carriers import CARRIERS, CarrierMemory, OwnStream
@@ -56,6 +57,9 @@ class Layer:
         scheme: `https` if `dial` uses TLS.
         ping_seconds: After how long without sending a dialled WebSocket stream sends a ping.
 
+    Attributes:
+        spares: Stand in for dials that hang. Only a member process keeps any.
+
     Raises:
         ConfigError: An argument is not valid.
     """
@@ -92,6 +96,7 @@ class Layer:
         self._client.foreign_answers = ForeignAnswerLog(self._client.path)
         self._timeouts = Timeouts()
         self._closed = False
+        self.spares = Spares(self._dial)
 
     @property
     def address(self) -> ServerAddress:
@@ -132,7 +137,7 @@ class Layer:
             PeerUnreachableError: There is no stream. The cause is a HandshakeError if the member
                 refused it.
         """
-        return await self._dial(address, "", timeout, peer_id)
+        return await self.spares.dial(Target(address, "", peer_id), timeout)
 
     async def dial_calls(
         self, address: ServerAddress, timeout: Duration, peer_id: ServerID | None = None
@@ -143,11 +148,10 @@ class Layer:
             NoCallStreamError: The member runs Go or an earlier version; use `forward`.
         """
         timeout = seconds_of(timeout, "timeout")
-        return await self._dial(address, QUERY, timeout, peer_id)
+        return await self.spares.dial(Target(address, QUERY, peer_id), timeout)
 
-    async def _dial(
-        self, address: ServerAddress, query: str, timeout: float, peer_id: ServerID | None
-    ) -> OwnStream:
+    async def _dial(self, target: Target, timeout: float) -> OwnStream:
+        address, query, peer_id = target
         if self._closed:
             raise PeerUnreachableError("this server is shutting down")
         if not timeout > 0:
@@ -201,6 +205,7 @@ class Layer:
     async def close(self) -> None:
         """Close the connections and the handler: `accept` raises, `requests()` ends. Idempotent."""
         self._closed = True
+        self.spares.close()
         await self._client.close()
         await self._handler.close()
 

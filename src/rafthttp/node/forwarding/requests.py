@@ -275,7 +275,7 @@ class LeaderClient:
         """
         body = messages.encode_read_index(timeout)
         response = await self.calls.call(
-            self._locate(leader), messages.READ_INDEX, body, timeout, _INDEX_RESPONSE_BYTES_MAX
+            self.locate(leader), messages.READ_INDEX, body, timeout, _INDEX_RESPONSE_BYTES_MAX
         )
         return messages.decode_index(leader, messages.body_of(leader, response))
 
@@ -283,19 +283,20 @@ class LeaderClient:
         """Send a receipt to a member that has called this server, unless it was removed."""
         server = raft.get_configuration().configuration.get(member)
         if server is not None:
-            await self.calls.send_receipt(self._locate(Leader(member, server.address)), receipt)
+            await self.calls.send_receipt(self.locate(Leader(member, server.address)), receipt)
 
     async def close(self) -> None:
         """End the requests under way. Idempotent."""
         await self._forwarder.close()
         self.calls.close()
 
-    def _locate(self, leader: Leader) -> Leader:
+    def locate(self, leader: Leader) -> Leader:
+        """Return a member with the address at which it is dialled."""
         address = self._address_of(leader)
         return leader if address == leader.address else Leader(leader.id, address)
 
     def _send_commands(
         self, leader: Leader, body: bytes, timeout: float, response_bytes_max: int
     ) -> Awaitable[ForwardResponse]:
-        member = self._locate(leader)
+        member = self.locate(leader)
         return self.calls.call(member, messages.APPLY, body, timeout, response_bytes_max)

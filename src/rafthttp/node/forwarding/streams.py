@@ -218,11 +218,16 @@ class CallClient:
         """Return a kept stream that has just answered, or None."""
         if member != self._member or not self._idle:
             return None
-        stream, now = self._idle.pop(), self._loop.time()
-        if await self._answers_ping(stream, b"", now + min(PING_SECONDS_MAX, (deadline - now) / 2)):
+        if await self._is_alive(stream := self._idle.pop(), deadline):
             return stream
         self._close_idle()  # they have been idle for even longer
         return None
+
+    async def _is_alive(self, stream: _CallingEnd, deadline: float) -> bool:
+        """Ping a stream that was idle, and leave time for another one."""
+        now = self._loop.time()
+        seconds = min(PING_SECONDS_MAX, (deadline - now) / 2)
+        return await self._answers_ping(stream, b"", now + seconds)
 
     async def _answers_ping(self, stream: _CallingEnd, body: bytes, deadline: float) -> bool:
         """Send a ping, and close the stream unless the member accepts it."""
@@ -247,10 +252,13 @@ class CallClient:
         return stream
 
     async def _dial(self, member: Leader, deadline: float) -> _CallingEnd:
-        seconds = deadline - self._loop.time()
-        dialled = await self._layer.dial_calls(member.address, seconds, member.id)
-        stream = _CallingEnd(dialled, member, self._streams)
-        dialled.start(stream)
+        while True:
+            seconds = deadline - self._loop.time()
+            dialled = await self._layer.dial_calls(member.address, seconds, member.id)
+            stream = _CallingEnd(dialled, member, self._streams)
+            dialled.start(stream)
+            if not self._layer.spares.was_spare(dialled) or await self._is_alive(stream, deadline):
+                break
         if self._is_closed or not stream.is_open:
             stream.abort()
             raise TransportError(f"the new stream to {member.address} was closed")

@@ -16,11 +16,11 @@ from typing import Final
 from rafthttp.node.member_process.calls import serve_question
 from rafthttp.node.member_process.clients import LocalClients
 from rafthttp.node.member_process.feed import Feeds
-from rafthttp.node.member_process.kept_stream import keep_call_stream
 from rafthttp.node.member_process.loaded_code import LoadedCode
 from rafthttp.node.member_process.local_server import LocalServer, Serve
 from rafthttp.node.member_process.passed import PassedSockets
 from rafthttp.node.member_process.served import ServedNode
+from rafthttp.node.member_process.spare_streams import keep_spare_streams
 from rafthttp.node.monitoring.poll import REPORT
 from rafthttp.node.parts import HAND_OVER_SECONDS
 from rafthttp.node.workers import messages
@@ -106,7 +106,9 @@ class Member:
             stack.push_async_callback(node.stop)  # a hand-over may need new connections
             stack.push_async_callback(self._tasks.close)
             self._tasks.keep(
-                "keeps a call stream open", lambda: keep_call_stream(node._runner), is_needed=False
+                "keeps spare streams",
+                lambda: keep_spare_streams(node._runner, self._tasks),
+                is_needed=False,
             )
             on_serving()
             self._report_start(predecessor)

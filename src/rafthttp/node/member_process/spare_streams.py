@@ -1,0 +1,40 @@
+"""Keep enough spare streams (`http/outgoing/spares.py`) for one change of leader."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from rafthttp.http.outgoing.spares import Target
+from rafthttp.http.streams.call_frames import QUERY
+from rafthttp.node.parts import NodeParts
+from rafthttp.node.runner import Runner
+from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.types import Leader
+
+RAFT_STREAMS: Final = 5
+"""For heartbeats, for entries, and for three rounds of votes or TimeoutNow."""
+
+CALL_STREAMS: Final = 2
+"""Calls take turns on the streams that there are. One whose caller gives up closes its stream."""
+
+_PAUSE_SECONDS: Final = 0.25
+
+
+async def keep_spare_streams(runner: Runner, tasks: Supervisor) -> None:
+    """Follow the configuration until cancelled. The spares stay, for the hand-over at a stop."""
+    while True:
+        if (parts := runner.running) is not None:
+            parts.layer.spares.keep(_wanted(parts), tasks)
+        await asyncio.sleep(_PAUSE_SECONDS)
+
+
+def _wanted(parts: NodeParts) -> dict[Target, int]:
+    counts: dict[Target, int] = {}
+    if parts.is_member:
+        for server in parts.raft.get_configuration().configuration.servers:
+            if server.id != parts.raft.id:
+                address = parts.leader_client.locate(Leader(server.id, server.address)).address
+                counts[Target(address, "", server.id)] = RAFT_STREAMS
+                counts[Target(address, QUERY, server.id)] = CALL_STREAMS
+    return counts

@@ -1,5 +1,6 @@
 """A change of leader needs no free worker: the members have spare streams."""
 
+import re
 import signal
 from contextlib import ExitStack
 
@@ -65,7 +66,10 @@ def test_no_write_fails_while_writers_occupy_all_sync_workers(tmp_path, end_lead
             load.wait_for_more(2 * WRITERS)
         leader.wait_ready()
         assert load.failures() == []
-        assert hosts.term() == term + 1
+        led = re.findall(r"(\w+) leads in term (\d+):", "".join(host.output() for host in hosts))
+        assert len({one for one in led if int(one[1]) > term}) == 1
+        # After a kill, both followers may campaign at once, and split the votes of a term.
+        assert end_leader is kill_member or hosts.term() == term + 1
         check(load.calls, hosts)
 
 

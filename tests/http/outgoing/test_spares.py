@@ -126,7 +126,7 @@ async def test_no_stream_is_given_out_twice_or_left_open(seed):
         peer.accepts.set()
         ended = await asyncio.gather(*dials, return_exceptions=True)
     given = [one for one in ended if not isinstance(one, asyncio.CancelledError)]
-    assert len(set(given)) == len(given)
+    assert len(set(given) & set(peer.streams)) == len(given)
     await until(lambda: set(peer.open()) <= set(given))
 
 

@@ -27,7 +27,6 @@ from harness.waiting import PROMPT_SECONDS_MAX, wait_until
 NODE = "node = Node(Ledger)"
 STARTED = "the member runs in process"
 THREADED = gunicorn("--threads", "4", workers=1)
-"""An election needs a worker that accepts while the calls of a load wait for a leader."""
 soak = pytest.mark.soak
 
 LOGGING = {

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 import pytest
 
 from harness.hosts import Hosts, gunicorn
-from harness.hosts.history import check
+from harness.hosts.history import check_statuses, check_writes
 from harness.hosts.load import Load
 from harness.waiting import wait_until
 
@@ -80,7 +80,10 @@ def test_saturated_hosts_recover(tmp_path, server, fault):
     with Hosts(tmp_path, server) as hosts:
         with Load([*hosts] * WRITERS) as load:
             fault(hosts, load)
-        check(load.calls, hosts)
+        # The search for a linearization of so many concurrent writers can take minutes.
+        check_statuses(load.calls)
+        for host in hosts:
+            check_writes(load.calls, host.read())
 
 
 @soak

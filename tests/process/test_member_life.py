@@ -133,7 +133,7 @@ def test_a_member_outlasts_its_limit_if_workers_are_only_idle(tmp_path, has_sett
 
 
 def test_sigterm_to_all_makes_the_member_hand_over_and_end_behind_its_workers(tmp_path):
-    with Hosts(tmp_path, THREADED) as hosts:
+    with Hosts(tmp_path, gunicorn(workers=1)) as hosts:
         host, term = hosts.leader(), hosts.term()
         member = host.member()
         with Load(hosts.others(host)) as load:

@@ -15,7 +15,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
-from rafthttp.client.django_tests import is_in_django_test
 from rafthttp.client.local_socket import LocalSocket
 from rafthttp.client.order import NoMemberError
 from rafthttp.http.headers import Headers
@@ -24,6 +23,7 @@ from rafthttp.http.security.access import Principal
 from rafthttp.node.operations.client_format import CALL
 from rafthttp.node.parts import NodeParts
 from rafthttp.node.workers.host import Host
+from rafthttp.node.workers.under_test import is_in_django_test
 from rafthttp.raft.errors import ConfigError, ForwardError, Outcome
 from rafthttp.raft.storage.system import IS_WINDOWS, lock_file
 from rafthttp.raft.support.tasks import start_task

@@ -104,7 +104,7 @@ def work(lock):
 TESTS = """
 import os
 from django.test import SimpleTestCase
-from site_ import Counter, client
+from site_ import Counter, client, node
 
 client.call(Counter.add)  # before the runner forks
 
@@ -115,6 +115,7 @@ class First(SimpleTestCase):
     def test_view(self):
         self.assertEqual(int(self.client.get("/").content), self.count + 1)
         self.assertEqual(client.call(Counter.pid), os.getpid())
+        self.assertIsNone(node.job._shared, "no job is started")
 
 class Second(First):
     pass
@@ -145,10 +146,11 @@ with node:
 def test_django_needs_no_setting_and_nothing_is_printed_at_the_end(tmp_path, arguments, last_line):
     (tmp_path / "site_.py").write_text(SITE)
     (tmp_path / "tests.py").write_text(TESTS)
+    settings = {"RAFTHTTP_DATA_DIR": "live"} if "test" in arguments else {}
     done = subprocess.run(
         [sys.executable, "-W", "ignore::DeprecationWarning", *arguments],
         cwd=tmp_path,
-        env={**os.environ, "DJANGO_SETTINGS_MODULE": "site_"},
+        env={**os.environ, "DJANGO_SETTINGS_MODULE": "site_", **settings},
         capture_output=True,
         text=True,
         timeout=120,
@@ -157,3 +159,4 @@ def test_django_needs_no_setting_and_nothing_is_printed_at_the_end(tmp_path, arg
     lines = (done.stdout + done.stderr).splitlines()
     lines = [line for line in lines if "was blocked for" not in line]  # on a busy machine
     assert (done.returncode, lines[-1]) == (0, last_line), lines
+    assert not (tmp_path / "live").exists()

@@ -3,10 +3,8 @@
 import os
 import runpy
 import socket
-import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from types import SimpleNamespace
 
 import pytest
 
@@ -60,12 +58,6 @@ def test_windows_is_refused(tmp_path, monkeypatch):
         node_of(tmp_path, "Node(Count)").wsgi(application)
 
 
-def test_an_old_uwsgi_without_threads_is_refused(tmp_path, monkeypatch):
-    monkeypatch.setitem(sys.modules, "uwsgi", SimpleNamespace(has_threads=0))
-    with pytest.raises(ConfigError, match="--enable-threads"):
-        node_of(tmp_path, "Node(Count)").wsgi(application)
-
-
 def test_a_data_directory_of_another_user_is_refused(tmp_path, monkeypatch):
     node = node_of(tmp_path, f"Node(Count, data_dir={str(tmp_path)!r})")
     other = os.geteuid() + 1
@@ -79,6 +71,34 @@ def test_a_data_directory_of_another_user_is_refused(tmp_path, monkeypatch):
 def test_the_variable_is_read_as_people_type_it(tmp_path, monkeypatch, text, is_on):
     monkeypatch.setenv("RAFTHTTP_WORKERS", text)
     assert node_of(tmp_path, "Node(Count)")._host.uses_workers is is_on
+    monkeypatch.delenv("RAFTHTTP_WORKERS")
+    assert node_of(tmp_path, f"Node(Count, workers={text!r})")._host.uses_workers is is_on
+
+
+def test_a_number_of_workers_is_refused(tmp_path):
+    with pytest.raises(ConfigError, match="a switch: the web server sets their number"):
+        node_of(tmp_path, "Node(Count, workers=4)")
+
+
+@pytest.mark.parametrize(
+    ("arguments", "is_tested", "is_worker", "is_private"),
+    [
+        ("", False, False, True),
+        (", data_dir='data'", True, False, True),
+        (", data_dir='data'", False, False, False),
+        ("", False, True, False),
+    ],
+)
+def test_a_test_client_has_its_own_member_unless_the_real_one_is_meant(
+    tmp_path, monkeypatch, arguments, is_tested, is_worker, is_private
+):
+    host, threads = node_of(tmp_path, f"Node(Count{arguments})")._host, []
+    host.run_on_thread, host.keep_attached = lambda: threads.append(1), lambda: None
+    monkeypatch.setattr(host_module.Host, "is_wsgi_worker", is_worker)
+    if not is_tested:
+        monkeypatch.delenv("PYTEST_CURRENT_TEST")
+    host.serve_test_client()
+    assert bool(threads) is is_private
 
 
 @pytest.mark.parametrize("is_stopped", [False, True])

@@ -9,21 +9,17 @@ import asyncio
 import os
 import socket
 from dataclasses import replace
-from typing import Final
 
 from rafthttp.http.headers import Headers
 from rafthttp.http.incoming.budgets import CallBudget
 from rafthttp.http.incoming.calls import STREAMS_MAX, CallServer
 from rafthttp.http.messages import NOTHING_DONE, ForwardRequest, ForwardResponse
 from rafthttp.http.security.access import Principal
-from rafthttp.node.forwarding.batches import BATCH_SIZE_BYTES_MAX
+from rafthttp.node.assembly import FORWARD_EXTRA_BYTES
 from rafthttp.node.member_process.served import ServedNode
 from rafthttp.node.workers.client_frames import OPERATIONS, ClientHello, welcome
 from rafthttp.node.workers.messages import receive_frame
 from rafthttp.raft.transport.socket_stream import TransportStream
-
-_EXTRA_BYTES: Final = 2 * BATCH_SIZE_BYTES_MAX
-"""Beside the largest command, as by HTTP: a request may describe the client's class."""
 
 
 class LocalClients:
@@ -32,7 +28,7 @@ class LocalClients:
     def __init__(self, node: ServedNode) -> None:
         self._node = node
         self._memory = os.urandom(16)
-        budget = CallBudget(STREAMS_MAX, node.config.entry_size_bytes_max + _EXTRA_BYTES)
+        budget = CallBudget(STREAMS_MAX, node.config.entry_size_bytes_max + FORWARD_EXTRA_BYTES)
         self._calls = CallServer(budget, lambda: self._answer, OPERATIONS)
 
     async def serve(self, sock: socket.socket, descriptors: list[int]) -> None:

@@ -31,6 +31,7 @@ from rafthttp.node.member_process.served import ServedNode
 from rafthttp.node.settings import NodeSettings
 from rafthttp.node.workers import messages
 from rafthttp.node.workers.place import Place, temporary_parent
+from rafthttp.node.workers.under_test import has_django_test_environment
 from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import ServerID
@@ -108,7 +109,8 @@ class MemberThread:
                 (runner, "admission", _Alone()),
                 (runner, "arguments", replace(runner.arguments, stores=None)),
                 (runner, "settings", runner.settings),
-                (runner, "is_mounted", False),
+                # A job would use the test database outside of the test's transaction.
+                (runner, "is_mounted", has_django_test_environment()),
             ):
                 stack.callback(setattr, owner, name, getattr(owner, name))
                 setattr(owner, name, value)

@@ -17,8 +17,8 @@ from rafthttp.raft.storage.private_files import FILE_MODE
 from rafthttp.raft.support.supervisor import Supervisor
 
 Serve: TypeAlias = Callable[[socket.socket, list[int]], Awaitable[None]]
-"""Serves a connection that does not block, behind its first byte. It owns the descriptors that
-came with that byte. The connection is closed when it returns, unless it was detached."""
+"""Serves a connection that does not block, behind its first byte. Only `PASSED` comes with a
+descriptor, which it owns. The connection is closed when it returns, unless it was detached."""
 
 _BACKLOG: Final = 1024
 
@@ -44,16 +44,12 @@ class LocalServer:
         self._listening.setblocking(False)
         self._tasks.keep("accepts local connections", self._accept)
 
-    async def stop_accepting(self) -> None:
-        """Remove the socket. Connections go on. Idempotent."""
+    async def close(self) -> None:
+        """Remove the socket, and end all connections. Idempotent."""
         await self._tasks.stop("accepts local connections")
         if self._listening.fileno() >= 0:
             self._path.unlink(missing_ok=True)
             self._listening.close()
-
-    async def close(self) -> None:
-        """End all connections, too. Idempotent."""
-        await self.stop_accepting()
         await self._tasks.close()
 
     async def _accept(self) -> None:

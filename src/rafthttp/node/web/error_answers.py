@@ -84,7 +84,9 @@ class ErrorAnswers:
 def watch_frameworks() -> None:
     """Let Django and Flask, if they are in use, add to `caught_errors`."""
     for module in ("django.core.signals", "flask.signals"):
-        if (signals := sys.modules.get(module)) is not None:
+        signals = sys.modules.get(module)
+        # Flask before 2.3 has signals only with blinker.
+        if signals is not None and vars(signals).get("signals_available", True):
             signals.got_request_exception.connect(_note_error)
 
 

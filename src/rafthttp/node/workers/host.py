@@ -26,6 +26,7 @@ from rafthttp.node.workers.messages import WORKER, Hello, Welcome, framed, read_
 from rafthttp.node.workers.origin import Origin
 from rafthttp.node.workers.place import Place
 from rafthttp.node.workers.processes import birth, master
+from rafthttp.node.workers.under_test import is_under_test_runner
 from rafthttp.raft.errors import ConfigError, ShutdownError
 from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.support.backoff import backoff
@@ -85,7 +86,7 @@ class Host:
     ) -> None:
         self.origin = origin
         self._settings = settings
-        self.workers = workers
+        self.workers = None if workers is None else _is_on(str(workers), "workers")
         self._is_typed = is_typed
         self._job_modules = job_modules
         self._job_names = job_names
@@ -115,21 +116,15 @@ class Host:
             return False
         if self.workers is not None:
             return self.workers
-        text = os.environ.get("RAFTHTTP_WORKERS", "").strip()
-        return bool(text) and parse_choice(text, _YES + _NO, "RAFTHTTP_WORKERS") in _YES
+        return _is_on(os.environ.get("RAFTHTTP_WORKERS", ""), "RAFTHTTP_WORKERS")
 
     @property
     def is_wsgi_worker(self) -> bool:
         """Whether this process has served a request of `Node.wsgi`."""
         return os.getpid() in self._lifelines
 
-    @property
-    def is_attached(self) -> bool:
-        """Whether this process is a WSGI worker that has a member now."""
-        return self.wait_attached(0)
-
     def wait_attached(self, seconds: float) -> bool:
-        """Wait for `is_attached`, if this is a WSGI worker, and return it."""
+        """Return whether this process is a WSGI worker that has a member within this time."""
         attached = self._lifelines.get(os.getpid())
         return attached is not None and attached.wait(seconds)
 
@@ -165,8 +160,6 @@ class Host:
                 "workers need a StateMachine: each has a copy of the state, and the apply of an FSM"
                 " may have effects. Run one worker, without workers=True or RAFTHTTP_WORKERS"
             )
-        if not getattr(sys.modules.get("uwsgi"), "has_threads", True):
-            raise ConfigError("a worker needs threads: run uWSGI with --enable-threads")
         if self._has_own_stores:
             raise ConfigError(
                 "workers cannot have a log_store: each of them would open it. Pass data_dir=,"
@@ -180,10 +173,14 @@ class Host:
         self.origin.check()
 
     def serve_test_client(self) -> None:
-        """Make this process a worker. Without settings, the member runs on a thread of it."""
-        settings = self.settings()
-        if not (settings.data_dir or settings.members):
-            self.run_on_thread()
+        """Make this process a worker. In tests, or without settings, the member runs on a thread.
+
+        A view that uses a test client leaves its worker with the member that it has.
+        """
+        if self.private_place is not None or not self.is_wsgi_worker:
+            settings = None if is_under_test_runner() else self.settings()
+            if settings is None or not (settings.data_dir or settings.members):
+                self.run_on_thread()
         self.keep_attached()
 
     def keep_attached(self) -> None:
@@ -311,6 +308,13 @@ class Host:
                         if not sock.recv(64):
                             break
             attached.clear()
+
+
+def _is_on(text: str, name: str) -> bool:
+    try:
+        return bool(text.strip()) and parse_choice(text, _YES + _NO, name) in _YES
+    except ConfigError as error:
+        raise ConfigError(f"{error}. It is a switch: the web server sets their number") from None
 
 
 def _import_django_urls() -> None:

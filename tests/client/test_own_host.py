@@ -3,6 +3,7 @@
 import asyncio
 import subprocess
 import sys
+import time
 from contextlib import closing
 from types import SimpleNamespace
 
@@ -11,7 +12,7 @@ import pytest
 from harness.servers.ports import free_ports
 from harness.waiting import until
 from rafthttp import AsyncClient, Client, Node, StateMachine, command, query
-from rafthttp.client import own_host
+from rafthttp.client import own_host, sender
 from rafthttp.http import Listener
 from rafthttp.node.workers.starting import Starting
 from rafthttp.raft.errors import ConfigError, Outcome, ShutdownError, TimedOutError
@@ -102,6 +103,22 @@ def test_a_script_waits_for_a_member_that_is_starting(tmp_path):
         pytest.raises(TimedOutError, match="nothing was done"),
     ):
         client.call(Counter.get)
+
+
+class Slow(StateMachine):
+    @query
+    def runs(self) -> int:
+        RUNS.append(time.sleep(0.2))  # a query that takes long
+        return len(RUNS)
+
+
+RUNS = []
+
+
+def test_a_slow_call_is_not_sent_to_the_only_member_again(monkeypatch):
+    monkeypatch.setattr(sender, "_ATTEMPT_SECONDS", 0.05)
+    with Node(Slow) as node, Client(node, timeout=100) as client:
+        assert client.call(Slow.runs) == 1
 
 
 def test_a_node_that_does_not_fit_is_refused_at_once():

@@ -249,6 +249,8 @@ class Sender:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + seconds
         limit = min(_ATTEMPT_SECONDS, attempt_seconds_max, self.timeout / 2)
+        if self.own_host is not None and not self._has_others and isinstance(request, Invocation):
+            limit = SECONDS_MAX  # a repetition would only make the same member work again
         failures = _Failures(request, loop.time(), may_be_unknown=may_be_unknown)
         members = self._order.round()
         # No worker waits for a renewal.

@@ -8,6 +8,7 @@ import pytest
 from harness.linked_copies import LinkedHost
 from harness.waiting import until
 from rafthttp import (
+    CommandError,
     Config,
     EntryTooLargeError,
     Node,
@@ -19,6 +20,7 @@ from rafthttp import (
     VersionError,
     command,
 )
+from rafthttp.node.member_process import feed
 from rafthttp.node.workers import questions
 
 
@@ -51,6 +53,17 @@ async def test_the_copy_has_a_command_when_its_call_returns() -> None:
         with pytest.raises(ValueError, match="no seat"):
             await first.call(Seats.book, "")
         assert first.link.requests.commands == 50
+
+
+async def test_a_result_that_is_too_large_is_not_sent(monkeypatch) -> None:
+    async with LinkedHost() as host:
+        node = await host.start(Node(Seats))
+        copy = await host.add(Seats)
+        await copy.call(Seats.book, "a")
+        monkeypatch.setattr(feed, "ANSWER_SIZE_BYTES_MAX", 0)
+        with pytest.raises(CommandError, match="was applied, but its result has"):
+            await copy.call(Seats.book, "b")
+        assert node.state.taken == ["a", "b"]
 
 
 async def test_calls_of_one_iteration_get_their_own_answers() -> None:

@@ -11,6 +11,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
+from rafthttp.node.forwarding.format import ANSWER_SIZE_BYTES_MAX
 from rafthttp.node.member_process.calls import answer_call
 from rafthttp.node.member_process.feed_cursor import Cursor
 from rafthttp.node.member_process.served import ServedNode
@@ -19,6 +20,7 @@ from rafthttp.node.workers.link_format import Answer, Begin, Channel, ToMember, 
 from rafthttp.node.workers.messages import Hello
 from rafthttp.node.workers.questions import Failure
 from rafthttp.raft.errors import (
+    CommandError,
     ForwardError,
     Outcome,
     RaftHttpError,
@@ -262,6 +264,11 @@ class _Feed:
         if not fsm.rules.active or self.digest != fsm.digest:
             timeout = await self._admit(envelope[ENVELOPE_SIZE_BYTES:], timeout)
         result: Any = await self._requests.attempt(envelope, timeout)
+        if isinstance(result, bytes) and len(result) > ANSWER_SIZE_BYTES_MAX:
+            raise CommandError(
+                f"the command was applied, but its result has {len(result)} bytes, and at most"
+                f" {ANSWER_SIZE_BYTES_MAX} can be sent to a worker"
+            )
         if raft.state is State.LEADER:
             return Answer(number, result, self._cursor.epoch, raft.applied_index)
         return Answer(number, result)  # a follower learns of the commit later, as its copy does

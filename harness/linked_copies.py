@@ -14,7 +14,6 @@ from rafthttp import Config, Node, ShutdownError, StateMachine
 from rafthttp.node.given_state import GivenState, TypedState
 from rafthttp.node.member_process.feed import Feeds
 from rafthttp.node.workers.link import Link
-from rafthttp.node.workers.messages import Hello
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.state.replica.whole_state import WholeState
 
@@ -155,4 +154,4 @@ class LinkedHost:
 
     async def _serve(self, sock: socket.socket) -> None:
         with sock:
-            await self.feeds.serve(sock, Hello(0, 0.0, b"", None, has_copy=True))
+            await self.feeds.serve(sock)

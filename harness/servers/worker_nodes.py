@@ -18,6 +18,7 @@ from rafthttp.node.member_process.calls import serve_question
 from rafthttp.node.member_process.feed import Feeds
 from rafthttp.node.member_process.local_server import LocalServer, Serve
 from rafthttp.node.member_process.passed import PassedSockets
+from rafthttp.node.web_server import Caller
 from rafthttp.node.workers import messages
 from rafthttp.node.workers.messages import Hello, Welcome, framed, receive_frame
 from rafthttp.node.workers.place import Place
@@ -46,7 +47,7 @@ class WorkerNode(Node[Any], Generic[_S]):
             await start_worker(stack, tasks)
 
         self._runner._start_worker = start_both  # type: ignore[method-assign]
-        self._runner._has_web_server = True
+        self._runner._caller = Caller.WEB_SERVER
         self._runner.start = self._runner.lifetime.start  # type: ignore[method-assign]
 
     async def _start_member(self, stack: AsyncExitStack) -> None:
@@ -64,10 +65,10 @@ class WorkerNode(Node[Any], Generic[_S]):
         feeds, passed = Feeds(member), PassedSockets(member)
 
         async def serve_worker(sock: socket.socket, _: list[int]) -> None:
-            hello = await receive_frame(sock, Hello)
+            await receive_frame(sock, Hello)
             welcome = framed(Welcome(os.getpid(), is_outdated=False))
             await asyncio.get_running_loop().sock_sendall(sock, welcome)
-            await feeds.serve(sock, hello)
+            await feeds.serve(sock)
 
         services: dict[bytes, Serve] = {
             messages.PASSED: passed.serve,

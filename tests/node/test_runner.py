@@ -1,6 +1,8 @@
 """With workers, a test or a script runs the member itself; wrong uses name their remedy."""
 
+import os
 import runpy
+import threading
 import warnings
 from pathlib import Path
 
@@ -9,7 +11,7 @@ from aiohttp import web
 from fastapi import FastAPI
 
 from harness.servers.typed_nodes import Empty, EmptyFSM
-from rafthttp import Client, ConfigError, Node, ShutdownError, StateMachine, command
+from rafthttp import AsyncClient, Client, ConfigError, Node, ShutdownError, StateMachine, command
 from rafthttp.http.servers.aiohttp import setup
 
 
@@ -46,6 +48,39 @@ def test_a_test_client_gets_a_fresh_node_in_its_own_process(tmp_path: Path) -> N
             assert client.get("/raft/healthz").status_code == 200
             assert node.raft.applied_index > 0
     assert node._host.uses_workers
+
+
+def test_a_test_client_reaches_a_node_that_is_mounted_without_a_copy(tmp_path: Path) -> None:
+    with warnings.catch_warnings(action="ignore"):
+        from fastapi.testclient import TestClient
+    node = at_top_of_a_module(tmp_path, "node = Node(Counter)")
+    app = node.mount(FastAPI(), copy=False)
+
+    @app.post("/")
+    async def add() -> int:
+        async with AsyncClient(node) as client:
+            return await client.call(Counter.add)
+
+    try:
+        with TestClient(app) as client:
+            assert [client.post("/").json() for _ in range(2)] == [1, 2]
+            assert client.get("/raft/healthz").status_code == 200
+    finally:
+        node._thread.exit()
+
+
+@pytest.mark.parametrize(
+    "name", ["id", "leader", "is_member", "joining", "join_error", "has_left", "cluster_id"]
+)
+def test_a_wsgi_worker_without_a_member_has_no_status(tmp_path: Path, name: str) -> None:
+    node = at_top_of_a_module(tmp_path, "node = Node(Counter)")
+    node.wsgi(lambda environ, start_response: [])
+    assert (node.leader, node.is_member, node.health()) == (None, False, None)
+    node._host._lifelines[os.getpid()] = threading.Event()
+    node._host.failure = "the import failed"
+    for ask in (lambda: getattr(node, name), node.health):
+        with pytest.raises(ShutdownError, match=r"no member process.*the import failed"):
+            ask()
 
 
 async def test_the_variable_is_read_at_each_start(monkeypatch: pytest.MonkeyPatch) -> None:

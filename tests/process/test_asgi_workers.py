@@ -4,6 +4,7 @@ import http.client
 import json
 import re
 import signal
+import sys
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -40,14 +41,43 @@ async def changes():
     return StreamingResponse(f"{one.command}\\n" async for one in node.changes())
 """
 SCRIPT = """
-import asyncio
+import asyncio, socket
 from shared import Ledger, node
+
+exporter = socket.create_server(("127.0.0.1", 0))
 
 async def main():
     async with node:
         print(await node.call(Ledger.write, "script"), len((await node.read()).writes))
 
 asyncio.run(main())
+"""
+TEST = """
+from fastapi.testclient import TestClient
+from fastapi_app import app
+
+with TestClient(app) as client:
+    print(client.post("/call/write", json=["test"]).json())
+"""
+OWN_LIFESPAN = """
+from contextlib import asynccontextmanager
+
+@asynccontextmanager
+async def lifespan(app):
+    async with node:
+        yield
+
+app = FastAPI(lifespan=lifespan)
+"""
+WITHOUT_COPY = """
+from rafthttp import AsyncClient
+
+app = node.mount(FastAPI(), copy=False)
+client = AsyncClient(node)
+
+@app.post("/call/{name}")
+async def call_member(name: str, request: Request):
+    return await client.call(getattr(Ledger, name), *json.loads(await request.body() or b"[]"))
 """
 
 
@@ -99,6 +129,11 @@ def test_a_script_uses_the_running_member_and_does_not_replace_it(host: Host) ->
     assert host.members() == [member]
 
 
+def test_a_test_client_is_kept_from_the_data_directory_of_the_running_member(host: Host) -> None:
+    assert "a test would change its state" in host.run("-c", TEST).stderr
+    assert "test" not in host.read()
+
+
 def test_changes_end_when_the_server_stops_and_a_script_then_runs_the_member(host: Host) -> None:
     with closing(http.client.HTTPConnection("127.0.0.1", host.port, TIMEOUT_SECONDS)) as page:
         page.request("GET", "/changes")
@@ -139,6 +174,8 @@ def use(name):
         for name, kind in (("state", "Shutdown"), ("raft", "Runtime"), ("handler", "Runtime")):
             answer = json.loads(one.request("GET", f"/use/{name}").text)
             assert "Client(node)" in answer[f"{kind}Error"]
+        for name, text in (("id", "'n1'"), ("leader", "'n1'"), ("is_member", "True")):
+            assert text in one.request("GET", f"/use/{name}").text
 
 
 @pytest.mark.parametrize(
@@ -161,6 +198,46 @@ def test_without_settings_all_workers_share_the_state_of_a_member_process(
             one.write("a")
             assert one.request("GET", "/count").value() == count
         assert one.request("POST", "/hold/0").status == 200
+        if not server.workers:
+            assert one.run("-c", TEST).stdout.split() == ["0"]
+            assert one.run("-c", SCRIPT).stdout.split() == ["10", "11"]
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize(
+    ("command", "application"),
+    [
+        ("uvicorn --workers 2 --port {port}", OWN_LIFESPAN),
+        ("hypercorn --workers 2 --bind 127.0.0.1:{port}", OWN_LIFESPAN),
+        ("hypercorn --workers 2 --bind 127.0.0.1:{port}", MOUNT),
+        ("granian --interface asgi --workers 2 --port {port}", OWN_LIFESPAN),
+        ("granian --interface asginl --workers 2 --port {port}", MOUNT),
+        ("daphne --port {port}", MOUNT),
+    ],
+    ids=["uvicorn", "hypercorn", "hypercorn mount", "granian", "granian mount", "daphne mount"],
+)
+def test_no_web_server_is_taken_for_a_script(tmp_path: Path, command: str, application: str):
+    words = (sys.executable, "-m", *command.split(), FASTAPI)
+    server = Server(words, 0, {"RAFTHTTP_WORKERS": "1"})
+    with Hosts(tmp_path, server, 1, has_settings=False, starts=False) as (one,):
+        one.edit("fastapi_app.py", MOUNT, application)
+        one.start()
+        wait_until(lambda: one.request("GET", "/count").status == 200)
+        assert [one.write("a") for _ in range(10)] == list(range(10))
+        assert one.run("-c", SCRIPT).stdout.split() == ["10", "11"]
+
+
+@pytest.mark.parametrize("lifespan", ["on", pytest.param("off", marks=pytest.mark.soak)])
+def test_workers_without_a_copy_call_the_member_which_runs_the_jobs(tmp_path: Path, lifespan: str):
+    server, variables = uvicorn("--lifespan", lifespan, workers=2), {"JOB_SECONDS": "1"}
+    with Hosts(tmp_path, server, 1, variables=variables, starts=False) as (one,):
+        one.edit("fastapi_app.py", MOUNT, WITHOUT_COPY)
+        one.start()
+        one.wait_ready()
+        assert [one.write("a") for _ in range(5)] == list(range(5))
+        assert {*wait_until(lambda: one.call("job_runs"))} == {one.member()}
+        refused = one.request("GET", "/count")
+        assert (refused.status, "no copy of the state" in refused.text) == (503, True)
 
 
 def test_rafthttp_serve_ignores_the_variable(tmp_path: Path, monkeypatch) -> None:

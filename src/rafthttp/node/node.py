@@ -228,8 +228,8 @@ class Node(Generic[M]):
         waits until everything is closed again.
 
         With `workers`, a process of a web server starts the member process if there is none, and
-        waits for its copy of the state. A script or a test client starts no process: it gets a copy
-        from the member process of its data directory, or else runs the member itself.
+        waits for its copy of the state. A script gets a copy from a member process that runs, or
+        else runs the member itself. A test always runs the member itself.
 
         Raises:
             StorageError: the data directory cannot be used.
@@ -279,17 +279,17 @@ class Node(Generic[M]):
 
         The first request starts the member process of this host. Views call it with
         `Client(node)`. A `RaftError` is answered with 503, or with 504 if its outcome is unknown.
+        In a worker, `leader`, `health` and the like ask the member, and raise `ShutdownError` if
+        there is none.
 
         Raises:
             ConfigError: the node cannot have workers, or `app` is no WSGI application.
         """
-        self._host.check()
-        self._host.workers = self._runner.has_wsgi = True
-        vars(self).pop("state", None)
+        self._do_without_copy()
         served: WsgiApp = wsgi(app, self.path, self._passer)
         return served
 
-    def mount(self, app: App, path: str | None = None) -> App:
+    def mount(self, app: App, path: str | None = None, *, copy: bool = True) -> App:
         """Add this node to an ASGI application, and return the application to serve.
 
             app = node.mount(FastAPI())
@@ -306,16 +306,22 @@ class Node(Generic[M]):
                 wrapped.
             path: the path inside this application. It is needed only if the application is itself
                 mounted below a prefix; then it is the rest of the node's path.
+            copy: whether each worker has a copy of the state. If not, the node has workers as with
+                `wsgi`: jobs run in the member process, and views call `AsyncClient(node)`.
 
         Raises:
             ConfigError: the other members would not look for the endpoint there; or another node
-                has this path; or `app` is no ASGI application.
+                has this path; or `app` is no ASGI application; or `copy` is false, and the node
+                cannot have workers.
         """
         path = self.path if path is None else path
         if not self.path.endswith(path) or not path.startswith("/"):
             raise ConfigError(f"cannot mount at {path!r}: the node's path is {self.path!r}")
         runner = self._runner
         runner.has_mount = True
+        if not copy:
+            self._do_without_copy()
+            runner.mount_has_copy = False
         mounted: App = mount(
             app,
             Mount(
@@ -589,6 +595,8 @@ class Node(Generic[M]):
                 never started.
         """
         if self._runner.settings.id is None:
+            if (status := self._runner.ask_status()) is not None:
+                return status.id
             raise ShutdownError(self._runner.why_not_running())
         return self._runner.settings.id
 
@@ -600,6 +608,8 @@ class Node(Generic[M]):
             ShutdownError: no address was passed, and the node was never started.
         """
         if self._runner.settings.address is None:
+            if (status := self._runner.ask_status()) is not None:
+                return status.address
             raise ShutdownError(self._runner.why_not_running())
         return self._runner.settings.address
 
@@ -633,8 +643,8 @@ class Node(Generic[M]):
     @property
     def leader(self) -> Leader | None:
         """The leader that this node knows; None also while the node does not run."""
-        serving = self._runner.serving
-        return None if serving is None else serving.leader
+        known = self._runner.serving or self._runner.ask_status()
+        return None if known is None else known.leader
 
     @property
     def joining(self) -> bool:
@@ -666,8 +676,10 @@ class Node(Generic[M]):
 
     def health(self) -> ClusterHealth | None:
         """Return the health of every member, or None if this node does not lead."""
-        serving = self._runner.serving
-        return None if serving is None else serving.health()
+        if (serving := self._runner.serving) is not None:
+            return serving.health()
+        status = self._runner.ask_status()
+        return None if status is None else status.health
 
     @refusable
     async def overview(self) -> Overview:
@@ -694,6 +706,11 @@ class Node(Generic[M]):
         )
 
     # -- inside
+
+    def _do_without_copy(self) -> None:
+        self._host.check()
+        self._host.workers = self._runner.has_wsgi = True
+        vars(self).pop("state", None)
 
     def _note_client(self) -> None:
         """Let `state` check whether this process has a copy, as it may only have the client."""

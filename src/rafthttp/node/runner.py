@@ -10,6 +10,7 @@ import asyncio
 import os
 from contextlib import AsyncExitStack
 from dataclasses import replace
+from typing import Final
 
 from rafthttp.node.assembly import Arguments, Assembly, MemberSetup, NodeOfParts
 from rafthttp.node.coordination import Coordination
@@ -17,14 +18,18 @@ from rafthttp.node.given_state import GivenState, SavedInitialState, TypedState
 from rafthttp.node.lifetime import Lifetime
 from rafthttp.node.parts import NodeParts
 from rafthttp.node.serving import Serving, Standing
-from rafthttp.node.web_server import has_web_server
+from rafthttp.node.web_server import Caller, find_caller
 from rafthttp.node.workers.host import Host
 from rafthttp.node.workers.link import Link
+from rafthttp.node.workers.questions import REPORT, MemberStatus, Question, ask_blocking
 from rafthttp.node.workers.worker_parts import WorkerParts
-from rafthttp.raft.errors import ShutdownError
+from rafthttp.raft.errors import DirectoryInUseError, ShutdownError
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import State
 from rafthttp.state.jobs.jobs import Jobs
+
+_STATUS_SECONDS: Final = 2.0
+"""How long a WSGI worker waits for the status of a member that has started."""
 
 
 class Runner:
@@ -36,8 +41,9 @@ class Runner:
         serving: the parts of the node, or None while it does not run.
         running: the same if the member runs in this process, and None in a worker.
         worker: the same in an ASGI worker, and None elsewhere.
-        has_wsgi: whether the node was added to a WSGI application.
-        has_mount: the same for an ASGI application.
+        has_wsgi: whether the node was added to a WSGI application, or mounted without a copy.
+        has_mount: whether it was added to an ASGI application.
+        mount_has_copy: the argument `copy` of `Node.mount`.
         has_client: whether it was given to a `Client`.
         pid: of the process that has started it. A forked child has only a copy of its parts.
         is_mounted: whether an application starts the jobs, after its own start-up.
@@ -58,7 +64,7 @@ class Runner:
         self._node = node
         self._state = state
         self._host = host
-        self._has_web_server = False
+        self._caller = Caller.SCRIPT
         self.arguments = arguments
         self._typed = typed
         self._jobs = jobs
@@ -69,6 +75,7 @@ class Runner:
         self.running: NodeParts | None = None
         self.worker: WorkerParts | None = None
         self.has_wsgi = self.has_mount = self.has_client = False
+        self.mount_has_copy = True
         self.pid = 0
         self.is_mounted = False
         self.start_error: str | None = None
@@ -107,7 +114,7 @@ class Runner:
             return f"{self._name} is not running: it was stopped"
         if self.has_wsgi and self._host.uses_workers:
             return (
-                f"{self._name} runs in the member process, and the process of a WSGI application"
+                f"{self._name} runs in the member process, and this process of the application"
                 " has no copy of the state. Call commands and queries with `Client(node)`"
             )
         return (
@@ -116,10 +123,21 @@ class Runner:
             " `node.wsgi(app)` instead; their views, Celery tasks and scripts call `Client(node)`"
         )
 
-    async def start(self) -> None:
-        """Start the node; see `Node.start`."""
-        self._has_web_server = self._host.uses_workers and has_web_server()
+    async def start(self, caller: Caller | None = None) -> None:
+        """Start the node for a caller, by default that of this task; see `Node.start`."""
+        self._caller = caller or find_caller()
         await self.lifetime.start()
+
+    def attach_without_copy(self) -> None:
+        """Make the process of an ASGI application a worker like those of WSGI. Idempotent."""
+        host = self._host
+        if host.is_wsgi_worker or host.runs_member:
+            return
+        if find_caller() is Caller.WEB_SERVER:
+            host.keep_attached()
+        else:
+            self._refuse_live_member()
+            host.serve_test_client()
 
     def refuse_in_worker(self, name: str) -> None:
         """Raise `RuntimeError` if the member's part of this name is in another process."""
@@ -163,7 +181,29 @@ class Runner:
 
     def standing(self) -> Standing:
         """Return how the member stands to its cluster, also while the node does not run."""
-        return Standing() if self.serving is None else self.serving.standing()
+        if self.serving is not None:
+            return self.serving.standing()
+        status = self.ask_status()
+        return Standing() if status is None else status.standing
+
+    def ask_status(self) -> MemberStatus | None:
+        """In a worker without a copy, ask the member for its status. Elsewhere return None.
+
+        Raises:
+            ShutdownError: the worker has no member that answers.
+        """
+        host = self._host
+        if self.serving is not None or not host.is_wsgi_worker:
+            return None
+        if host.failure is None:
+            host.wait_attached(self.arguments.call_timeout)
+        try:
+            reply = ask_blocking(host.place(), REPORT, Question(), _STATUS_SECONDS)
+        except OSError as error:
+            cause = host.failure or error
+            raise ShutdownError(f"no member process of this host answers: {cause}") from None
+        reply.result()
+        return reply.status
 
     def publish(self, parts: NodeParts, stack: AsyncExitStack) -> None:
         """Let the node use the parts of its member, until `stack` is closed."""
@@ -181,18 +221,28 @@ class Runner:
         host, tasks = self._host, Supervisor(self._name, self._is_stopping)
         if host.uses_workers:
             host.check()
-            if self._has_web_server:
+            if self._caller is Caller.WEB_SERVER:
                 await self._start_worker(stack, tasks)
-            elif host.finds_member():
+            elif self._caller is Caller.SCRIPT and host.finds_member():
                 _set(stack, host, "is_guest")
                 await self._start_worker(stack, tasks)
             else:
+                self._refuse_live_member()
                 _set(stack, host, "runs_member")
         if self.worker is None:
             await self._assembly.start(stack, tasks)
         stack.push_async_callback(self._abandon_work, self.for_call().coordination)
         if not self.is_mounted and not host.is_guest:
             self._jobs.start()
+
+    def _refuse_live_member(self) -> None:
+        """Keep a test away from the state of a running web server."""
+        data_dir = self._host.settings().data_dir
+        if data_dir is not None and self._host.finds_member():
+            raise DirectoryInUseError(
+                f"the member process of a web server uses {data_dir}, and a test would change its"
+                " state. Run the test without data_dir= and RAFTHTTP_DATA_DIR, or with another one"
+            )
 
     async def _start_worker(self, stack: AsyncExitStack, tasks: Supervisor) -> None:
         typed, node = self._typed, self._node

@@ -6,6 +6,7 @@ import asyncio
 import sys
 from collections.abc import Callable
 from contextlib import suppress
+from enum import Enum, auto
 from types import FrameType
 from typing import Final
 
@@ -16,23 +17,41 @@ _CHECK_SECONDS: Final = 0.1
 _SEARCH_SECONDS: Final = (0.01, 5.0)
 """The first and the longest pause between two searches. Each looks at all open files."""
 
+_SERVERS: Final = ("uvicorn.", "hypercorn.", "granian.", "daphne.", "gunicorn.asgi.")
+_TESTS: Final = ("starlette.testclient.", "httpx.", "asgi_lifespan.", "_pytest.", "unittest.")
 
-def has_web_server() -> bool:
-    """Return whether a web server runs the caller, and not a test client or a script.
 
-    A worker has the server's socket before its application starts. A single uvicorn has not, but
-    it is among the callers.
+class Caller(Enum):
+    """Who starts a node. Only a web server may start or replace a member process."""
+
+    WEB_SERVER = auto()
+    SCRIPT = auto()
+    TEST = auto()
+
+
+def find_caller() -> Caller:
+    """Return who runs the current task, by the modules of its callers.
+
+    An unknown program is a web server if it has sent an ASGI event, and has a socket to serve.
     """
+    has_event = is_test = False
     frame: FrameType | None = sys._getframe()
     while frame is not None:
-        module = str(frame.f_globals.get("__name__"))
-        if module == "starlette.testclient" or module.startswith("uvicorn."):
-            return module != "starlette.testclient"
+        module = f"{frame.f_globals.get('__name__')}."
+        if module.startswith(_SERVERS):
+            return Caller.WEB_SERVER
+        is_test |= module.startswith(_TESTS)
+        scope = frame.f_locals.get("scope") if "scope" in frame.f_code.co_varnames else None
+        if isinstance(scope, dict) and scope.get("type") in ("lifespan", "http", "websocket"):
+            has_event = True
+            is_test |= "testclient" in (scope.get("client") or ())  # it has a thread of its own
         frame = frame.f_back
+    if is_test or not has_event:
+        return Caller.TEST if is_test else Caller.SCRIPT
     try:
-        return bool(served_addresses())
+        return Caller.WEB_SERVER if served_addresses() else Caller.TEST
     except OSError:
-        return True
+        return Caller.WEB_SERVER
 
 
 async def call_while_port_is_closed(port: int | None, end_streams: Callable[[], None]) -> None:

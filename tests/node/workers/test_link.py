@@ -20,6 +20,7 @@ from rafthttp import (
     VersionError,
     command,
 )
+from rafthttp.node.forwarding.format import ForwardRefusedError
 from rafthttp.node.member_process import feed
 from rafthttp.node.workers import questions
 
@@ -64,6 +65,23 @@ async def test_a_result_that_is_too_large_is_not_sent(monkeypatch) -> None:
         with pytest.raises(CommandError, match="was applied, but its result has"):
             await copy.call(Seats.book, "b")
         assert node.state.taken == ["a", "b"]
+
+
+async def test_a_refusal_of_the_leader_is_not_tried_again(monkeypatch) -> None:
+    attempts = []
+
+    async def refuse(envelope: bytes, timeout: float) -> None:
+        attempts.append(envelope)
+        raise ForwardRefusedError("the leader answered 401")
+
+    async with LinkedHost() as host:
+        node = await host.start(Node(Seats))
+        copy = await host.add(Seats)
+        await copy.call(Seats.book, "a")
+        monkeypatch.setattr(node._runner.running.requests, "attempt", refuse)
+        with pytest.raises(ForwardRefusedError, match="401"):
+            await copy.call(Seats.book, "b")
+        assert len(attempts) == 1
 
 
 async def test_calls_of_one_iteration_get_their_own_answers() -> None:
@@ -203,7 +221,7 @@ async def test_the_status_is_there_when_the_link_is_open_and_calls_are_answered(
         assert questions.decode(copy.link.status, questions.MemberStatus).id == node.id
         await until(lambda: questions.decode(copy.link.status, questions.MemberStatus).leader)
         answer = await copy.link.call(questions.JOB_NAMES, questions.encode(questions.Question()))
-        assert questions.decode(answer, questions.Answer).result() == []
+        assert questions.decode(answer, questions.Reply).result() == []
 
 
 @pytest.mark.parametrize("error", [OSError("the disk is gone"), None])

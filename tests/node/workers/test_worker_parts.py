@@ -112,7 +112,7 @@ async def test_a_call_in_the_start_up_is_refused_if_it_needs_the_port(tmp_path: 
 
 
 @pytest.mark.slow
-async def test_a_worker_transfers_leadership_and_leaves(tmp_path: Path, monkeypatch) -> None:
+async def test_a_worker_transfers_leadership_and_leaves(tmp_path, monkeypatch, caplog) -> None:
     monkeypatch.setattr(typed_nodes, "Node", WorkerNode)
     async with TypedNodes(tmp_path, Empty) as nodes:
         node = nodes.running[nodes.leader]
@@ -129,3 +129,6 @@ async def test_a_worker_transfers_leadership_and_leaves(tmp_path: Path, monkeypa
         assert leader.id != node.id
         await node.leave()
         assert (node.is_member, node.has_left) == (False, True)
+        await until(lambda: "left its cluster, or was removed. To add" in caplog.text)
+        with pytest.raises(ShutdownError, match="left its cluster"):
+            await node.read()

@@ -12,12 +12,12 @@ from rafthttp.node.member_process.status import member_status
 from rafthttp.node.parts import NodeParts
 from rafthttp.node.workers import questions
 from rafthttp.node.workers.messages import framed, receive_frame
-from rafthttp.node.workers.questions import Answer, Failure, Question, decode, encode
+from rafthttp.node.workers.questions import Failure, Question, Reply, decode, encode
 from rafthttp.raft.errors import Outcome, RaftHttpError, VersionError
 
 
 async def answer_call(node: ServedNode, name: str, body: bytes) -> bytes:
-    """Return the encoded `Answer` to a question. It has the errors of this package, too."""
+    """Return the encoded `Reply` to a question. It has the errors of this package, too."""
     try:
         parts, question = node._runner.parts(), decode(body, Question)
         _take_report(parts, question)
@@ -25,8 +25,8 @@ async def answer_call(node: ServedNode, name: str, body: bytes) -> bytes:
             raise VersionError(f"the member has another release of raft-http, without {name!r}")
         value = await _ANSWERS[name](parts, question)
     except RaftHttpError as error:
-        return encode(Answer(failure=Failure.of(error)))
-    return encode(Answer(value, status=member_status(parts)))
+        return encode(Reply(failure=Failure.of(error)))
+    return encode(Reply(value, status=member_status(parts)))
 
 
 async def serve_question(node: ServedNode, sock: socket.socket, _: list[int]) -> None:

@@ -17,7 +17,6 @@ from rafthttp.node.member_process.feed_cursor import Cursor
 from rafthttp.node.member_process.served import ServedNode
 from rafthttp.node.member_process.status import status_of
 from rafthttp.node.workers.link_format import Answer, Begin, Channel, ToMember, ToWorker
-from rafthttp.node.workers.messages import Hello
 from rafthttp.node.workers.questions import Failure
 from rafthttp.raft.errors import (
     CommandError,
@@ -64,7 +63,7 @@ class Feeds:
         self._is_successor = is_successor
         self._fsm.has_unlike_copies = self._has_unlike_copies
 
-    async def serve(self, sock: socket.socket, hello: Hello) -> None:
+    async def serve(self, sock: socket.socket) -> None:
         """Serve one worker until it is gone."""
         try:
             feed = _Feed(self._node)
@@ -200,10 +199,13 @@ class _Feed:
             self.channel.send(message)
 
     def _failure(self) -> str | None:
-        """Return why the server has stopped, if this process stays and no other takes its place."""
+        """Return why no request can succeed, if this process stays and no other takes its place."""
         raft = self.raft
-        if raft.state is not State.SHUTDOWN or self._is_stopping():
+        if self._is_stopping():
             return None
+        if raft.state is not State.SHUTDOWN:
+            parts = self._node._runner.parts()
+            return parts.membership.obstacle if parts.standing().has_left else None
         because = "" if raft.failure is None else f": {raft.failure}"
         return f"server {raft.id} is shut down{because}"
 

@@ -256,7 +256,7 @@ class Member:
         try:
             await loop.sock_sendall(sock, framed(welcome))
             if hello.has_copy:
-                await self._feeds.serve(sock, hello)
+                await self._feeds.serve(sock)
             else:
                 while await loop.sock_recv(sock, 64):
                     pass

@@ -85,7 +85,7 @@ class Endpoint:
         # The probes of `admin_app` have other paths, and only report.
         if self._first_request.check_due() and scope["path"].endswith(self._own_paths):
             await self._first_request.start()
-        if self._host.uses_workers:
+        if self._host.uses_workers or not self._runner.mount_has_copy:
             await self._pass_on(scope, receive, send)
             return
         handler = self._node.handler

@@ -18,6 +18,7 @@ from typing import Final
 
 from rafthttp.node.runner import Runner
 from rafthttp.node.web.access_log import without_routine_requests
+from rafthttp.node.web_server import Caller, find_caller
 from rafthttp.raft.errors import RaftHttpError
 from rafthttp.raft.support.tasks import start_task
 
@@ -62,11 +63,16 @@ class FirstRequest:
 
     async def start(self) -> None:
         """Start the node, or wait for the start that is under way. A failure is logged."""
+        if not self._runner.mount_has_copy:
+            self._runner.attach_without_copy()
+            return
         if self._task is None or self._task.done():
             if monotonic() < self._retry_at:
                 return
             # The node's tasks must neither end with the request nor inherit its context variables.
-            self._task = Context().run(start_task, self._start(), name="starts the node")
+            self._task = Context().run(
+                start_task, self._start(find_caller()), name="starts the node"
+            )
         await self._wait()
 
     def give_up(self) -> None:
@@ -88,12 +94,12 @@ class FirstRequest:
         if task is not None and not task.done() and task.get_loop() is asyncio.get_running_loop():
             await asyncio.wait({task})
 
-    async def _start(self) -> None:
+    async def _start(self, caller: Caller) -> None:
         runner = self._runner
         if not self._is_in_charge:
             return
         try:
-            await runner.start()
+            await runner.start(caller)
         except Exception as error:  # noqa: BLE001 - the application's other routes go on
             self._retry_at = monotonic() + _RETRY_SECONDS
             if str(error) != runner.start_error:

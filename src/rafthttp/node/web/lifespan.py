@@ -107,6 +107,11 @@ class Lifespan:
     async def _running(self) -> AsyncGenerator[_Context]:
         """Run the node, and yield what the caller enters once the application has started."""
         node, runner = self._node, self._runner
+        if not runner.mount_has_copy:
+            runner.attach_without_copy()
+            with without_routine_requests(node.path):
+                yield nullcontext()
+            return
         if runner.is_mounted:
             yield nullcontext()
             return

@@ -7,6 +7,7 @@ requests in a session of its own, so a command is applied once although its memb
 from __future__ import annotations
 
 import asyncio
+import logging
 import socket
 import threading
 from collections.abc import Awaitable, Callable
@@ -32,6 +33,8 @@ from rafthttp.raft.errors import (
 from rafthttp.raft.runtime.worker import Worker
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import Index
+
+_log: Final = logging.getLogger("rafthttp.workers")
 
 _TASK: Final = "follows the member process"
 _WAITING_BYTES_MAX: Final = 512 << 10
@@ -238,6 +241,8 @@ class Link:
     def _on_message(self, message: ToWorker, size_bytes: int) -> None:
         assert self._calls is not None, "the member sends nothing before `Begin`"
         if message.status is not None:
+            if message.failure not in (None, self._member_failure):
+                _log.warning("this worker refuses all calls: %s", message.failure)
             self.status, self._member_failure = message.status, message.failure
             self._announce()
             self.on_status()

@@ -11,6 +11,7 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
+from rafthttp.node.forwarding.format import ForwardRefusedError
 from rafthttp.node.membership.health import ClusterHealth
 from rafthttp.node.serving import Standing
 from rafthttp.node.workers.messages import QUESTION, framed, read_frame
@@ -28,6 +29,9 @@ TRANSFER: Final = "transfer"
 JOB_NAMES: Final = "job_names"
 REPORT: Final = "report"
 METRICS: Final = "metrics"
+
+_ERRORS: Final[dict[str, Any]] = {**vars(errors), ForwardRefusedError.__name__: ForwardRefusedError}
+"""The classes that a worker tells apart, by name."""
 
 _T = TypeVar("_T")
 
@@ -83,7 +87,7 @@ class Failure(msgspec.Struct, frozen=True):
     @classmethod
     def of(cls, error: RaftHttpError) -> Failure:
         """Describe an error."""
-        kind = next(one.__name__ for one in type(error).__mro__ if hasattr(errors, one.__name__))
+        kind = next(one.__name__ for one in type(error).__mro__ if one.__name__ in _ERRORS)
         if isinstance(error, RaftError):
             return cls(kind, str(error), error.outcome, error.leader)
         if isinstance(error, MembershipError):
@@ -93,7 +97,7 @@ class Failure(msgspec.Struct, frozen=True):
 
     def error(self) -> RaftHttpError:
         """Return the error that was described."""
-        kind: type[RaftHttpError] = getattr(errors, self.kind, RaftError)
+        kind: type[RaftHttpError] = _ERRORS.get(self.kind, RaftError)
         if issubclass(kind, RaftError):
             return kind(self.text, outcome=self.outcome, leader=self.leader)
         if issubclass(kind, MembershipError):
@@ -103,7 +107,7 @@ class Failure(msgspec.Struct, frozen=True):
         return kind(self.text)
 
 
-class Answer(msgspec.Struct, frozen=True):
+class Reply(msgspec.Struct, frozen=True):
     """The result of a question or its error, and the member's status after it."""
 
     value: Any = None
@@ -127,7 +131,7 @@ def decode(body: bytes, kind: type[_T]) -> _T:
     return msgspec.convert(json.loads(body), kind)
 
 
-def ask_blocking(place: Place, name: str, question: Question, seconds: float) -> Answer:
+def ask_blocking(place: Place, name: str, question: Question, seconds: float) -> Reply:
     """Ask over a connection of its own, on any thread.
 
     Raises:
@@ -135,4 +139,4 @@ def ask_blocking(place: Place, name: str, question: Question, seconds: float) ->
     """
     with place.connect(seconds) as sock:
         sock.sendall(QUESTION + framed((name, encode(question))))
-        return decode(read_frame(sock, bytes), Answer)
+        return decode(read_frame(sock, bytes), Reply)

@@ -26,7 +26,7 @@ from rafthttp.node.settings import NO_ADDRESS
 from rafthttp.node.web_server import call_while_port_is_closed
 from rafthttp.node.workers import questions
 from rafthttp.node.workers.link import Link
-from rafthttp.node.workers.questions import Answer, MemberStatus, Question, decode, encode
+from rafthttp.node.workers.questions import MemberStatus, Question, Reply, decode, encode
 from rafthttp.raft.errors import Outcome, RaftError
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import Leader
@@ -157,7 +157,7 @@ class WorkerParts:
     async def _ask(self, name: str, question: Question, seconds: float = 0.0) -> Any:
         """Ask the member, which may work on the question for these seconds."""
         body = await self._link.call(name, encode(question), seconds + _REPLY_SECONDS)
-        answer = decode(body, Answer)
+        answer = decode(body, Reply)
         self._note(answer.status)
         return answer.result()
 

@@ -142,10 +142,9 @@ class Host:
         return self.private_place or Place.of(self.settings(), self.origin)
 
     def finds_member(self) -> bool:
-        """Return whether a member process serves the node's data directory, if it has one."""
-        if self.settings().data_dir is not None:
-            with suppress(OSError), self.place().connect(_LOOK_SECONDS):
-                return True
+        """Return whether a member process of this node runs on this host."""
+        with suppress(OSError), self.place().connect(_LOOK_SECONDS):
+            return True
         return False
 
     def check(self) -> None:

@@ -52,7 +52,7 @@ class WorkerNode(Node[Any], Generic[_S]):
 
     async def _start_member(self, stack: AsyncExitStack) -> None:
         place = Place(Path(stack.enter_context(tempfile.TemporaryDirectory())))
-        self._host.place = lambda: place  # type: ignore[method-assign]
+        self._host._own_place = lambda: place  # type: ignore[method-assign]
         started, ending = Future[None](), Future[None]()
         thread = threading.Thread(target=lambda: asyncio.run(self._serve(place, started, ending)))
         thread.start()

@@ -28,7 +28,7 @@ _PAUSE_SECONDS: Final = 1.0
 
 _CHANGE_SECONDS: Final = 5.0
 
-_ON_THE_MOVE: Final = ServerAddress("moving.invalid:1")
+ON_THE_MOVE: Final = ServerAddress("moving.invalid:1")
 """Stands in the configuration for a moment while members exchange their addresses. It is never
 dialled on purpose, and no host has this name (RFC 6761 §6.4)."""
 
@@ -85,7 +85,7 @@ class MemberFinder:
         """Dial the members where they are from now on; return why there may be no leader."""
         self.suspects_move = False
         own, configuration = self._introduction(), self._raft.get_configuration().configuration
-        addresses = {*own.members, *(server.address for server in configuration)} - {_ON_THE_MOVE}
+        addresses = {*own.members, *(server.address for server in configuration)} - {ON_THE_MOVE}
         async with asyncio.TaskGroup() as group:
             asked = {at: group.create_task(ask(self._layer, at)) for at in sorted(addresses)}
         answers = {at: task.result() for at, task in asked.items()}
@@ -132,10 +132,10 @@ class MemberFinder:
             return
         latest = self._raft.get_configuration()
         server_id = moved[0].id
-        self._transport.moved[server_id, _ON_THE_MOVE] = found[server_id]
+        self._transport.moved[server_id, ON_THE_MOVE] = found[server_id]
         try:  # a member keeps its vote
             await self._raft.add_nonvoter(
-                server_id, _ON_THE_MOVE, latest.index, timeout=_CHANGE_SECONDS
+                server_id, ON_THE_MOVE, latest.index, timeout=_CHANGE_SECONDS
             )
         except RaftError as error:
             _log.info("%s: cannot move %s yet: %s", self._raft.id, server_id, error)

@@ -21,12 +21,14 @@ from rafthttp.node.membership.discovery import (
     WARN_SECONDS,
     announce,
     find_cluster,
+    is_only_voter,
     wait_until_empty,
 )
-from rafthttp.node.membership.find_members import MemberFinder
+from rafthttp.node.membership.find_members import ON_THE_MOVE, MemberFinder
 from rafthttp.node.membership.formation import Adopt, FirstConfiguration, Introduction, Join, Stage
 from rafthttp.node.membership.join import end_join, join
 from rafthttp.node.membership.notes import Notes
+from rafthttp.node.membership.twins import original_answers, twin_text
 from rafthttp.node.stores import Stores
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ConfigurationChangeError, DataDirectoryError, MembershipError
@@ -78,6 +80,12 @@ class Membership:
     ) -> None:
         self._id = config.local_id
         self._empty_seconds = EMPTY_SECONDS * max(1.0, config.election_timeout)
+        self._twin_pause_seconds = config.heartbeat_timeout / 2
+        """A server campaigns after a whole timeout at the earliest."""
+        self._may_join = asyncio.Event()
+        self._may_join.set()
+        self._twin_text = ""
+        """What to do, once this node has turned out to be a twin (`twins.py`)."""
         self._address = address
         self._members = members
         self.notes = notes
@@ -155,6 +163,12 @@ class Membership:
             self._finder = MemberFinder(raft, layer, transport, introduction, self._takes_part)
             tasks.keep("looks for the other members", self._finder.run, is_needed=False)
         latest = raft.get_configuration()
+        known = latest.configuration.get(self._id)
+        if self.has_state and not self.is_restoring and known and known.address != ON_THE_MOVE:
+            if known.address != self._address:
+                transport._isolate(is_isolated=True)
+                self._may_join.clear()
+            tasks.depend_on("looks for a twin", self._stay_out_if_twin(raft, known))
         if not self.has_state:
             work = self._find_cluster(introduction)
         elif self.is_restoring:
@@ -235,6 +249,8 @@ class Membership:
         """Why this running node cannot serve a cluster's state, and what to do; None if it can."""
         assert self._raft is not None, "`start` comes first"
         latest = self._raft.get_configuration()
+        if self._twin_text:
+            return self._twin_text
         if self.is_joining and not self._takes_part():
             return f"{self._id} is not a member yet: {self.error or 'it has just started'}"
         if not self.is_member(latest):
@@ -254,7 +270,8 @@ class Membership:
     def _takes_part(self) -> bool:
         assert self._raft is not None, "`start` comes first"
         latest = self._raft.get_configuration()
-        return self.has_state and not self.is_restoring and self.is_member(latest)
+        is_kept_out = self.is_restoring or self._twin_text
+        return self.has_state and not is_kept_out and self.is_member(latest)
 
     @property
     def _has_left_text(self) -> str:
@@ -265,6 +282,39 @@ class Membership:
 
     def _dialled_by(self) -> frozenset[ServerAddress]:
         return frozenset() if self._raft is None else self._raft.refused_members
+
+    async def _stay_out_if_twin(self, raft: Raft, known: Server) -> None:
+        """Take no part in this run, if another process answers as this member.
+
+        That also holds once the other one stops: it may have acknowledged entries since the copy.
+        """
+        if not await self._finds_original(raft, known):
+            return
+        self._transport._isolate(is_isolated=True)
+        self._twin_text = twin_text(known)
+        await self._tasks.stop(_JOINS)
+        self.is_joining, self.error = True, self._twin_text
+        _log.error("%s", self._twin_text)
+        if is_only_voter(raft):  # it would commit without any other
+            await raft.shutdown()
+
+    async def _finds_original(self, raft: Raft, known: Server) -> bool:
+        """Ask until the cluster has this node's new address, or once if the address is the same."""
+        layer, transport = self._layer, self._transport
+        if known.address == self._address:
+            await asyncio.sleep(self._twin_pause_seconds)
+            leader = raft.leader_with_id()
+            if is_only_voter(raft) or (leader is not None and leader.id != self._id):
+                return False  # it has nobody to mislead, or is the one that the leader dials
+            return await original_answers(layer, transport, known)
+        while not await original_answers(layer, transport, known):
+            transport._isolate(is_isolated=False)
+            self._may_join.set()
+            await asyncio.sleep(self._twin_pause_seconds)
+            now = raft.get_configuration().configuration.get(self._id)
+            if not self.is_joining or now is None or now.address != known.address:
+                return False
+        return True
 
     # -- becoming a member
 
@@ -344,6 +394,7 @@ class Membership:
             await raft.readmit(position)
             self.has_state = True
 
+        await self._may_join.wait()
         await self.notes.begin_join(others)
         _log.info("%s: asks %s to be added", self._id, " or ".join(others) or "its cluster")
         readmitted = None if self.has_state else on_readmitted
@@ -385,6 +436,8 @@ class Membership:
         """
         assert self._raft is not None, "`start` comes first"
         raft, layer = self._raft, self._layer
+        if self._twin_text:  # the cluster would remove the original
+            raise MembershipError(self._twin_text, server_id=self._id)
         if not self.has_state and not self._asked:
             raise MembershipError(f"{self._id} belongs to no cluster yet", server_id=self._id)
         asked = await self._stop_joining()

@@ -35,6 +35,7 @@ class Acceptor:
     Attributes:
         streams: The open streams, in the order in which they were opened. The values are None.
         is_closing: Set this to True before closing. Lost streams are then no longer reported.
+        refuses_all: While this is True, every new stream is closed at once.
     """
 
     def __init__(
@@ -46,6 +47,7 @@ class Acceptor:
     ) -> None:
         self.streams: dict[InboundStream, None] = {}
         self.is_closing = False
+        self.refuses_all = False
         self._layer = layer
         self._limits = limits
         self._log = log
@@ -79,6 +81,9 @@ class Acceptor:
                 has_failed = True
 
     def _serve(self, stream: Stream, handler: RpcHandler) -> None:
+        if self.refuses_all:
+            stream.abort()
+            return
         if len(self.streams) >= _STREAMS_MAX:
             self._log.warning(
                 "Refusing a connection from %s: peers have %d open already.",

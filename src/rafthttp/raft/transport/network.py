@@ -131,6 +131,12 @@ class NetworkTransport:
         self._encoder = AppendEncoder(header)
         self._keep_task(start_task(self._acceptor.run(handler)))
 
+    def _isolate(self, *, is_isolated: bool) -> None:
+        """Accept no stream, and dial no server but one with this server's id; or end that."""
+        self._acceptor.refuses_all = is_isolated
+        if is_isolated:
+            self.close_streams()
+
     # -- outbound
 
     def address_of(self, target: Server | Leader) -> ServerAddress:
@@ -336,6 +342,8 @@ class NetworkTransport:
         generation = self._generation
         if self._closing is not None:
             raise PeerUnreachableError("this transport is closed")
+        if self._acceptor.refuses_all and self._ids.get(address) != self._header.id:
+            raise PeerUnreachableError("this server takes no part while its id may run twice")
         try:
             async with asyncio.timeout(timeout):
                 stream = await self._layer.dial(address, timeout, self._ids.get(address))

@@ -40,7 +40,7 @@ from rafthttp.node.web.probes import answer_probe
 from rafthttp.node.web.start_up import StartUp
 from rafthttp.node.web.wsgi import wsgi
 from rafthttp.node.workers.host import Host
-from rafthttp.node.workers.origin import Origin
+from rafthttp.node.workers.origin import Origin, note_entry
 from rafthttp.node.workers.passing import Passer
 from rafthttp.public_names import accepts_first_release
 from rafthttp.raft.config import Config
@@ -286,6 +286,7 @@ class Node(Generic[M]):
             ConfigError: the node cannot have workers, or `app` is no WSGI application.
         """
         self._do_without_copy()
+        note_entry()
         served: WsgiApp = wsgi(app, self.path, self._passer)
         return served
 
@@ -322,6 +323,7 @@ class Node(Generic[M]):
         if not copy:
             self._do_without_copy()
             runner.mount_has_copy = False
+        note_entry()
         mounted: App = mount(
             app,
             Mount(

@@ -21,7 +21,7 @@ from rafthttp.cli.output import (
 )
 from rafthttp.cli.parser import Parser
 from rafthttp.raft import BackupInfo, FileSnapshotStore, SqliteStore, get_configuration, read_backup
-from rafthttp.raft.errors import CorruptSnapshotError
+from rafthttp.raft.errors import CorruptSnapshotError, DirectoryInUseError
 
 SNAPSHOTS: Final = "snapshots"
 """Where `Node` keeps them in its data directory."""
@@ -72,7 +72,13 @@ def _backup(path: Path) -> Iterator[tuple[str, str]]:
 
 
 def _directory(path: Path) -> Iterator[tuple[str, str]]:
-    with closing(SqliteStore.open(path, None)) as store:
+    try:
+        store = SqliteStore.open(path, None)
+    except DirectoryInUseError as error:
+        raise DirectoryInUseError(
+            f"{error}. Stop the web server first: a member process ends only after its workers"
+        ) from None
+    with closing(store):
         snapshots = FileSnapshotStore(path / SNAPSHOTS)
         yield "server", store.node_id
         stored = get_configuration(store, snapshots)

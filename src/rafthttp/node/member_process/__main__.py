@@ -13,6 +13,7 @@ import json
 import os
 import signal
 import sys
+import tempfile
 import traceback
 from contextlib import suppress
 from types import FrameType
@@ -20,7 +21,12 @@ from typing import Final, NoReturn
 
 import msgspec
 
-from rafthttp.node.member_process.application import describe_failure, import_node, where
+from rafthttp.node.member_process.application import (
+    DjangoUnpreparedError,
+    describe_failure,
+    import_node,
+    where,
+)
 from rafthttp.node.member_process.log_relay import LogRelay
 from rafthttp.node.member_process.member import STOP_SECONDS_MAX, Member
 from rafthttp.node.member_process.served import ServedNode
@@ -35,11 +41,23 @@ _IMPORT_SECONDS_MAX: Final = 60
 _STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT)
 """A unit of systemd sends its `KillSignal` to all its processes."""
 
+_SERVER_SIGNALS: Final = (
+    signal.SIGHUP,
+    signal.SIGUSR1,
+    signal.SIGUSR2,
+    signal.SIGTTIN,
+    signal.SIGTTOU,
+    signal.SIGWINCH,
+)
+"""These are meant for the web server, but `systemctl kill` sends them to all."""
+
 _FAILED: Final = "the member process did not start"
 
 
 def main() -> NoReturn:
     """Read the `Order`, and carry it out."""
+    _ignore_server_signals()
+    os.register_at_fork(after_in_child=_heed_server_signals)
     # The thread that has started this process may have blocked signals, as those of uWSGI do.
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
     for number in (*_STOP_SIGNALS, signal.SIGCHLD):
@@ -68,6 +86,22 @@ def main() -> NoReturn:
     _exit(0)
 
 
+def _ignore(_: int, __: FrameType | None) -> None:
+    """Do nothing. Unlike `SIG_IGN`, this is not passed on to the programs that a job runs."""
+
+
+def _ignore_server_signals() -> None:
+    for number in _SERVER_SIGNALS:
+        signal.signal(number, _ignore)
+        signal.siginterrupt(number, False)
+
+
+def _heed_server_signals() -> None:
+    for number in _SERVER_SIGNALS:
+        if signal.getsignal(number) is _ignore:
+            signal.signal(number, signal.SIG_DFL)
+
+
 def _import_in_time(order: Order, starting: Starting) -> ServedNode:
     def give_up(_: int, frame: FrameType | None) -> None:
         starting.end(
@@ -79,11 +113,25 @@ def _import_in_time(order: Order, starting: Starting) -> ServedNode:
     signal.signal(signal.SIGALRM, give_up)
     signal.alarm(_IMPORT_SECONDS_MAX)
     _end_within(_IMPORT_SECONDS_MAX + 5)  # code in C may never return to the handler
+    environment, directory = dict(os.environ), os.getcwd()
     try:
-        return import_node(order)
+        with suppress(DjangoUnpreparedError):
+            return import_node(order)
     finally:
         signal.alarm(0)
         faulthandler.cancel_dump_traceback_later()
+    os.chdir(directory)
+    return _begin_again(msgspec.structs.replace(order, imports_entry=True), environment)
+
+
+def _begin_again(order: Order, environment: dict[str, str]) -> NoReturn:
+    """Replace this program by a fresh one: Django cannot repeat a setup that has failed."""
+    with tempfile.TemporaryFile() as file:
+        file.write(order.line())
+        file.seek(0)
+        os.dup2(file.fileno(), 0)
+    os.set_inheritable(order.starting, True)
+    os.execve(sys.executable, sys.orig_argv, environment)  # noqa: S606 - this interpreter
 
 
 async def _run(node: ServedNode, order: Order, starting: Starting) -> None:
@@ -92,7 +140,7 @@ async def _run(node: ServedNode, order: Order, starting: Starting) -> None:
         member = Member(node, order, starting.read().began, log.serve)
         for number in _STOP_SIGNALS:
             loop.add_signal_handler(number, member.terminate)
-        loop.add_signal_handler(signal.SIGHUP, lambda: None)  # it is meant for the web server
+        _ignore_server_signals()  # the imports may have set handlers that are meant for a worker
         await member.run(on_serving=starting.end, on_stopping=lambda: _end_within(STOP_SECONDS_MAX))
     starting.end()  # if this member was not needed
 

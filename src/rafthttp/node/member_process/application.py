@@ -13,7 +13,7 @@ from types import ModuleType
 from typing import Any, Final
 
 from rafthttp.node.member_process.served import ServedNode
-from rafthttp.node.workers.launch import Order
+from rafthttp.node.workers.launch import Order, has_django
 from rafthttp.node.workers.origin import MAIN_NAMES
 from rafthttp.raft.errors import RaftHttpError, describe_error
 from rafthttp.state.jobs.job import Job
@@ -27,8 +27,12 @@ _replaced: Final[list[ModuleType]] = []
 """Keeps the module of this process's own program."""
 
 
+class DjangoUnpreparedError(Exception):
+    """`django.setup()` has failed, and may need what `Order.entry` does before it."""
+
+
 def import_node(order: Order) -> ServedNode:
-    """Import the modules of an order, and return the node."""
+    """Import the modules of an order, and return the node, or raise `DjangoUnpreparedError`."""
     sys.argv[:], sys.path[:] = order.argv, order.path
     for name in ("PYTHONPATH", *_OF_RELOADERS):
         os.environ.pop(name, None)
@@ -39,7 +43,7 @@ def import_node(order: Order) -> ServedNode:
     sys.meta_path.insert(0, _WithoutPatches())
     # Without the variable, the application configures Django itself.
     if order.has_django and os.environ.get("DJANGO_SETTINGS_MODULE"):
-        importlib.import_module("django").setup()
+        _set_up_django(order)
     _import(order.origin.module, order)
     node: ServedNode = order.origin.find()
     for name in order.hello.modules:
@@ -74,6 +78,19 @@ def where(stack: Sequence[traceback.FrameSummary]) -> str:
         if frame.name == "<module>" and not frame.filename.startswith(own):
             return f" ({frame.filename}, line {frame.lineno})"
     return ""
+
+
+def _set_up_django(order: Order) -> None:
+    """Import the entry only if that is needed: it may start what belongs into a worker."""
+    if order.imports_entry and order.entry is not None:
+        importlib.import_module(order.entry)
+    try:
+        if not has_django():
+            importlib.import_module("django").setup()
+    except Exception as error:
+        if order.imports_entry or order.entry is None:
+            raise
+        raise DjangoUnpreparedError from error
 
 
 def _import(name: str, order: Order) -> None:

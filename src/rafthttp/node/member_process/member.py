@@ -13,6 +13,10 @@ from contextlib import AsyncExitStack, suppress
 from functools import partial
 from typing import Final
 
+import msgspec
+
+from rafthttp.http.security.identity import Identity
+from rafthttp.http.security.secret_files import read_lines, shared_secret_file
 from rafthttp.node.member_process.calls import serve_question
 from rafthttp.node.member_process.clients import LocalClients
 from rafthttp.node.member_process.feed import Feeds
@@ -30,6 +34,7 @@ from rafthttp.node.workers.place import Occupation
 from rafthttp.node.workers.processes import Process
 from rafthttp.raft.errors import ConfigError, DirectoryInUseError, RaftError
 from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.types import ServerID
 
 _log: Final = logging.getLogger("rafthttp.workers")
 
@@ -81,6 +86,8 @@ class Member:
         node = self._node
         self._check()
         predecessor = await self._greet_predecessor()
+        if predecessor is not None and predecessor.refusal is not None:
+            raise ConfigError(predecessor.refusal)
         if predecessor is not None and not predecessor.is_outdated:
             return
         node._runner.is_mounted = self._first.has_copy  # such workers run the jobs
@@ -138,10 +145,14 @@ class Member:
             )
         self._node._host.check()
         self._settings.check_complete(keeps_data=False, is_typed=True)
+        if self._settings.secret_file is not None or self._settings.members:
+            lines = read_lines(self._settings.secret_file or shared_secret_file())
+            Identity(ServerID("unused"), lines)
 
     async def _greet_predecessor(self) -> Welcome | None:
         with suppress(OSError), self._place.connect(STOP_SECONDS_MAX) as sock:
-            sock.sendall(messages.SUCCESSOR + framed(self._first))
+            hello = msgspec.structs.replace(self._first, server_id=self._settings.id)
+            sock.sendall(messages.SUCCESSOR + framed(hello))
             sock.setblocking(False)
             return await receive_frame(sock, Welcome)
         return None
@@ -206,14 +217,19 @@ class Member:
                 return "its web server has ended"
             if now > alone_since + END_AFTER_SECONDS:
                 # Nothing can wake the idle workers of a node without an address.
-                has_only_copy = not (self._settings.data_dir or self._settings.address)
-                if not has_only_copy or self._code.has_changed():
+                if self._settings.data_dir or self._settings.address:
                     return f"it has had no worker for {END_AFTER_SECONDS:g} s"
                 alone_since = now
-            if now > knocked_at + _KNOCK_SECONDS and self._settings.address:
+            if now > knocked_at + _KNOCK_SECONDS:
                 knocked_at = now
-                self._tasks.start("looks for a worker", self._knock())
-                if now > alone_since + HAND_OVER_AFTER_SECONDS:
+                if self._settings.address:
+                    self._tasks.start("looks for a worker", self._knock())
+                elif self._code.has_changed():
+                    _log.warning(
+                        "%s: the code has changed, so jobs pause until the next request", self._name
+                    )
+                    return "its code has changed, and it has no worker"
+                if now > alone_since + HAND_OVER_AFTER_SECONDS and self._settings.address:
                     self._tasks.start("hands over", self._hand_over())
             self._changed.clear()
             await asyncio.sleep(_TICK_SECONDS)
@@ -268,6 +284,12 @@ class Member:
     async def _serve_successor(self, sock: socket.socket, _: list[int]) -> None:
         hello = await receive_frame(sock, Hello)
         welcome = Welcome(os.getpid(), True) if self._is_stopping else self._welcome(hello)
+        if self._settings.data_dir is not None and hello.server_id not in (None, self._name):
+            refusal = (
+                f"{self._place.data_dir} has the data of {self._name}, and the id is now"
+                f" {hello.server_id}. Correct RAFTHTTP_ID or id=, or use another data directory"
+            )
+            welcome = Welcome(os.getpid(), is_outdated=False, refusal=refusal)
         await asyncio.get_running_loop().sock_sendall(sock, framed(welcome))
         if welcome.is_outdated:
             self._is_stopping = True

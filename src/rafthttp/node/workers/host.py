@@ -21,7 +21,7 @@ import msgspec
 
 from rafthttp.node.settings import NodeSettings
 from rafthttp.node.workers.launch import POLL_SECONDS, Order, has_django, launch
-from rafthttp.node.workers.log_lines import follow_log
+from rafthttp.node.workers.log_lines import follow_log, log_to_server
 from rafthttp.node.workers.messages import WORKER, Hello, Welcome, framed, read_frame
 from rafthttp.node.workers.origin import Origin
 from rafthttp.node.workers.place import Place
@@ -139,7 +139,12 @@ class Host:
         return self._own_place()
 
     def _own_place(self) -> Place:
-        return self.private_place or Place.of(self.settings(), self.origin)
+        return self.private_place or Place.of(self._meeting_settings(), self.origin)
+
+    def _meeting_settings(self) -> NodeSettings:
+        """Leave out the files for TLS: a wrong one must not take the workers from their member."""
+        variables = {k: v for k, v in os.environ.items() if not k.startswith("RAFTHTTP_TLS_")}
+        return self._settings.with_environment(variables)
 
     def finds_member(self) -> bool:
         """Return whether a member process of this node runs on this host."""
@@ -207,6 +212,7 @@ class Host:
             ShutdownError: `stop` was set.
         """
         stop = stop or threading.Event()
+        log_to_server()
         failures = 0
         while not stop.is_set():
             try:
@@ -272,7 +278,7 @@ class Host:
     def _hello(self, has_copy: bool) -> Hello:
         variables = sorted(item for item in os.environ.items() if item[0].startswith("RAFTHTTP_"))
         origin = hashlib.sha256(repr((self.origin.file, sys.prefix, variables)).encode()).digest()
-        is_forked, settings = os.getpid() != self._created_in, self.settings()
+        is_forked, settings = os.getpid() != self._created_in, self._meeting_settings()
         return Hello(
             os.getpid(),
             birth()[0] if is_forked else self.origin.born,

@@ -17,7 +17,7 @@ import msgspec
 from rafthttp.node.workers.forks import spawning
 from rafthttp.node.workers.log_lines import Levels, levels_now
 from rafthttp.node.workers.messages import Hello
-from rafthttp.node.workers.origin import Origin
+from rafthttp.node.workers.origin import Origin, entry_module
 from rafthttp.node.workers.place import Place
 from rafthttp.node.workers.starting import Attempt, Starting
 
@@ -49,6 +49,8 @@ class Order(msgspec.Struct, frozen=True):
         main_file: the file of its `__main__`.
         main_package: the package of that module.
         test_hook: see above.
+        entry: the module that has called `Node.wsgi` or `Node.mount`.
+        imports_entry: whether that module sets up Django, because `django.setup()` has failed.
     """
 
     origin: Origin
@@ -64,6 +66,12 @@ class Order(msgspec.Struct, frozen=True):
     main_file: str | None = None
     main_package: str | None = None
     test_hook: str | None = None
+    entry: str | None = None
+    imports_entry: bool = False
+
+    def line(self) -> bytes:
+        """Return that line."""
+        return json.dumps(msgspec.to_builtins(self)).encode() + b"\n"  # a path may be no UTF-8
 
 
 def has_django() -> bool:
@@ -134,6 +142,7 @@ def _completed(order: Order, place: Place, starting: Starting) -> Order:
         main_file=getattr(main, "__file__", None),
         main_package=getattr(main, "__package__", None),
         test_hook=test_hook,
+        entry=entry_module(),
     )
 
 
@@ -148,10 +157,9 @@ def _spawn(order: Order) -> None:
             pass_fds=[order.starting],
             start_new_session=test_hook is None,  # Ctrl-C must not reach it
         )
-    line = json.dumps(msgspec.to_builtins(order)).encode() + b"\n"  # a path may be no UTF-8
     # The thread also collects the exit status, so that no zombie is left.
     threading.Thread(
-        target=child.communicate, args=(line,), name="rafthttp-parent", daemon=True
+        target=child.communicate, args=(order.line(),), name="rafthttp-parent", daemon=True
     ).start()
 
 

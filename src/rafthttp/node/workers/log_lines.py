@@ -48,6 +48,35 @@ def levels_now() -> Levels:
     return Levels((("", logging.root.level), *(one for one in levels if one[1])), manager.disable)
 
 
+def log_to_server() -> None:
+    """Send the lines that the application has no handler for to gunicorn's error log.
+
+    Python would write them to standard error, which is the error log only of other servers.
+    """
+    if _server_logger() is not None:
+        logging.getLogger("rafthttp").addHandler(_TO_SERVER)
+
+
+def _server_logger() -> logging.Logger | None:
+    logger = logging.root.manager.loggerDict.get("gunicorn.error")
+    return logger if isinstance(logger, logging.Logger) and logger.handlers else None
+
+
+class _ToServer(logging.Handler):
+    """Acts only if it is the only handler of a line: the application may add one at any time."""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        logger: logging.Logger | None = logging.getLogger(record.name)
+        while logger is not None:
+            if any(handler is not self for handler in logger.handlers):
+                return
+            logger = logger.parent if logger.propagate else None
+        (_server_logger() or logging.root).callHandlers(record)
+
+
+_TO_SERVER: Final = _ToServer()
+
+
 def follow_log(place: Place) -> threading.Thread:
     """Start a thread that logs the lines of the present member, until that has ended."""
     thread = threading.Thread(target=_follow, args=(place,), name="rafthttp-log", daemon=True)
@@ -81,7 +110,11 @@ def _log_line(line: bytes) -> None:
     record = logging.makeLogRecord(json.loads(line))
     logger = logging.getLogger(record.name)
     try:
-        if logger.isEnabledFor(record.levelno):
+        if not logger.isEnabledFor(record.levelno):
+            return
+        if logger.hasHandlers() or _server_logger() is None:
             logger.handle(record)
+        elif logger.filter(record):
+            _TO_SERVER.handle(record)
     except Exception:  # noqa: BLE001 - of a filter or handler of the application
         logging.Handler().handleError(record)

@@ -44,6 +44,7 @@ class Hello(msgspec.Struct, frozen=True):
         has_copy: whether it keeps a copy of the state, and runs the jobs.
         identity: the class of its state, its id and its address, in words.
         modules: those whose import has declared its jobs.
+        server_id: the id that a successor was given, if any.
     """
 
     pid: int
@@ -53,6 +54,7 @@ class Hello(msgspec.Struct, frozen=True):
     has_copy: bool
     identity: str = ""
     modules: tuple[str, ...] = ()
+    server_id: str | None = None
 
 
 class Welcome(msgspec.Struct, frozen=True):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 import time
+import traceback
 import weakref
 from typing import Any, Final
 
@@ -14,6 +15,8 @@ from rafthttp.raft.errors import ConfigError
 
 _nodes: Final[weakref.WeakValueDictionary[tuple[str, int], Any]] = weakref.WeakValueDictionary()
 """By the name of the module that has created them, and their number in it."""
+
+_entries: Final[list[str]] = []
 
 MAIN_NAMES: Final = ("__main__", "__mp_main__")
 """The script that Python runs has the second name in the processes of `multiprocessing`."""
@@ -87,6 +90,19 @@ class Origin(msgspec.Struct, frozen=True):
                 ' top of the module, not under `if __name__ == "__main__":` or another condition'
             )
         return node
+
+
+def note_entry() -> None:
+    """Note the module that is being imported. It adds a node to its application."""
+    for frame, _ in traceback.walk_stack(sys._getframe()):
+        if frame.f_code.co_name == "<module>":
+            _entries.append(str(frame.f_globals.get("__name__")))
+            return
+
+
+def entry_module() -> str | None:
+    """Return the first module of `note_entry` that is no script, such as Django's `wsgi`."""
+    return next((name for name in _entries if name not in MAIN_NAMES), None)
 
 
 def created_nodes() -> list[Any]:

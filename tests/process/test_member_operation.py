@@ -18,7 +18,12 @@ CHILDREN = """@query
             os.kill(os.getpid(), signal.SIGUSR1)
             os._exit(0)
         forked = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
-        return [forked, subprocess.call(["sh", "-c", "kill -USR1 $$"])]"""
+        if (child := os.fork()) == 0:  # as `Pool.terminate` ends it
+            os.kill(os.getpid(), signal.SIGTERM)
+            os._exit(0)
+        ended = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+        assert node.in_member_process
+        return [ended, forked, subprocess.call(["sh", "-c", "kill -USR1 $$"])]"""
 
 FACTORY = """
 from flask import Flask, current_app
@@ -46,7 +51,7 @@ def test_the_servers_signals_spare_the_member_but_not_its_children(tmp_path):
         member = host.member()
         for name in ("HUP", "USR1", "USR2", "TTIN", "TTOU", "WINCH"):
             os.kill(member, getattr(signal, f"SIG{name}"))
-        assert host.call("children") == [-signal.SIGUSR1] * 2
+        assert host.call("children") == [-signal.SIGTERM, -signal.SIGUSR1, -signal.SIGUSR1]
         assert host.member() == member
         refused = host.run("-m", "rafthttp", "inspect", str(host.data_dir))
         assert f"in use by process {member}. Stop the web server" in refused.stderr

@@ -29,7 +29,7 @@ def test_a_requirement_without_a_lowest_version_is_refused(requirement):
 
 def test_all_that_users_install_is_fixed_and_so_are_the_supported_libraries():
     extras = PROJECT["optional-dependencies"]
-    assert set(extras) - set(EXTRAS) == {"test", "check", "docs", "bench", "fuzz"}
+    assert set(extras) - set(EXTRAS) == {"dev", "test", "check", "docs", "bench", "fuzz"}
     for_users = [*PROJECT["dependencies"], *extras["server"], *extras["speed"], *extras["aiohttp"]]
     supported = ["fastapi", "pydantic", "attrs", "django", "hypercorn", "granian"]
     fixed = {Requirement(one).name for one in pins(declared())}

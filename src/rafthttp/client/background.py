@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import atexit
 import os
 import selectors
 import sys
@@ -13,12 +14,12 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
 
-from rafthttp.client import green_threads
 from rafthttp.client.remote_claims import RemoteClaims
 from rafthttp.client.sender import Sender
 from rafthttp.client.settings import ClientSettings
 from rafthttp.raft.errors import Outcome, ShutdownError
-from rafthttp.raft.support.threads import start_thread
+from rafthttp.raft.support import green_threads
+from rafthttp.raft.support.threads import run_on_thread
 from rafthttp.state.locks.hold import works_under_lock
 from rafthttp.state.locks.keeper import LockKeeper
 
@@ -46,6 +47,8 @@ class Background:
         self._running: tuple[asyncio.AbstractEventLoop, Callable[[], object]] | None = None
         """The event loop, and a function that waits for the end of its thread."""
         self._is_closed = False
+        self.is_exiting = False
+        """Whether it was ended for the exit of the process. A later call needs another one."""
         self._stop = asyncio.Event()
 
     @property
@@ -66,7 +69,9 @@ class Background:
                 raise ShutdownError("the client was closed")
             if self._running is None:
                 loop = _new_loop()
-                self._running = loop, _start_thread(partial(self._run, loop))
+                self._running = loop, run_on_thread(partial(self._run, loop), "rafthttp-client")
+                if green_threads.uses_gevent():
+                    atexit.register(self._end_before_exit)
             if green_threads.uses_gevent():
                 return green_threads.run_coroutine(self._do(work), self._running[0])
             return asyncio.run_coroutine_threadsafe(self._do(work), self._running[0])
@@ -75,6 +80,7 @@ class Background:
         """Let the thread end, without waiting. The garbage collector may call this anywhere."""
         if self.is_open:
             self._is_closed = True
+            atexit.unregister(self._end_before_exit)
             if self._running is not None:
                 with suppress(RuntimeError):  # another thread has stopped it just now
                     self._running[0].call_soon_threadsafe(self._stop.set)
@@ -87,6 +93,13 @@ class Background:
         with self._mutex:
             self.stop()
         if self._running is not None:
+            self._running[1]()
+
+    def _end_before_exit(self) -> None:
+        """End the thread: greenlet crashes the process if it wakes up while Python finalises."""
+        if self.is_open and self._running is not None:
+            self.is_exiting = True
+            self.stop()
             self._running[1]()
 
     async def _do(self, work: Callable[[Sender], Awaitable[_T]]) -> _T:
@@ -114,14 +127,6 @@ class Background:
             task.cancel()
         await self._sender.close()
         await asyncio.gather(*others, return_exceptions=True)
-
-
-def _start_thread(function: Callable[[], None]) -> Callable[[], object]:
-    if green_threads.uses_gevent():
-        return green_threads.start_thread(function).result
-    thread = threading.Thread(target=function, name="rafthttp-client", daemon=True)
-    start_thread(thread)
-    return thread.join
 
 
 def _new_loop() -> asyncio.AbstractEventLoop:

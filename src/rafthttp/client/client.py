@@ -60,6 +60,9 @@ class _BaseClient:
     def _background(self) -> Background:
         pid = os.getpid()
         found = self._backgrounds.get(pid)
+        if found is not None and found.is_exiting:
+            found = None
+            self._backgrounds.pop(pid, None)
         background = found or self._backgrounds.setdefault(pid, Background(self._settings))
         if background.own_host is not None:
             background.own_host.prepare(blocks=self._blocks)

@@ -643,6 +643,14 @@ class Node(Generic[M]):
         return running.handler
 
     @property
+    def in_member_process(self) -> bool:
+        """Whether this is the member process of workers, which imports the node's module again.
+
+        Code that must not run there, such as a scheduler or a server of metrics, can ask this.
+        """
+        return Host.is_member_process
+
+    @property
     def leader(self) -> Leader | None:
         """The leader that this node knows; None also while the node does not run."""
         known = self._runner.serving or self._runner.ask_status()

@@ -75,6 +75,10 @@ def test_the_variable_is_read_as_people_type_it(tmp_path, monkeypatch, text, is_
     assert node_of(tmp_path, f"Node(Count, workers={text!r})")._host.uses_workers is is_on
 
 
+def test_a_worker_is_not_the_member_process(tmp_path):
+    assert node_of(tmp_path, "Node(Count, workers=True)").in_member_process is False
+
+
 def test_a_number_of_workers_is_refused(tmp_path):
     with pytest.raises(ConfigError, match="a switch: the web server sets their number"):
         node_of(tmp_path, "Node(Count, workers=4)")

@@ -57,7 +57,7 @@ _FAILED: Final = "the member process did not start"
 def main() -> NoReturn:
     """Read the `Order`, and carry it out."""
     _ignore_server_signals()
-    os.register_at_fork(after_in_child=_heed_server_signals)
+    os.register_at_fork(after_in_child=_restore_signals)
     # The thread that has started this process may have blocked signals, as those of uWSGI do.
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
     for number in (*_STOP_SIGNALS, signal.SIGCHLD):
@@ -96,9 +96,11 @@ def _ignore_server_signals() -> None:
         signal.siginterrupt(number, False)
 
 
-def _heed_server_signals() -> None:
-    for number in _SERVER_SIGNALS:
-        if signal.getsignal(number) is _ignore:
+def _restore_signals() -> None:
+    """Let a forked child end by a signal, instead of passing it on to the member's event loop."""
+    signal.set_wakeup_fd(-1)
+    for number in (*_SERVER_SIGNALS, *_STOP_SIGNALS):
+        if number in _STOP_SIGNALS or signal.getsignal(number) is _ignore:
             signal.signal(number, signal.SIG_DFL)
 
 

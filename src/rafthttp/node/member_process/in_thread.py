@@ -7,10 +7,8 @@ apply to it, and no development server is touched.
 from __future__ import annotations
 
 import asyncio
-import importlib
 import os
 import shutil
-import sys
 import tempfile
 import threading
 from collections.abc import Callable
@@ -33,7 +31,9 @@ from rafthttp.node.workers import messages
 from rafthttp.node.workers.place import Place, temporary_parent
 from rafthttp.node.workers.under_test import has_django_test_environment
 from rafthttp.raft.storage.system import IS_WINDOWS
+from rafthttp.raft.support.green_threads import GreenFuture, uses_gevent
 from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.threads import run_on_thread
 from rafthttp.raft.types import ServerID
 
 
@@ -114,8 +114,8 @@ class MemberThread:
             ):
                 stack.callback(setattr, owner, name, getattr(owner, name))
                 setattr(owner, name, value)
-            started = Future[Callable[[], object]]()
-            join = _start_thread(lambda: asyncio.run(self._serve(started)))
+            started: Future[Callable[[], object]] = GreenFuture() if uses_gevent() else Future()
+            join = run_on_thread(lambda: asyncio.run(self._serve(started)), "rafthttp-member")
             stack.callback(_end, os.getpid(), join, started)
             started.result()
             self._run = stack.pop_all()
@@ -156,19 +156,6 @@ class MemberThread:
         server = LocalServer(node._host.place(), services, "the member's thread")
         for part in (passed, clients, server):
             stack.push_async_callback(part.close)
-
-
-def _start_thread(function: Callable[[], None]) -> Callable[[], object]:
-    """Call a function on a real thread, and return what waits for its end."""
-    monkey = sys.modules.get("gevent.monkey")
-    if monkey is not None and monkey.is_module_patched("threading"):
-        # On a greenlet, the event loop would seem to run in all other greenlets, too.
-        wait: Callable[[], object]
-        wait = importlib.import_module("gevent").get_hub().threadpool.spawn(function).get
-        return wait
-    thread = threading.Thread(target=function, name="rafthttp-member", daemon=True)
-    thread.start()
-    return thread.join
 
 
 def _remove(pid: int, place: Place) -> None:

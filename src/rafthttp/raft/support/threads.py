@@ -5,6 +5,18 @@ from __future__ import annotations
 import signal
 import sys
 import threading
+from collections.abc import Callable
+
+from rafthttp.raft.support import green_threads
+
+
+def run_on_thread(function: Callable[[], None], name: str) -> Callable[[], object]:
+    """Call a function on a real thread, also under gevent, and return what waits for its end."""
+    if green_threads.uses_gevent():
+        return green_threads.start_thread(function).result
+    thread = threading.Thread(target=function, name=name, daemon=True)
+    start_thread(thread)
+    return thread.join
 
 
 def start_thread(thread: threading.Thread) -> None:

@@ -72,12 +72,12 @@ def holding_the_gil(host: Host, count: int) -> None:
 @pytest.mark.parametrize(
     ("fault", "count"),
     [
-        (killed, 1),
         (killed, 3),
         (holding_the_gil, 1),
         (stopped, 3),
         pytest.param(holding_the_gil, 3, marks=SOAK),
         pytest.param(stopped, 1, marks=SOAK),
+        pytest.param(killed, 1, marks=SOAK),
     ],
 )
 def test_killed_or_blocked_workers_of_the_leader_cost_no_term_and_no_call_elsewhere(

@@ -91,10 +91,8 @@ def test_all_ways_to_a_state_give_the_same_values_and_call_no_hook():
     run_property(0, 80)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "number", [1, *(pytest.param(number, marks=pytest.mark.soak) for number in range(2, 40))]
-)
+@pytest.mark.soak
+@pytest.mark.parametrize("number", range(1, 40))
 def test_all_ways_to_a_state_give_the_same_values_in_a_long_run(number):
     run_property(number, 300)
 

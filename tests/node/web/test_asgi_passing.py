@@ -87,6 +87,19 @@ async def test_a_request_ends_although_another_was_pipelined_behind_it(http, cap
     assert not remarks(caplog)
 
 
+@pytest.mark.parametrize("http", ["h11", "httptools"])
+@pytest.mark.parametrize("protocol", [b"raft", b"h2c"])
+async def test_uvicorn_warns_only_of_upgrades_that_are_not_of_members(http, protocol, caplog):
+    with echoing_member() as host:
+        async with uvicorn_server(endpoint(host), http, 0, ws="none", **LOGGING) as (port, _):
+            await put(port, b"Content-Length: 0", b"")
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            writer.write(HANDSHAKE.replace(b"websocket", protocol))
+            assert (await reader.read()).endswith(b"GET /raft?a\n")
+            writer.close()
+    assert bool(remarks(caplog)) == (protocol == b"h2c")
+
+
 async def test_a_worker_that_reads_the_body_keeps_the_limits():
     with echoing_member() as host:
         app = BaseHTTPMiddleware(endpoint(host), call_at_once)

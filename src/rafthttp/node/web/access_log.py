@@ -6,10 +6,12 @@ Members send several requests a second, which would bury the application's own l
 from __future__ import annotations
 
 import logging
+import sys
 from collections.abc import Generator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from http import HTTPStatus
+from types import FrameType
 from typing import Final
 
 from rafthttp.node.agreement import STATE
@@ -60,6 +62,22 @@ def without_this_request() -> Generator[None]:
         yield
     finally:
         _is_passed.set(False)
+
+
+def drop_upgrade_warnings() -> None:
+    """Drop uvicorn's warning of each upgrade of a member, which renews spare streams regularly."""
+    logging.getLogger("uvicorn.error").addFilter(_is_not_about_a_member)
+
+
+def _is_not_about_a_member(record: logging.LogRecord) -> bool:
+    if not str(record.msg).startswith(("Unsupported upgrade request", "No supported WebSocket")):
+        return True
+    # The line does not say which request it means. The protocol that logs it has the headers.
+    frame: FrameType | None = sys._getframe()
+    while frame is not None and frame.f_code.co_filename != record.pathname:
+        frame = frame.f_back
+    protocol = None if frame is None else frame.f_locals.get("self")
+    return (b"upgrade", b"raft") not in (getattr(protocol, "headers", None) or ())
 
 
 def _is_not_passed(record: logging.LogRecord) -> bool:

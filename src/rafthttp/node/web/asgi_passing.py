@@ -24,6 +24,7 @@ from rafthttp.http.messages import (
     Response,
     text_response,
 )
+from rafthttp.node.web.access_log import drop_upgrade_warnings
 from rafthttp.node.workers.passing import PassedRequest, Passer, head_of, no_plain_socket, refuse
 from rafthttp.raft.errors import RequestRefusedError
 
@@ -51,6 +52,7 @@ class AsgiPasser:
 
     async def serve(self, path: str, scope: Scope, receive: Receive, send: Send) -> None:
         """Pass on the connection of a request for the member's `path`, or refuse the request."""
+        drop_upgrade_warnings()
         owner = _owner_of(scope, receive)
         if owner is None and scope["type"] == "http" and _is_test_client(scope, receive):
             await self.relay(path, scope, receive, send)

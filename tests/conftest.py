@@ -64,9 +64,11 @@ async def _run_to_the_end(test: Coroutine[Any, Any, None]) -> None:
 
 
 def pytest_sessionstart() -> None:
-    """Let the programs that tests start react to Ctrl-C, which a shell's `&` would turn off."""
+    """Let the programs that tests start react to SIGINT and SIGQUIT, which a shell's `&` ignores."""
     if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
+    if signal.getsignal(signal.SIGQUIT) == signal.SIG_IGN:
+        signal.signal(signal.SIGQUIT, signal.SIG_DFL)
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -64,7 +64,7 @@ async def _run_to_the_end(test: Coroutine[Any, Any, None]) -> None:
 
 
 def pytest_sessionstart() -> None:
-    """Let the programs that tests start react to SIGINT and SIGQUIT, which a shell's `&` ignores."""
+    """Let the programs that tests start get SIGINT and SIGQUIT, which a shell's `&` turns off."""
     if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     if signal.getsignal(signal.SIGQUIT) == signal.SIG_IGN:

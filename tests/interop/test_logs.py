@@ -28,7 +28,9 @@ def propose(member: Member, prefix: str, count: int, size: int) -> list[dict[str
     return results
 
 
-@pytest.mark.parametrize(("shape", "in_one"), [("ggp", 64), ("ppg", 1)])
+@pytest.mark.parametrize(
+    ("shape", "in_one"), [pytest.param("ggp", 64, marks=pytest.mark.soak), ("ppg", 1)]
+)
 def test_64_large_entries_reach_a_follower_in_the_other_language(
     make_cluster: ClusterFactory, tmp_path: Path, shape: str, in_one: int
 ) -> None:

@@ -226,6 +226,7 @@ def test_thousands_of_unsigned_upgrades_are_refused_and_leave_no_descriptors(
     wait_until(lambda: descriptors(pid_of(leader)) <= files + 3, "descriptors are given back")
 
 
+@pytest.mark.soak
 @pytest.mark.timing
 @OPENS
 def test_thousands_of_unsigned_upgrades_do_not_depose_the_leader(

@@ -7,6 +7,7 @@ import random
 import httpx
 import pytest
 from starlette.middleware.base import BaseHTTPMiddleware
+from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from harness.servers.echoing_member import echoing_member
 from harness.servers.endpoints import uvicorn_server
@@ -97,7 +98,8 @@ async def test_uvicorn_warns_only_of_upgrades_that_are_not_of_members(http, prot
             writer.write(HANDSHAKE.replace(b"websocket", protocol))
             assert (await reader.read()).endswith(b"GET /raft?a\n")
             writer.close()
-    assert bool(remarks(caplog)) == (protocol == b"h2c")
+    warns = hasattr(H11Protocol, "_unsupported_upgrade_warning")  # uvicorn 0.30 does not
+    assert bool(remarks(caplog)) == (warns and protocol == b"h2c")
 
 
 async def test_a_worker_that_reads_the_body_keeps_the_limits():

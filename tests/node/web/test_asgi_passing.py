@@ -90,7 +90,10 @@ async def test_a_request_ends_although_another_was_pipelined_behind_it(http, cap
 
 @pytest.mark.parametrize("http", ["h11", "httptools"])
 @pytest.mark.parametrize("protocol", [b"raft", b"h2c"])
-async def test_uvicorn_warns_only_of_upgrades_that_are_not_of_members(http, protocol, caplog):
+async def test_uvicorn_warns_only_of_upgrades_that_are_not_of_members(
+    http, protocol, caplog, monkeypatch
+):
+    monkeypatch.setattr(logging.getLogger("uvicorn.error"), "filters", [])  # of earlier tests
     with echoing_member() as host:
         async with uvicorn_server(endpoint(host), http, 0, ws="none", **LOGGING) as (port, _):
             await put(port, b"Content-Length: 0", b"")

@@ -109,7 +109,8 @@ def test_a_worker_asks_other_hosts_only_while_its_own_member_is_away(tmp_path):
         kill(member)
         assert follower.write("b") == 1
         member = follower.member(other_than=member)
-        wait_until(lambda: follower.call("release") == str(member))
+        # The only worker may refuse calls until the leader has reached the new member through it.
+        wait_until(lambda: follower.try_call("release").text.strip() == f'"{member}"')
         # This host has sent no call yet, and the leader's host now accepts no connection.
         with paused(*leader.workers()):
             assert idle.write("c") == 2

@@ -181,7 +181,7 @@ SERVERS = {
         pytest.param(name, number, marks=() if (name, number) == ("flask", "SIGKILL") else soak)
         for name in SERVERS
         for number in ("SIGTERM", "SIGINT", "SIGQUIT", "SIGKILL")
-        if (name, number) != ("uwsgi", "SIGQUIT")  # with --die-on-term, that reloads
+        if number != "SIGQUIT" or name not in ("uwsgi", "uvicorn")  # these masters go on
     ],
 )
 def test_nothing_is_left_after_the_server_has_ended(tmp_path, name, number):

@@ -87,8 +87,9 @@ def run_property(number, examples):
     holds()
 
 
-def test_all_ways_to_a_state_give_the_same_values_and_call_no_hook():
-    run_property(0, 80)
+@pytest.mark.parametrize("count", [30, pytest.param(80, marks=pytest.mark.slow)])
+def test_all_ways_to_a_state_give_the_same_values_and_call_no_hook(count):
+    run_property(0, count)
 
 
 @pytest.mark.soak

@@ -1,6 +1,6 @@
 """Compare the speed with other systems: `make bench`, or the main rows with `make bench MAIN=1`.
 
-    python -m bench.compare [--main] [--quick] [--only TEXT] [--directory DIR]
+    python -m bench.compare [--main] [--quick] [--only TEXT] [--pairs N] [--directory DIR]
 
 For each row, the peer and both builds of raft-http get a load in turn. The measurements of
 `bench/figures` follow. The results are written to `build/bench`: all details as `results.json` and
@@ -21,7 +21,7 @@ from bench import report
 from bench.figures import failover, flush, idle, snapshot
 from bench.figures.figure import Measure
 from bench.pairs import compare
-from bench.peers import go, ours, pysyncobj_cluster, services
+from bench.peers import go, ours, pysyncobj_cluster, seats, services
 from bench.peers.base import FailedSampleError, Load, Make, MissingPeerError
 
 Goals = dict[int, float | None]
@@ -57,18 +57,55 @@ FSYNC = "commits to disk, against Go with boltdb"
 
 
 class Table(NamedTuple):
-    """One comparison. `maker` is for `ours.builds`; `goals` are by number of clients."""
+    """One comparison.
+
+    Attributes:
+        maker: for `ours.builds`.
+        goals: by number of clients, with the load on the leader.
+        follower_goals: the same on a follower; without them, no follower is measured.
+        p99_goal: if given, the p99 with the most clients is compared, too.
+    """
 
     title: str
     maker: Callable[..., Make]
     peer: Make
     goals: Goals
     size_bytes: int = 64
+    follower_goals: Goals | None = None
+    p99_goal: float | None = None
+
+    def loads(self, seconds: float) -> list[tuple[Load, float | None]]:
+        """Return each load with its goal."""
+        return [
+            (Load(clients, seconds, self.size_bytes, on_follower), goals[clients])
+            for clients in self.goals
+            for on_follower, goals in ((False, self.goals), (True, self.follower_goals))
+            if goals is not None
+        ]
+
+
+def _view(
+    title: str,
+    work: seats.Work,
+    goals: dict[int, tuple[float | None, float | None]],
+    *,
+    replicas: int = 0,
+    p99_goal: float | None = None,
+) -> Table:
+    """Compare a call of a view with Redis. Each goal is for the leader and for a follower."""
+    return Table(
+        title,
+        partial(seats.members, work=work),
+        seats.redis("Redis", work, replicas=replicas),
+        {clients: leader for clients, (leader, _) in goals.items()},
+        follower_goals={clients: follower for clients, (_, follower) in goals.items()},
+        p99_goal=p99_goal,
+    )
 
 
 _memory = partial(ours.make, fsync=False)
 _fsync = partial(ours.make, fsync=True)
-_book = services.requests("seat.lua")
+_book = seats.requests("seat.lua")
 
 MAIN_TABLES = (
     Table(FSYNC, _fsync, go.make("Go", bolt=True), {1: 2.0, 64: 3.0, 512: 4.0}),
@@ -85,31 +122,31 @@ MAIN_TABLES = (
         services.etcd("etcd", "etcd_get.lua"),
         {1: 2.5, 64: 2.5},
     ),
-    Table(
-        "a FastAPI route on the leader books a seat, against Redis",
-        partial(services.seats, client=_book),
-        services.redis("Redis", _book),
-        {1: 0.8, 64: None},
+    _view("`Client`, a command", seats.calls("command"), {1: (0.4, 0.3)}),
+    _view("`Client`, a linearizable query", seats.calls("query"), {1: (0.2, 0.15)}),
+    _view("`Client`, a stale query", seats.calls("stale"), {1: (0.7, 0.7)}),
+    _view("a route adds an item", _book, {1: (0.6, 0.5), 64: (1.1, 1.0)}, p99_goal=1.15),
+    _view(
+        "a route replaces an item",
+        seats.requests("seat_assign.lua"),
+        {64: (1.1, 1.0)},
+        p99_goal=1.15,
     ),
-    Table(
-        "a FastAPI route on a follower books a seat, against Redis",
-        partial(services.seats, client=_book, role="follower"),
-        services.redis("Redis", _book),
-        {1: None, 64: None},
+    _view(
+        "a route adds an item, against Redis with two replicas",
+        _book,
+        {1: (1.0, 1.0), 64: (1.0, 1.0)},
+        replicas=2,
     ),
-    Table(
-        "the leader takes and releases a lock, against Redis",
-        partial(services.seats, client=services.locks),
-        services.redis("Redis", services.locks),
-        {1: 0.8},
-    ),
+    _view("a route reads an item", seats.requests("seat_read.lua"), {1: (1.0, 0.65)}),
+    _view("a route takes and releases a lock", seats.locks, {1: (0.8, None)}),
 )
 TABLES = (
     *MAIN_TABLES,
     Table(
         "a FastAPI route that stores nothing, against one that books in Redis",
-        partial(services.seats, client=services.requests("nothing.lua")),
-        services.redis("Redis", _book),
+        partial(seats.members, work=seats.requests("nothing.lua")),
+        seats.redis("Redis", _book),
         {1: None, 64: None},
     ),
     Table(f"{MEMORY} tuned", _memory, go.make("Go", bolt=False, tuned=True), {64: 1.5, 512: 1.1}),
@@ -150,18 +187,21 @@ def figures() -> Iterator[tuple[str, Measure]]:
 
 def compare_all(arguments: argparse.Namespace, sections: report.Sections) -> None:
     """Compare the rates of commits and requests with those of each peer."""
-    pairs, seconds = 1 if arguments.quick else 3, 1.0
-    for title, maker, peer, goals, size in MAIN_TABLES if arguments.main else TABLES:
+    pairs = 1 if arguments.quick else arguments.pairs
+    for table in MAIN_TABLES if arguments.main else TABLES:
+        title = table.title
         if arguments.only not in title:
             continue
         print(title, flush=True)
-        loads = [(Load(clients, seconds, size), goal) for clients, goal in goals.items()]
+        builds, loads = ours.builds(table.maker), table.loads(seconds=1.0)
         try:
-            found = compare(title, ours.builds(maker), peer, loads, pairs, arguments.directory)
+            found = compare(title, builds, table.peer, loads, pairs, arguments.directory)
         except (MissingPeerError, FailedSampleError, TimeoutError) as error:
             sections.add(report.missing(title, str(error)))
         else:
-            sections.add(report.rates(title, found, 3.0 if title == FSYNC else None))
+            sections.add(
+                report.rates(title, found, 3.0 if title == FSYNC else None, table.p99_goal)
+            )
 
 
 def measure_all(arguments: argparse.Namespace, sections: report.Sections) -> None:
@@ -202,5 +242,6 @@ if __name__ == "__main__":
         default="",
         help="measure only what has this text in its title, and keep the other results",
     )
+    parser.add_argument("--pairs", type=int, default=5, help="runs of each system under each load")
     parser.add_argument("--directory", type=Path, help="directory for the files of the clusters")
     main(parser.parse_args())

@@ -10,7 +10,8 @@ import os
 import platform
 import re
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import groupby
 from pathlib import Path
 from typing import Any, Final, TypeAlias
 
@@ -28,24 +29,45 @@ def machine() -> str:
     return f"{len(os.sched_getaffinity(0))} cores of {processor}, {platform.system()}"
 
 
-def markdown(rows: Sequence[Row], summaries: Iterable[Sequence[str]]) -> str:
-    """Return the machine, the table of the rates, and that of `Figure.summary`."""
+def markdown(
+    rows: Sequence[Row], summaries: Iterable[Sequence[str]], missing: Mapping[str, str]
+) -> str:
+    """Return the machine, the tables of rates and of `Figure.summary`, and what is missing."""
     date, python = time.strftime("%B %Y"), platform.python_version()
     parts = [f"Measured in {date} on {machine()}, with CPython {python} and uvloop.\n"]
-    if rows:
+    of_views = {row["title"] for row in rows if row["load"]["on_follower"]}
+    if views := [row for row in rows if row["title"] in of_views]:
+        heads = ["as a multiple of Redis, leader / follower", "clients", *_BUILDS.values()]
+        parts.append(_table(heads, _views(views)))
+    if others := [row for row in rows if row["title"] not in of_views]:
         heads = ["rate, as a multiple of the other system's", "clients", *_BUILDS.values()]
-        titles = dict.fromkeys(row["title"] for row in rows)
-        parts.append(_table(heads, (_rates(title, rows) for title in titles)))
-    if others := list(summaries):
-        parts.append(_table(["median", "raft-http, plain Python", "others"], others))
+        titles = dict.fromkeys(row["title"] for row in others)
+        parts.append(_table(heads, (_rates(title, others) for title in titles)))
+    if medians := list(summaries):
+        parts.append(_table(["median", "raft-http, plain Python", "others"], medians))
+    parts += (f"Not measured: {title}. {why}.\n" for title, why in missing.items())
     return "\n".join(parts)
+
+
+def _views(rows: Sequence[Row]) -> Iterator[list[str]]:
+    for (title, clients), group in groupby(
+        rows, lambda row: (row["title"], row["load"]["clients"])
+    ):
+        own = list(group)
+        yield [title, str(clients), *_by_build(own, "ratio")]
+        if "p99_ratio" in own[0]:
+            yield ["its p99 (lower is better)", str(clients), *_by_build(own, "p99_ratio")]
 
 
 def _rates(title: str, rows: Sequence[Row]) -> list[str]:
     own = [row for row in rows if row["title"] == title]
     clients = dict.fromkeys(str(row["load"]["clients"]) for row in own)
-    ratios = ([f"{row['ratio']:.2f}" for row in own if row["ours"] == build] for build in _BUILDS)
-    return [title, " / ".join(clients), *(" / ".join(each) or "not built" for each in ratios)]
+    return [title, " / ".join(clients), *_by_build(own, "ratio")]
+
+
+def _by_build(rows: Sequence[Row], field: str) -> Iterator[str]:
+    for build in _BUILDS:
+        yield " / ".join(f"{row[field]:.2f}" for row in rows if row["ours"] == build) or "not built"
 
 
 def _table(heads: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
@@ -87,5 +109,9 @@ def plot(rows: Sequence[Row], path: Path) -> None:
 
 
 def _label(row: Row) -> str:
-    clients = row["load"]["clients"]
-    return f"{row['title']}: {clients} client{'' if clients == 1 else 's'}"
+    load = row["load"]
+    title = row["title"].replace("`", "")
+    if row["peer"] == "Redis" and "Redis" not in title:
+        title += ", against Redis"
+    clients = f"{load['clients']} client{'' if load['clients'] == 1 else 's'}"
+    return f"{title}: {clients}{' on a follower' if load['on_follower'] else ''}"

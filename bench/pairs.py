@@ -54,6 +54,15 @@ class Comparison:
         """The median rate of raft-http, divided by that of the peer."""
         return median(self.runs_ours) / median(self.runs_peer)
 
+    @property
+    def p99_ratio(self) -> float:
+        """The median p99 of raft-http, divided by that of the peer."""
+        ours, peer = (
+            statistics.median(run.sample.p99_ms for run in runs)
+            for runs in (self.runs_ours, self.runs_peer)
+        )
+        return ours / peer
+
     def as_json(self) -> dict[str, Any]:
         """Return all fields and ratios, for JSON."""
         return asdict(self) | {"ratios": self.ratios, "ratio": self.ratio}

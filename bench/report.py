@@ -37,10 +37,16 @@ class Section:
     data: dict[str, Any]
 
 
-def rates(title: str, rows: Sequence[Comparison], tail_goal: float | None = None) -> Section:
+def rates(
+    title: str,
+    rows: Sequence[Comparison],
+    tail_goal: float | None = None,
+    p99_goal: float | None = None,
+) -> Section:
     """Make the table of one comparison. Ratios below their goal are marked.
 
-    `tail_goal` is the highest allowed ratio of p99 to p50, with 64 clients.
+    `tail_goal` is the highest allowed ratio of p99 to p50, with 64 clients. `p99_goal` is the
+    highest allowed ratio to the peer's p99, with the most clients.
     """
     builds = {row.ours: [each for each in rows if each.ours == row.ours] for row in rows}
     heads = ["clients", *builds, "goal", *(f"{name} /s" for name in (*builds, rows[0].peer))]
@@ -49,11 +55,20 @@ def rates(title: str, rows: Sequence[Comparison], tail_goal: float | None = None
         first = same_load[0]
         goal = "" if first.goal is None else f"≥ {first.goal:g}"
         runs = [*(row.runs_ours for row in same_load), first.runs_peer]
-        table.append([str(first.load.clients), *map(_ratio, same_load), goal, *map(_rates, runs)])
+        table.append([_clients(first), *map(_ratio, same_load), goal, *map(_rates, runs)])
     lines = [f"### {title}", "", *(f"| {' | '.join(cells)} |" for cells in table)]
     lines += ["", _tails(builds[rows[-1].ours], tail_goal), "", _costs(rows)]
     lines += dict.fromkeys(_repeated(rows))  # the builds share the runs of the peer
-    return Section(title, "\n".join(lines) + "\n", {"rows": [row.as_json() for row in rows]})
+    data = [row.as_json() for row in rows]
+    for row, fields in zip(rows, data, strict=True):
+        if p99_goal is not None and row.load.clients == rows[-1].load.clients:
+            fields["p99_ratio"] = row.p99_ratio
+            short = " (short)" if row.p99_ratio > p99_goal else ""
+            lines.append(
+                f"\np99 as a multiple of the peer's, {row.ours}, {_clients(row)}:"
+                f" **{row.p99_ratio:.2f}**, goal ≤ {p99_goal:g}{short}."
+            )
+    return Section(title, "\n".join(lines) + "\n", {"rows": data})
 
 
 def figure(name: str, found: Figure) -> Section:
@@ -65,6 +80,10 @@ def missing(title: str, why: str) -> Section:
     """Make the section of something that was not measured, with the reason."""
     text = f"### {title}\n\nNot measured: {why}.\n"
     return Section(title, text, {"missing": why})
+
+
+def _clients(row: Comparison) -> str:
+    return f"{row.load.clients} on a follower" if row.load.on_follower else str(row.load.clients)
 
 
 def _ratio(row: Comparison) -> str:
@@ -91,7 +110,7 @@ def _tails(rows: Sequence[Comparison], goal: float | None) -> str:
         tails = [run.sample.p99_ms / run.sample.p50_ms for run in row.runs_ours]
         peers = [run.sample.p99_ms / run.sample.p50_ms for run in row.runs_peer]
         tail = statistics.median(tails)
-        text = f"{row.load.clients}: {tail:.1f} (the peer's {statistics.median(peers):.1f})"
+        text = f"{_clients(row)}: {tail:.1f} (the peer's {statistics.median(peers):.1f})"
         if goal is not None and row.load.clients == 64:
             text += f", goal ≤ {goal:g}" + (" (short)" if tail > goal else "")
         parts.append(text)
@@ -164,7 +183,8 @@ class Sections:
         (self._directory / "results.md").write_text(f"{_environment_line()}\n\n{text}")
         rows = [row for each in found for row in each.data.get("rows", ())]
         summaries = [line for each in found for line in each.data.get("summary", ())]
-        (self._directory / "performance.md").write_text(page.markdown(rows, summaries))
+        missed = {each.title: each.data["missing"] for each in found if "missing" in each.data}
+        (self._directory / "performance.md").write_text(page.markdown(rows, summaries, missed))
         try:
             if rows:
                 page.plot(rows, self._directory / "performance.svg")

@@ -35,6 +35,7 @@ class Load:
     clients: int
     seconds: float
     size: int
+    on_follower: bool = False
 
 
 @dataclass(frozen=True)

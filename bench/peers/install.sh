@@ -1,8 +1,17 @@
 #!/bin/sh
-# Install Debian's etcd, Redis and wrk, if they are missing and this user may install packages.
+# Install what the benchmark compares with, if it is missing and this user may install it.
+
+# Debian 12 has Redis 7.0, which lacks WAITAOF.
+if ! command -v valkey-server >/dev/null && ! [ -x build/redis/bin/redis-server ] \
+    && ! redis-server --version 2>/dev/null | grep -Eq 'v=(7\.[2-9]|[89]\.|[0-9]{2})' \
+    && command -v micromamba >/dev/null; then
+    micromamba create --yes --quiet --prefix "$PWD/build/redis" --channel conda-forge redis-server \
+        || echo "could not be installed, and so not compared with: Redis 7.2 or later" >&2
+fi
+
 missing=""
 command -v etcd >/dev/null || missing="etcd-server"
-command -v redis-server >/dev/null || missing="$missing redis-server"
+command -v redis-server >/dev/null || [ -x build/redis/bin/redis-server ] || missing="$missing redis-server"
 command -v wrk >/dev/null || missing="$missing wrk"
 [ -n "$missing" ] || exit 0
 if [ "$(id -u)" -ne 0 ] || ! command -v apt-get >/dev/null; then

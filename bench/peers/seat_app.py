@@ -1,55 +1,103 @@
-"""Serve one FastAPI application, with its state in raft-http or in Redis.
+"""One FastAPI application, with its state in raft-http or in Redis.
 
-    python -m bench.peers.seat_app PORT [REDIS_PORT]
+    uvicorn bench.peers.seat_app:app
 
-Without REDIS_PORT the process is a member, with the environment that `form_cluster` returns.
+With `REDIS_PORT` in the environment it uses that Redis. Unless `REDIS_REPLICAS` is 0, a write waits
+until a replica has it on disk. Otherwise it is a member, with the environment of `form_cluster`.
 """
 
 from __future__ import annotations
 
 import asyncio
-import gc
-import sys
+import os
 import time
-from collections.abc import Awaitable, Callable
-from contextlib import AbstractAsyncContextManager
 from itertools import count
 from typing import Any
 
-import uvicorn
 from fastapi import FastAPI, HTTPException
 from redis.asyncio import Redis
 
 from bench.peers.base import Sample
-from rafthttp import Node, StateMachine, command
-from rafthttp.http import raft_protocol
+from bench.peers.seat_state import Seats
+from rafthttp import Node
 
 
-class Seats(StateMachine):
-    """Who has booked which seat."""
+class InMembers:
+    """The seats, kept by raft-http."""
 
-    taken: dict[str, str]
+    def __init__(self, node: Node[Seats]) -> None:
+        self._node = node
 
-    @command
-    def book(self, seat: str, user: str) -> bool:
+    async def book(self, seat: str, user: str) -> bool:
         """Book a seat, and return whether it was free."""
-        if seat in self.taken:
-            return False
-        self.taken[seat] = user
-        return True
+        return await self._node.call(Seats.book, seat, user)
+
+    async def assign(self, seat: str, user: str) -> None:
+        """Give a seat to a user."""
+        await self._node.call(Seats.assign, seat, user)
+
+    async def user_of(self, seat: str) -> str | None:
+        """Return who has a seat, linearizably."""
+        return (await self._node.read()).taken.get(seat)
+
+    def lock(self, name: str) -> Any:
+        """Return a lock for `async with`."""
+        return self._node.lock(name)
+
+    async def state(self) -> str:
+        """Return the role of this process."""
+        return self._node.raft.state.value
 
 
-def application(
-    book: Callable[[str, str], Awaitable[Any]],
-    lock: Callable[[str], AbstractAsyncContextManager[Any]],
-    state: Callable[[], str],
-) -> FastAPI:
+class InRedis:
+    """The same, kept by Redis."""
+
+    def __init__(self, port: int, replicas: int) -> None:
+        self._redis: Any = Redis(host="127.0.0.1", port=port, decode_responses=True)
+        self._replicas = replicas
+
+    async def book(self, seat: str, user: str) -> bool:
+        """Book a seat, and return whether it was free."""
+        return bool(await self._write("HSETNX", "taken", seat, user))
+
+    async def assign(self, seat: str, user: str) -> None:
+        """Give a seat to a user."""
+        await self._write("HSET", "taken", seat, user)
+
+    async def _write(self, *words: str) -> Any:
+        if not self._replicas:
+            return await self._redis.execute_command(*words)
+        steps = self._redis.pipeline(transaction=False)  # one connection, and one round trip
+        # A replica acknowledges before it flushes, and next after a second. So a lone WAITAOF takes
+        # up to a second; after WAIT, it makes the replica acknowledge again at once.
+        steps.execute_command(*words).wait(1, 5000).waitaof(1, 1, 5000)
+        result, _, flushed = await steps.execute()
+        if not all(flushed):
+            raise HTTPException(503, "the write is not on two disks")
+        return result
+
+    async def user_of(self, seat: str) -> str | None:
+        """Return who has a seat."""
+        return await self._redis.hget("taken", seat)
+
+    def lock(self, name: str) -> Any:
+        """Return a lock for `async with`."""
+        return self._redis.lock(name, timeout=10)
+
+    async def state(self) -> str:
+        """Return `leader` once all replicas follow."""
+        found = (await self._redis.info("replication")).values()
+        online = sum(isinstance(one, dict) and one.get("state") == "online" for one in found)
+        return "leader" if online == self._replicas else "starting"
+
+
+def application(store: InMembers | InRedis) -> FastAPI:
     """Return the routes, which are the same for both systems."""
     # Each request books a new seat: for one that is taken, Redis would write nothing.
     shows = count(time.time_ns())
 
-    async def seats(seat: str, user: str) -> None:
-        if not await book(f"{next(shows)}/{seat}", user):
+    async def book(seat: str, user: str) -> None:
+        if not await store.book(f"{next(shows)}/{seat}", user):
             raise HTTPException(409, f"{seat} is taken")
 
     async def locks(clients: int, seconds: float) -> Sample:
@@ -58,7 +106,7 @@ def application(
 
         async def client(name: str) -> None:
             while (started := time.perf_counter()) < begin + seconds:
-                async with lock(name):
+                async with store.lock(name):
                     pass
                 latencies.append(time.perf_counter() - started)
 
@@ -69,40 +117,20 @@ def application(
         """Store nothing: no store can make the route faster than this."""
 
     async def status() -> dict[str, str]:
-        return {"state": state()}
+        return {"state": await store.state()}
 
     app = FastAPI()
-    app.post("/seats/{seat}")(seats)
+    app.post("/seats/{seat}")(book)
+    app.put("/seats/{seat}")(store.assign)
+    app.get("/seats/{seat}")(store.user_of)
     app.post("/nothing/{seat}")(nothing)
     app.post("/locks")(locks)
     app.get("/status")(status)
     return app
 
 
-def main(port: int, redis_port: int | None = None) -> None:
-    """Serve until a signal arrives."""
-    app: Any
-    if redis_port is None:
-        node = Node(Seats)
-        app = node.mount(
-            application(
-                lambda seat, user: node.call(Seats.book, seat, user),
-                node.lock,
-                lambda: node.raft.state.value,
-            )
-        )
-    else:
-        redis: Any = Redis(host="127.0.0.1", port=redis_port)
-        app = application(
-            lambda seat, user: redis.hsetnx("taken", seat, user),
-            lambda name: redis.lock(name, timeout=10),
-            lambda: "leader",
-        )
-    gc.freeze()  # as docs/performance.md advises
-    gc.set_threshold(50_000, 10, 10)
-    http = raft_protocol() if redis_port is None else "httptools"
-    uvicorn.run(app, port=port, http=http, ws="none", access_log=False)
-
-
-if __name__ == "__main__":
-    main(*map(int, sys.argv[1:]))
+if "REDIS_PORT" in os.environ:
+    app = application(InRedis(int(os.environ["REDIS_PORT"]), int(os.environ["REDIS_REPLICAS"])))
+else:
+    node = Node(Seats)
+    app = node.mount(application(InMembers(node)))

@@ -1,4 +1,4 @@
-"""HTTP services that `wrk` sends requests to: `rafthttp serve`, etcd, and a FastAPI application."""
+"""HTTP services that `wrk` sends requests to: `rafthttp serve` and etcd."""
 
 from __future__ import annotations
 
@@ -51,19 +51,6 @@ def wrk(url: str, script: str, load: Load) -> Sample:
     return Sample(float(rate[1]), latency(50), latency(99))
 
 
-def locks(url: str, load: Load) -> Sample:
-    """Let the application of `seat_app` take and release locks, one for each client.
-
-    Raises:
-        FailedSampleError: a call failed.
-    """
-    target = f"{url}/locks?clients={load.clients}&seconds={load.seconds}"
-    found = _call(urllib.request.Request(target, data=b""), load.seconds + 30)
-    if not found:
-        raise FailedSampleError(f"{url} could not take or release a lock")
-    return Sample(found["commits_a_second"], found["p50_ms"], found["p99_ms"])
-
-
 Client = Callable[[str, Load], Sample]
 """Puts a load on a URL."""
 
@@ -79,7 +66,7 @@ class HttpCluster:
     Args:
         processes: first those that have `urls`, in the same order.
         urls: where they serve.
-        is_target: returns whether the process at a URL has the role that gets the load.
+        is_leader: returns whether the process at a URL is the leader.
         client: makes the load.
         fill: runs once at the start, to store values and to warm the processes up.
     """
@@ -88,37 +75,37 @@ class HttpCluster:
         self,
         processes: Sequence[subprocess.Popen[bytes]],
         urls: Sequence[str],
-        is_target: Callable[[str], bool],
+        is_leader: Callable[[str], bool],
         client: Client,
         fill: Client,
     ) -> None:
         self._processes = list(processes)
         self._urls = list(urls)
-        self._is_target = is_target
+        self._is_leader = is_leader
         self._client = client
         try:
-            wait_until(self._find_target, "an election")
+            wait_until(self._find_leader, "an election")
             fill(self._urls[0], _FILL)
         except BaseException:
             self.stop()
             raise
 
     def bench(self, load: Load) -> Sample:
-        """Put the load on the target (`Cluster`)."""
-        wait_until(self._find_target, "an election")
-        found = self._client(self._urls[0], load)
-        if not self._is_target(self._urls[0]):
+        """Put the load on the leader, or on a follower if there is one (`Cluster`)."""
+        wait_until(self._find_leader, "an election")
+        found = self._client(self._urls[-1 if load.on_follower else 0], load)
+        if not self._is_leader(self._urls[0]):
             raise FailedSampleError("the leader has changed")
         return found
 
     def pids(self) -> Sequence[int]:
-        """The processes, the target's first (`Cluster`)."""
+        """The processes, the leader's first (`Cluster`)."""
         return [each.pid for each in self._processes]
 
-    def _find_target(self) -> bool:
-        """Put the target first."""
+    def _find_leader(self) -> bool:
+        """Put the leader first."""
         for position, url in enumerate(self._urls):
-            if self._is_target(url):
+            if self._is_leader(url):
                 self._processes.insert(0, self._processes.pop(position))
                 self._urls.insert(0, self._urls.pop(position))
                 return True
@@ -140,54 +127,18 @@ def serve(name: str, script: str, *, compiled: bool) -> Make:
     """Return clusters of three `rafthttp serve` processes, with their default settings."""
 
     def start(directory: Path) -> HttpCluster:
-        _need("wrk")
+        need("wrk")
         addresses = [f"127.0.0.1:{port}" for port in free_ports(3)]
         members = form_cluster(directory, addresses)
         processes = [
-            _quiet(
+            quiet(
                 [sys.executable, "-m", "rafthttp", "serve", "--listen", address],
                 ours.environment(compiled=compiled) | settings,
             )
             for address, settings in zip(addresses, members, strict=True)
         ]
         urls = [f"http://{address}" for address in addresses]
-        return HttpCluster(processes, urls, _has_role, requests(script), requests("kv_put.lua"))
-
-    return Make(name, start)
-
-
-def seats(name: str, client: Client, *, compiled: bool, role: str = "leader") -> Make:
-    """Return clusters of three FastAPI processes. One that has `role` gets the load."""
-
-    def start(directory: Path) -> HttpCluster:
-        _need("wrk")
-        ports = free_ports(3)
-        members = form_cluster(directory, [f"127.0.0.1:{port}" for port in ports])
-        processes = [
-            _quiet([*_SEAT_APP, str(port)], ours.environment(compiled=compiled) | settings)
-            for port, settings in zip(ports, members, strict=True)
-        ]
-        urls = [f"http://127.0.0.1:{port}" for port in ports]
-
-        def is_target(url: str) -> bool:
-            return _has_role(url, role) and any(map(_has_role, urls))
-
-        return HttpCluster(processes, urls, is_target, client, client)
-
-    return Make(name, start)
-
-
-def redis(name: str, client: Client) -> Make:
-    """Return one FastAPI process, with one Redis that flushes each write before it answers."""
-
-    def start(directory: Path) -> HttpCluster:
-        _need("wrk")
-        _need("redis-server")
-        port, redis_port = map(str, free_ports(2))
-        command = ["redis-server", "--bind", "127.0.0.1", "--port", redis_port, "--save", ""]
-        command += ["--dir", str(directory), "--appendonly", "yes", "--appendfsync", "always"]
-        processes = [_quiet([*_SEAT_APP, port, redis_port]), _quiet(command)]
-        return HttpCluster(processes, [f"http://127.0.0.1:{port}"], _has_role, client, client)
+        return HttpCluster(processes, urls, leads, requests(script), requests("kv_put.lua"))
 
     return Make(name, start)
 
@@ -196,8 +147,8 @@ def etcd(name: str, script: str) -> Make:
     """Return clusters of three etcd processes, with Debian's default settings."""
 
     def start(directory: Path) -> HttpCluster:
-        _need("wrk")
-        _need("etcd")
+        need("wrk")
+        need("etcd")
         clients, peers = free_ports(3), free_ports(3)
         initial = ",".join(f"n{i}=http://127.0.0.1:{port}" for i, port in enumerate(peers))
         processes: list[subprocess.Popen[bytes]] = []
@@ -209,7 +160,7 @@ def etcd(name: str, script: str) -> Make:
                 advertise = "--advertise-client-urls" if kind == "client" else ""
                 command += [advertise or "--initial-advertise-peer-urls", urls]
             command += ["--initial-cluster", initial, "--log-level", "error"]
-            processes.append(_quiet(command))
+            processes.append(quiet(command))
         served = [f"http://127.0.0.1:{port}" for port in clients]
         fill = requests("etcd_put.lua")
         return HttpCluster(processes, served, _etcd_leads, requests(script), fill)
@@ -218,11 +169,11 @@ def etcd(name: str, script: str) -> Make:
 
 
 _FILL = Load(clients=64, seconds=1, size=64)
-_SEAT_APP = (sys.executable, "-m", "bench.peers.seat_app")
 
 
-def _has_role(url: str, role: str = "leader") -> bool:
-    return _get(f"{url}/status").get("state") == role
+def leads(url: str) -> bool:
+    """Return whether the process at a URL reports that it is the leader."""
+    return call(urllib.request.Request(f"{url}/status")).get("state") == "leader"
 
 
 def _etcd_leads(url: str) -> bool:
@@ -230,27 +181,26 @@ def _etcd_leads(url: str) -> bool:
     return "leader" in status and status["leader"] == status["header"]["member_id"]
 
 
-def _need(program: str) -> None:
+def need(program: str) -> None:
+    """Raise `MissingPeerError` unless a program is installed."""
     if shutil.which(program) is None:
         raise MissingPeerError(f"{program} is not installed")
 
 
-def _quiet(
+def quiet(
     command: Sequence[str], environment: dict[str, str] | None = None
 ) -> subprocess.Popen[bytes]:
-    quiet = subprocess.DEVNULL
-    return subprocess.Popen(command, stdout=quiet, stderr=quiet, env=environment)
-
-
-def _get(url: str) -> dict[str, Any]:
-    return _call(urllib.request.Request(url))
+    """Start a process whose output is dropped."""
+    nowhere = subprocess.DEVNULL
+    return subprocess.Popen(command, stdout=nowhere, stderr=nowhere, env=environment)
 
 
 def _post(url: str) -> dict[str, Any]:
-    return _call(urllib.request.Request(url, data=b"{}"))
+    return call(urllib.request.Request(url, data=b"{}"))
 
 
-def _call(request: urllib.request.Request, timeout: float = 2) -> dict[str, Any]:
+def call(request: urllib.request.Request, timeout: float = 2) -> dict[str, Any]:
+    """Return the JSON of a response, or an empty dictionary if the request fails."""
     try:
         with urllib.request.urlopen(request, timeout=timeout) as answer:
             found: dict[str, Any] = json.load(answer)

@@ -10,8 +10,9 @@ from bench.figures.figure import summary
 PAGE = Path(__file__).parents[2] / "docs" / "performance.md"
 
 
-def row(title: str, build: str, clients: int, ratio: float) -> page.Row:
-    return {"title": title, "ours": build, "load": {"clients": clients}, "ratio": ratio}
+def row(title: str, build: str, clients: int, ratio: float, on_follower=False) -> page.Row:
+    load = {"clients": clients, "on_follower": on_follower}
+    return {"title": title, "ours": build, "load": load, "ratio": ratio}
 
 
 def test_plain_python_stands_beside_the_compiled_package() -> None:
@@ -23,13 +24,30 @@ def test_plain_python_stands_beside_the_compiled_package() -> None:
         row("one", "interpreted", 1, 4),
     ]
     killed = summary("killed", "ms", [0.25, 0.5, 90], {"Go": [1700.4], "etcd": []})
-    text = page.markdown(rows, [killed])
+    text = page.markdown(rows, [killed], {})
     assert page.machine() in text
     assert "| both | 1 / 64 | 0.50 / 2.00 | 1.00 / 3.00 |\n| one | 1 | 4.00 | not built |\n" in text
     assert "| killed | 0.5 ms | Go 1,700 ms |\n" in text
 
 
+def test_a_follower_stands_beside_the_leader_and_a_missing_peer_is_named() -> None:
+    rows = [
+        row("route", "interpreted", 1, 0.5),
+        row("route", "interpreted", 1, 0.25, on_follower=True),
+        {**row("route", "interpreted", 64, 2), "p99_ratio": 1.1},
+        {**row("route", "interpreted", 64, 1, on_follower=True), "p99_ratio": 1.2},
+    ]
+    text = page.markdown(rows, [], {"replicas": "Redis is too old"})
+    assert (
+        "| route | 1 | 0.50 / 0.25 | not built |\n| route | 64 | 2.00 / 1.00 | not built |\n"
+        "| its p99 (lower is better) | 64 | 1.10 / 1.20 | not built |\n"
+    ) in text
+    assert "Not measured: replicas. Redis is too old.\n" in text
+
+
 def test_the_page_has_each_main_row() -> None:
     text = PAGE.read_text()
     for table in compare.MAIN_TABLES:
-        assert f"| {table.title} | {' / '.join(map(str, table.goals))} |" in text
+        counts = list(map(str, table.goals))
+        for clients in counts if table.follower_goals else [" / ".join(counts)]:
+            assert f"| {table.title} | {clients} |" in text

@@ -1,0 +1,33 @@
+"""Which Redis the benchmark compares with."""
+
+import pytest
+
+from bench.peers import seats
+from bench.peers.base import MissingPeerError
+
+
+@pytest.fixture
+def install(tmp_path, monkeypatch):
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr(seats, "OWN_REDIS", tmp_path / "missing")
+
+    def install(name, version):
+        program = tmp_path / name
+        program.write_text(f"#!/bin/sh\necho 'Server v={version} sha=00000000:0 bits=64'\n")
+        program.chmod(0o755)
+        return str(program)
+
+    return install
+
+
+def test_a_redis_without_waitaof_is_named_with_the_way_to_install_another(install):
+    old = install("redis-server", "7.0.15")
+    assert seats.redis_program(needs_waitaof=False) == old
+    with pytest.raises(MissingPeerError, match=r"7\.2 or later.*micromamba create"):
+        seats.redis_program(needs_waitaof=True)
+
+
+def test_the_newest_program_is_taken(install):
+    install("redis-server", "7.4.1")
+    newest = install("valkey-server", "10.0.0")
+    assert seats.redis_program(needs_waitaof=True) == newest

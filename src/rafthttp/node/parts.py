@@ -182,9 +182,13 @@ class NodeParts:
             self.handler.call_streams,
             lambda: self.handler.port or advertised_port,
             HAND_OVER_SECONDS,
-            self.end_streams,
+            self._end_open_responses,
             hands_over=self.hands_over,
         )
+
+    def _end_open_responses(self) -> None:
+        self.end_streams()
+        self.handler.client_streams.stop()
 
 
 async def _finish(tasks: Supervisor) -> None:

@@ -710,6 +710,11 @@ class Raft:
         return self._stop
 
 
+def allows_stale_read(raft: Raft) -> bool:
+    """Return `Reads.allows_stale_read` of a server. It is for this package only."""
+    return raft._reads.allows_stale_read()
+
+
 def applied_reader(raft: Raft) -> AppliedReader:
     """Return the reader of what a server has applied. It is for this package only."""
     return AppliedReader(raft._driver)

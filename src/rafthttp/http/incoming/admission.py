@@ -1,8 +1,9 @@
 """Which signed requests `Handler` answers, and for whom.
 
 Members may do everything. Administrators may remove members, change the leader, and back up.
-Clients may only send an application's calls. Each role signs with a key of its own. A member of
-another cluster is refused even with the same secret, and `Conflict` reports it.
+Clients may only send an application's calls, as requests or on a call stream of their own. Each
+role signs with a key of its own. A member of another cluster is refused even with the same secret,
+and `Conflict` reports it.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from rafthttp.http.messages import CLUSTER_ID_HEADER, NOTHING_DONE, Request
 from rafthttp.http.security.access import ip_address, is_forwarded
 from rafthttp.http.security.identity import NOBODY, Freshness, Identity
 from rafthttp.http.security.roles import Role
+from rafthttp.http.streams.call_frames import CLIENT_QUERY
 from rafthttp.raft.errors import RequestRefusedError
 
 log: Final = logging.getLogger("rafthttp.http")
@@ -86,7 +88,7 @@ def _may_send(role: Role, request: Request) -> bool:
         return fields.get("op") in OPERATIONS[role]
     if request.method == "DELETE":
         return role is Role.ADMIN and "address" not in fields  # with one, it is half a join
-    return asks_who_this_is(request)
+    return asks_who_this_is(request) or (request.method, request.query) == ("GET", CLIENT_QUERY)
 
 
 class Conflict:

@@ -1,7 +1,7 @@
 """Answer the calls on call streams (`http/streams/call_frames.py`) that `Handler` has accepted.
 
-These calls count against the same budget as the requests of members. A stream holds one call or one
-answer at a time: it is closed if the member sends a call before it has the previous answer.
+These calls count against the same budget as the requests of their senders' role. A stream holds one
+call or one answer at a time: it is closed if a call arrives before the previous answer was sent.
 """
 
 from __future__ import annotations
@@ -9,20 +9,19 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
-from typing import Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
-from rafthttp.http.headers import Headers
 from rafthttp.http.incoming.asgi import STOP_SECONDS
 from rafthttp.http.incoming.budgets import CallBudget
-from rafthttp.http.messages import NOTHING_DONE, ForwardRequest, ForwardResponse
-from rafthttp.http.security.access import Principal
+from rafthttp.http.messages import NOTHING_DONE, ForwardResponse
 from rafthttp.http.streams.call_frames import (
     NAME_SIZE_BYTES,
     NOT_DONE,
     OPERATIONS,
     PING,
+    RECEIPT,
     FrameReader,
     Receipt,
     frame,
@@ -49,17 +48,19 @@ _SILENCE_CHECK_SECONDS: Final = 0.05
 
 _NOT_KEPT: Final = (502, b"the stream was cut, and the answer is lost")
 
-_Forward: TypeAlias = Callable[[ForwardRequest], Awaitable[ForwardResponse]]
-_Answer: TypeAlias = Callable[[str, bytes], Awaitable[ForwardResponse]]
+Answer: TypeAlias = Callable[[str, bytes], Awaitable[ForwardResponse]]
+"""Answers an operation and its body. It is called outside any task, as soon as the call has
+arrived. If it returns a future that is done, the answer is sent in the same event-loop iteration.
+If it raises `RequestRefusedError`, nothing was done, and the stream ends with that reason."""
 
 
 class CallServer:
-    """The call streams that other members have opened. End it with `close`.
+    """The call streams that other members, or clients, have opened. End it with `close`.
 
     Args:
         budget: Bounds the calls in progress.
-        forward: Returns the function that answers calls, which may be replaced at any time.
         operations: By their codes.
+        idle_seconds: A stream ends after one to two times this long without a call.
 
     Attributes:
         send_receipt: Delivers a receipt to a member. Without it, no receipts are sent.
@@ -68,39 +69,40 @@ class CallServer:
     def __init__(
         self,
         budget: CallBudget,
-        forward: Callable[[], _Forward | None],
         operations: Sequence[str] = OPERATIONS,
+        idle_seconds: float | None = None,
     ) -> None:
         self._operations = operations
-        self._forward = forward
+        self._idle_seconds = idle_seconds
         self.send_receipt: Callable[[ServerID, Receipt], Awaitable[None]] | None = None
         self._budget = budget
         self._streams: dict[_ServedStream, asyncio.Task[None]] = {}
         self._receipts: Counter[ServerID] = Counter()
 
     @property
+    def count(self) -> int:
+        """How many streams are open."""
+        return len(self._streams)
+
+    @property
     def is_full(self) -> bool:
         """Whether another stream must be refused."""
         return len(self._streams) >= STREAMS_MAX
 
-    def serve(self, stream: Stream, headers: Headers, principal: Principal, timeout: float) -> None:
-        """Answer the calls on a stream with this handshake. Each must arrive within `timeout`."""
-
-        def answer(op: str, body: bytes) -> Awaitable[ForwardResponse]:
-            forward = self._forward()
-            assert forward is not None, "without it, no call stream is accepted"
-            return forward(ForwardRequest(op, headers, body, principal))
-
-        served = _ServedStream(stream, self._budget, timeout, self._operations)
-        task = start_task(self._run(served, answer))
+    def serve(self, stream: Stream, answer: Answer, timeout: float) -> None:
+        """Answer the calls on a stream. Each must arrive within `timeout` of its first byte."""
+        served = _ServedStream(stream, answer, self._budget, timeout, self._operations)
+        if self._idle_seconds is not None:
+            served.end_when_idle(self._idle_seconds)
+        task = start_task(self._run(served))
         self._streams[served] = task
         task.add_done_callback(lambda _: self._streams.pop(served))
         if isinstance(stream, OwnStream):
             stream.stop_with(served.stop)
         stream.start(served)
 
-    async def _run(self, served: _ServedStream, answer: _Answer) -> None:
-        receipt, member = await served.run(answer), served.member
+    async def _run(self, served: _ServedStream) -> None:
+        receipt, member = await served.run(), served.member
         if not receipt.name or member is None or self.send_receipt is None:
             return
         if self._receipts[member] >= RECEIPTS_MAX:
@@ -114,14 +116,18 @@ class CallServer:
         finally:
             self._receipts -= Counter([member])  # also deletes a count of zero
 
+    def stop(self) -> None:
+        """End each stream once its call is answered."""
+        for served in self._streams:
+            served.stop()
+
     async def settle(self, timeout: float, is_silent: Callable[[ServerID], bool]) -> None:
         """End each stream once its call is answered, and wait until the receipts are sent.
 
         A leader that stops does this first, because members stop waiting once another one leads.
         Forwarded writes pause meanwhile, so neither this nor `close` waits for a silent member.
         """
-        for served in self._streams:
-            served.stop()
+        self.stop()
         named = {served: task for served, task in self._streams.items() if served.name}
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout):
@@ -134,8 +140,7 @@ class CallServer:
 
     async def close(self) -> None:
         """Close each stream once its call is answered, within `STOP_SECONDS`. Idempotent."""
-        for served in self._streams:
-            served.stop()
+        self.stop()
         if awaited := [task for served, task in self._streams.items() if served.is_awaited]:
             await asyncio.wait(awaited, timeout=STOP_SECONDS)
         for task in self._streams.values():
@@ -147,21 +152,29 @@ class _ServedStream:
     """The answering end of one stream; implements `StreamReceiver`."""
 
     def __init__(
-        self, stream: Stream, budget: CallBudget, timeout: float, operations: Sequence[str]
+        self,
+        stream: Stream,
+        answer: Answer,
+        budget: CallBudget,
+        timeout: float,
+        operations: Sequence[str],
     ) -> None:
+        self._answer = answer
         self._operations = operations
         self._loop = asyncio.get_running_loop()
         self._stream = stream
         self._budget = budget
         self._timeout = timeout
         self._reader = FrameReader()
-        self._call: asyncio.Future[tuple[str, bytes] | None] = self._loop.create_future()
-        """Done from the arrival of a call until its answer; None if no more calls are taken."""
+        self._call: asyncio.Future[Awaitable[ForwardResponse] | None] = self._loop.create_future()
+        """Done while the answer to a call is awaited; None if no more calls are taken."""
         self._reserved_bytes: int | None = None
         self._refusal: ForwardResponse | None = None
         """For the call that is arriving."""
         self._timer: asyncio.TimerHandle | None = None
-        self._is_ending = False
+        self._idle_timer: asyncio.TimerHandle | None = None
+        self._is_ending = self._is_writing_paused = False
+        self._end_reason = "the server is shutting down"
         self.member = stream.peer_id
         self.is_awaited = True
         """Whether a server that stops waits for its call and its receipt."""
@@ -170,25 +183,41 @@ class _ServedStream:
         self._calls = 0
         self._last_answer: tuple[int, bytes] = _NOT_KEPT
 
-    async def run(self, answer: _Answer) -> Receipt:
+    async def run(self) -> Receipt:
         """Answer calls until the stream or the server ends."""
         try:
-            while call := await self._call:
-                self._write(await answer(*call))
+            while (call := await self._call) is not None:
+                self._write(await call)
                 del call  # an idle stream keeps no body
                 self._release()
                 if self._is_ending:
                     break
                 self._call = self._loop.create_future()
             # If another call is on its way, this is its answer, and its outcome is definite.
-            self._stream.write(frame(NOT_DONE, b"the server is shutting down"))
+            self._stream.write(frame(NOT_DONE, self._end_reason.encode()))
+        except RequestRefusedError as refusal:
+            log.debug("ending the call stream from %s: %s", self._stream.peer, refusal)
+            self._stream.write(frame(NOT_DONE, str(refusal).encode()))
         except Exception:
             log.exception("a call from %s failed: internal error", self._stream.peer)
         finally:
             self._is_ending = True
             self._release()
             self._stream.close()
+            if self._idle_timer is not None:
+                self._idle_timer.cancel()
+            if _has_result(self._call) and isinstance(left := self._call.result(), Coroutine):
+                left.close()  # this task may have been cancelled before it began the call
         return Receipt(self.name, self._calls, *self._last_answer)
+
+    def end_when_idle(self, seconds: float, calls_before: int = -1) -> None:
+        """Check every so many seconds, and stop if there was no call in between."""
+        if self._calls == calls_before and self._reserved_bytes is None:
+            self._end_reason = "the stream was idle for too long"
+            self.stop()
+        else:
+            calls = self._calls if self._reserved_bytes is None else -1
+            self._idle_timer = self._loop.call_later(seconds, self.end_when_idle, seconds, calls)
 
     def stop(self) -> None:
         """Take no more calls, and give the one under way `STOP_SECONDS`."""
@@ -215,13 +244,22 @@ class _ServedStream:
             return
         self._calls += 1
         self._last_answer = _NOT_KEPT
-        if code == PING and len(body) == NAME_SIZE_BYTES:
+        if code == PING and len(body) == NAME_SIZE_BYTES and RECEIPT in self._operations:
             self.name = body
         if self._refusal is not None or code == PING:
             self._write(self._refusal or ForwardResponse(200))
             self._release()
+            return
+        try:
+            call = self._answer(self._operations[code], body)
+        except Exception as error:  # noqa: BLE001 - `run` raises it
+            call = _raise(error)
+        # One read may have many WebSocket messages, whose answers would pile up unread.
+        if isinstance(call, asyncio.Future) and _has_result(call) and not self._is_writing_paused:
+            self._write(call.result())
+            self._release()
         else:
-            self._call.set_result((self._operations[code], body))
+            self._call.set_result(call)
 
     def closed(self, error: Exception | None) -> None:
         del error  # the caller reports it
@@ -229,9 +267,11 @@ class _ServedStream:
 
     def pause_writing(self) -> None:
         """Take no call while the member has not read its answers."""
+        self._is_writing_paused = True
         self._stream.pause_reading()
 
     def resume_writing(self) -> None:
+        self._is_writing_paused = False
         self._stream.resume_reading()
 
     def _admit(self, size_bytes: int) -> bool:
@@ -269,3 +309,11 @@ class _ServedStream:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
+
+
+def _has_result(future: asyncio.Future[Any]) -> bool:
+    return future.done() and not future.cancelled() and future.exception() is None
+
+
+async def _raise(error: Exception) -> ForwardResponse:
+    raise error

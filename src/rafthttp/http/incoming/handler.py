@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, MutableMapping
 from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
@@ -30,7 +31,7 @@ from rafthttp.http.incoming.admission import (
     cluster_id_of,
 )
 from rafthttp.http.incoming.budgets import CallBudget, drain
-from rafthttp.http.incoming.calls import CallServer
+from rafthttp.http.incoming.calls import Answer, CallServer
 from rafthttp.http.incoming.queue import ClosableQueue, QueueClosedError
 from rafthttp.http.membership import ChangeKind, ChangeRequest, refusal_of
 from rafthttp.http.messages import (
@@ -57,7 +58,13 @@ from rafthttp.http.security.access import (
 from rafthttp.http.security.identity import Identity, sender_run_id
 from rafthttp.http.security.roles import Role
 from rafthttp.http.security.signatures import DIGEST_HEADER, Signature, digest
-from rafthttp.http.streams.call_frames import CONFIRMATION, QUERY
+from rafthttp.http.streams.call_frames import (
+    CLIENT_CONFIRMATION,
+    CLIENT_OPERATIONS,
+    CLIENT_QUERY,
+    CONFIRMATION,
+    QUERY,
+)
 from rafthttp.http.streams.carriers import AcceptUpgrade, check_stream_request
 from rafthttp.http.streams.handshake import printable
 from rafthttp.http.streams.websocket_frames import PING_SECONDS
@@ -73,6 +80,9 @@ from rafthttp.raft.support.timeouts import Timeouts
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.types import ServerID
 
+if sys.platform != "win32":
+    import resource
+
 __all__ = ["ForwardRequest", "ForwardResponse", "Handler"]
 
 log: Final = logging.getLogger("rafthttp.http")
@@ -84,6 +94,12 @@ ASGI_UPGRADE_SECONDS_MAX: Final = 3.0
 """How long an upgrade may wait to be authorised and accepted if the web server keeps its socket.
 Some of these servers do not notify applications when they stop, and wait for open requests. The
 limit is hypercorn's default grace period. A running member accepts an upgrade at once."""
+
+CLIENT_STREAMS_MAX: Final = 1024
+"""Call streams of clients, but at most a quarter of the file descriptors. More get 503."""
+
+CLIENT_IDLE_SECONDS: Final = 60.0
+"""A client's stream that has had no call for one to two times this long makes room for others."""
 
 _PURPOSES_OF_GO: Final = {"GET": Purpose.STREAM, "POST": Purpose.JOIN, "DELETE": Purpose.LEAVE}
 _PURPOSES: Final = {**_PURPOSES_OF_GO, "PUT": Purpose.FORWARD}
@@ -136,6 +152,7 @@ class Handler:
         join_refusal: Why this server adds no others, if it does not.
         conflict: Whether a member of another cluster takes this server for one of its own.
         call_streams: Answers the calls that other members forward on streams.
+        client_streams: Answers the calls of clients on streams.
 
     Raises:
         ConfigError: A timeout is not positive, or the cluster id is not valid.
@@ -184,7 +201,10 @@ class Handler:
         self._unanswered: set[ChangeRequest] = set()
         self._timeouts = Timeouts()
         self._budgets = {role: CallBudget(forwards_max, forward_size_bytes_max) for role in Role}
-        self.call_streams = CallServer(self._budgets[Role.MEMBER], lambda: self.forward)
+        self.call_streams = CallServer(self._budgets[Role.MEMBER])
+        self.client_streams = CallServer(
+            self._budgets[Role.CLIENT], CLIENT_OPERATIONS, CLIENT_IDLE_SECONDS
+        )
 
     # -- for the server's owner
 
@@ -267,7 +287,9 @@ class Handler:
         self._requests.close()
         for request in list(self._unanswered):
             request.fail(ShutdownError("the server is shutting down"))
+        self.client_streams.stop()
         await self.call_streams.close()
+        await self.client_streams.close()
 
     # -- for web servers
 
@@ -313,7 +335,7 @@ class Handler:
         is_get = request.method == "GET"
         if request.method == "DELETE" and "address" in request.query_fields():
             purpose = Purpose.JOIN  # a readmission, the first half of a join
-        elif is_get and request.query == QUERY and self.forward is not None:
+        elif is_get and request.query in (QUERY, CLIENT_QUERY) and self.forward is not None:
             purpose = Purpose.FORWARD
         seconds = self.timeout
         if is_get and request.take is None:
@@ -326,7 +348,8 @@ class Handler:
         if is_get and asks_who_this_is(request):
             return Response(200, self._introduction(), self._response_headers())
         if is_get and purpose is Purpose.FORWARD:
-            self._serve_calls(request, principal)
+            serve = self._serve_calls if request.query == QUERY else self._serve_client
+            serve(request, principal)
             return None
         if is_get:
             await self._upgrade(request, deadline)
@@ -358,7 +381,9 @@ class Handler:
             check_signature(self.identity, request)
         if self._authorize is allow_everybody:  # the default with signatures; needs no timeout
             return anybody(request.client)
-        peer = PeerInfo(purpose, request.headers, request.client, request.certificate, request.path)
+        return await self._ask_authorize(_peer_info(purpose, request), deadline)
+
+    async def _ask_authorize(self, peer: PeerInfo, deadline: float) -> Principal:
         try:
             with self._timeouts.at(deadline):
                 verdict = await self._authorize(peer)
@@ -405,7 +430,51 @@ class Handler:
         if self.call_streams.is_full:
             raise self._busy("too many call streams are open")
         stream = self._open(request, accept, CONFIRMATION)
-        self.call_streams.serve(stream, headers, principal, self.timeout)
+
+        def answer(op: str, body: bytes) -> Awaitable[ForwardResponse]:
+            return self._pass_on(ForwardRequest(op, headers, body, principal))
+
+        self.call_streams.serve(stream, answer, self.timeout)
+
+    def _serve_client(self, request: Request, principal: Principal) -> None:
+        """Accept a client's call stream."""
+        accept = check_stream_request(request, self._ping_seconds)
+        if self.client_streams.count >= _client_streams_max():
+            raise self._busy("too many clients have a stream: send requests")
+        stream = self._open(request, accept, CLIENT_CONFIRMATION)
+        self.client_streams.serve(stream, self._client_answer(request, principal), self.timeout)
+
+    def _client_answer(self, handshake: Request, principal: Principal) -> Answer:
+        """Return what answers a client's calls, as long as its key and `authorize` allow them.
+
+        `authorize` is asked for each call, with the headers of the handshake. The handshake counts
+        for a first call that follows promptly, so a token that is valid only once works, too.
+        """
+        identity, signature, headers = self.identity, handshake.signature, handshake.headers
+        client = None if signature is None else signature.server_id
+        peer, loop = _peer_info(Purpose.FORWARD, handshake), asyncio.get_running_loop()
+        allowed_until = loop.time() + self.timeout
+
+        async def authorize_first(op: str, body: bytes) -> ForwardResponse:
+            nonlocal allowed_until
+            sender, now = principal, loop.time()
+            if now >= allowed_until:
+                sender = await self._ask_authorize(peer, now + self.timeout)
+            allowed_until = now
+            return await self._pass_on(ForwardRequest(op, headers, body, sender, client))
+
+        def answer(op: str, body: bytes) -> Awaitable[ForwardResponse]:
+            if identity and signature and not identity.is_current(signature.key):
+                raise RequestRefusedError(401, "the secrets have changed: open a new stream")
+            if self._authorize is not allow_everybody:
+                return authorize_first(op, body)
+            return self._pass_on(ForwardRequest(op, headers, body, principal, client))
+
+        return answer
+
+    def _pass_on(self, request: ForwardRequest) -> Awaitable[ForwardResponse]:
+        assert self.forward is not None, "without it, no call stream is accepted"
+        return self.forward(request)
 
     async def _change(self, purpose: Purpose, request: Request, fields: dict[str, str]) -> Response:
         """Wait until `handle_change_requests` has made a membership change."""
@@ -489,3 +558,15 @@ class Handler:
     @staticmethod
     def _shutting_down() -> RequestRefusedError:
         return RequestRefusedError(503, "the server is shutting down", headers=NOTHING_DONE)
+
+
+def _peer_info(purpose: Purpose, request: Request) -> PeerInfo:
+    return PeerInfo(purpose, request.headers, request.client, request.certificate, request.path)
+
+
+def _client_streams_max() -> int:
+    """Return the bound, which leaves file descriptors to members, the disk and the application."""
+    if sys.platform == "win32":
+        return CLIENT_STREAMS_MAX
+    descriptors = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+    return CLIENT_STREAMS_MAX if descriptors < 0 else min(CLIENT_STREAMS_MAX, descriptors // 4)

@@ -115,6 +115,10 @@ class Identity:
         """Return whether a host is a member without a proof."""
         return address is not None and any(address in network for network in self._trusted)
 
+    def is_current(self, key: SigningKey) -> bool:
+        """Return whether the secrets were not replaced since this key matched a request."""
+        return key in self._keys_of_all_roles
+
     def sign_request(
         self, receiver: str, method: str, query: str, headers: HeaderFields = ()
     ) -> HeaderFields:

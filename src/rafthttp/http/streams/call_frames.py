@@ -7,6 +7,14 @@ Then the sides take turns: one call, one answer. So an answer needs no id. Each 
 
 A ping with a body of 16 bytes names the stream, and requests a `Receipt` at its end (ADR 4).
 
+A client's call stream has `CLIENT_QUERY`, `CLIENT_CONFIRMATION` and `CLIENT_OPERATIONS`, and no
+receipts. A member of an earlier release refuses its handshake with 403, and one that has too many
+with 503. The member may end a stream between two calls: it sends `NOT_DONE` and closes. The client
+then opens a new stream.
+
+A stranger at a member's address could pass a handshake on to another member, and keep the stream.
+So without TLS, a client should sign one only for the address in the member's signed `Introduction`.
+
 `node/forwarding/streams.py` sends the calls, and `http/incoming/calls.py` answers them.
 """
 
@@ -25,6 +33,11 @@ CONFIRMATION: Final = ("Raft-Stream", "calls")
 RECEIPT: Final = "receipt"
 OPERATIONS: Final = ("ping", "apply", "read_index", RECEIPT)
 """The code of a call is its position here. All other operations need a signed request."""
+
+CLIENT_QUERY: Final = "stream=client"
+CLIENT_CONFIRMATION: Final = ("Raft-Stream", "client")
+CLIENT_OPERATIONS: Final = ("ping", "call")
+"""The body of `call` is a request of `node/operations/client_format.py`."""
 
 PING: Final = OPERATIONS.index("ping")
 
@@ -108,6 +121,9 @@ class FrameReader:
             self._code, self._missing_bytes = head
             self._keeps_body = admit(self._missing_bytes)
             data = data[HEAD.size :]
+            if self._keeps_body and len(data) == self._missing_bytes:
+                self._code = None
+                return head[0], data, False
         if self._keeps_body:
             buffer += data[: self._missing_bytes]
         self._missing_bytes -= len(data)

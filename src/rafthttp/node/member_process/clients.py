@@ -8,17 +8,20 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
-from dataclasses import replace
+from collections.abc import Awaitable
+from functools import partial
 
 from rafthttp.http.headers import Headers
 from rafthttp.http.incoming.budgets import CallBudget
 from rafthttp.http.incoming.calls import STREAMS_MAX, CallServer
-from rafthttp.http.messages import NOTHING_DONE, ForwardRequest, ForwardResponse
+from rafthttp.http.messages import ForwardRequest, ForwardResponse
 from rafthttp.http.security.access import Principal
+from rafthttp.http.streams.call_frames import CLIENT_OPERATIONS
 from rafthttp.node.assembly import FORWARD_EXTRA_BYTES
 from rafthttp.node.member_process.served import ServedNode
-from rafthttp.node.workers.client_frames import OPERATIONS, ClientHello, welcome
+from rafthttp.node.workers.client_frames import ClientHello, welcome
 from rafthttp.node.workers.messages import receive_frame
+from rafthttp.raft.errors import RequestRefusedError
 from rafthttp.raft.transport.socket_stream import TransportStream
 
 
@@ -29,7 +32,7 @@ class LocalClients:
         self._node = node
         self._memory = os.urandom(16)
         budget = CallBudget(STREAMS_MAX, node.config.entry_size_bytes_max + FORWARD_EXTRA_BYTES)
-        self._calls = CallServer(budget, lambda: self._answer, OPERATIONS)
+        self._calls = CallServer(budget, CLIENT_OPERATIONS)
 
     async def serve(self, sock: socket.socket, descriptors: list[int]) -> None:
         """Serve one connection (`local_server.Serve`)."""
@@ -42,14 +45,17 @@ class LocalClients:
             TransportStream, socket.socket(fileno=sock.detach())
         )
         stream.write(welcome(b"" if self._node._runner.keeps_data else self._memory))
-        self._calls.serve(stream, Headers(()), Principal(hello.name), self._node.timeout)
+        answer = partial(self._answer, Headers(()), Principal(hello.name))
+        self._calls.serve(stream, answer, self._node.timeout)
 
     async def close(self) -> None:
         """End all connections, each once its call is answered."""
         await self._calls.close()
 
-    async def _answer(self, request: ForwardRequest) -> ForwardResponse:
+    def _answer(
+        self, headers: Headers, client: Principal, op: str, body: bytes
+    ) -> Awaitable[ForwardResponse]:
         handler = self._node.handler
         if handler is None or handler.forward is None:
-            return ForwardResponse(503, b"the member is stopping", NOTHING_DONE)
-        return await handler.forward(replace(request, client=request.principal.name))
+            raise RequestRefusedError(503, "the member is stopping")
+        return handler.forward(ForwardRequest(op, headers, body, client, client.name))

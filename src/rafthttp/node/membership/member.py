@@ -160,7 +160,7 @@ class Membership:
         self._tasks = tasks
         self.notes.write_through(raft)
         if layer._handler.identity is not None:  # only members that sign can ask who another is
-            self._finder = MemberFinder(raft, layer, transport, introduction, self._takes_part)
+            self._finder = MemberFinder(raft, layer, transport, introduction, self.takes_part)
             tasks.keep("looks for the other members", self._finder.run, is_needed=False)
         latest = raft.get_configuration()
         known = latest.configuration.get(self._id)
@@ -251,7 +251,7 @@ class Membership:
         latest = self._raft.get_configuration()
         if self._twin_text:
             return self._twin_text
-        if self.is_joining and not self._takes_part():
+        if self.is_joining and not self.takes_part():
             return f"{self._id} is not a member yet: {self.error or 'it has just started'}"
         if not self.is_member(latest):
             return self._has_left_text
@@ -267,7 +267,8 @@ class Membership:
         """Which members have moved while no leader is known, and what to do; or empty."""
         return "" if self._finder is None else self._finder.old_addresses
 
-    def _takes_part(self) -> bool:
+    def takes_part(self) -> bool:
+        """Return whether this node is a member with the cluster's state, as far as it knows."""
         assert self._raft is not None, "`start` comes first"
         latest = self._raft.get_configuration()
         is_kept_out = self.is_restoring or self._twin_text

@@ -1,4 +1,4 @@
-"""The requests that a `Client` sends to a member, as the body of `PUT ?op=call`.
+"""The requests that a `Client` sends to a member, as the body of `call` or `PUT ?op=call`.
 
 A body is msgpack `[seconds, [kind, field, ...]]`: how long the member may take, and one of the
 requests below. A later release may add fields at the end. The response is that of one forwarded
@@ -66,6 +66,8 @@ class Invoke(_ClientRequest, frozen=True):
         base: the name of the class from which the caller took the method.
         caller: the id of the description.
         description: of the client's class (`state.encoding.callers`), or empty.
+        is_stale: whether a query may be answered from a copy that is behind. A member of an earlier
+            release ignores it. A command with it gets 400.
     """
 
     name: str
@@ -75,6 +77,7 @@ class Invoke(_ClientRequest, frozen=True):
     base: str
     caller: bytes
     description: bytes
+    is_stale: bool = False
 
 
 class Acquire(_ClientRequest, frozen=True):

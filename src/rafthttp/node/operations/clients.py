@@ -6,6 +6,8 @@ the application, or to take, renew or release a lock.
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Awaitable, Callable
 from typing import Any, Final, Protocol
 
 import msgspec
@@ -40,39 +42,70 @@ class CalledNode(Protocol):
 
 
 class ClientEndpoint:
-    """Answers the requests of clients."""
+    """Answers the requests of clients.
 
-    def __init__(self, node: CalledNode, fsm: TypedFSM[Any], calls: Calls) -> None:
+    Args:
+        node: the node.
+        fsm: its copy of the state.
+        calls: replicates its commands.
+        has_usable_copy: returns whether a stale query may run now. If not, the query waits as a
+            linearizable one does. It raises `RaftError` if another member should be asked.
+    """
+
+    def __init__(
+        self,
+        node: CalledNode,
+        fsm: TypedFSM[Any],
+        calls: Calls,
+        has_usable_copy: Callable[[], bool],
+    ) -> None:
+        self._loop = asyncio.get_running_loop()
         self._node = node
         self._fsm = fsm
         self._calls = calls
+        self._has_usable_copy = has_usable_copy
         self._locks = ClientLocks(ClusterClient(fsm, calls))
         self._callers: dict[bytes, Caller] = {}
 
-    async def answer(self, request: ForwardRequest) -> ForwardResponse:
-        """Answer one request."""
+    def answer(self, request: ForwardRequest) -> Awaitable[ForwardResponse]:
+        """Answer one request. If it need not wait, the result is a future that is done."""
         try:
             seconds, asked = messages.decode_request(request.body)
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
-            return ForwardResponse(400, f"the request cannot be read: {error}".encode())
+            return self._done(ForwardResponse(400, f"the request cannot be read: {error}".encode()))
+        if isinstance(asked, messages.Invoke) and asked.is_stale:
+            if asked.request_id is not None:
+                return self._done(ForwardResponse(400, b"only a query can be stale"))
+            try:
+                if self._has_usable_copy() and self._fsm.cluster.schemas:
+                    return self._done(_response(self._query_now(asked)))
+            except (RaftError, CommandError) as error:
+                return self._done(_response(error))
+        return self._answer(asked, seconds, request.client or "a client")
+
+    def _done(self, response: ForwardResponse) -> asyncio.Future[ForwardResponse]:
+        future: asyncio.Future[ForwardResponse] = self._loop.create_future()
+        future.set_result(response)
+        return future
+
+    async def _answer(
+        self, asked: messages.ClientRequest, seconds: float, client: str
+    ) -> ForwardResponse:
+        answer: object
         try:
-            answer = await self._answer(asked, seconds, request.client or "a client")
+            if isinstance(asked, messages.Invoke):
+                answer = await self._invoke(asked, seconds)
+            elif isinstance(asked, messages.Open):
+                answer = (await self._node.open_session(timeout=seconds)).key
+            elif isinstance(asked, messages.Call):
+                answer = await self._call(asked, seconds)
+            else:
+                answer = await self._locks.answer(asked, seconds, client)
         except (RaftError, CommandError) as error:
-            answer = error
+            return _response(error)
         except ConfigError as error:  # the request id is malformed
             return ForwardResponse(400, str(error).encode())
-        return ForwardResponse(200, encode_answers([answer]))
-
-    async def _answer(self, asked: messages.ClientRequest, seconds: float, client: str) -> object:
-        match asked:
-            case messages.Open():
-                return (await self._node.open_session(timeout=seconds)).key
-            case messages.Invoke():
-                return await self._invoke(asked, seconds)
-            case messages.Call():
-                return await self._call(asked, seconds)
-            case _:
-                return await self._locks.answer(asked, seconds, client)
+        return _response(answer)
 
     def _method(self, call: messages.Call | messages.Invoke) -> Method:
         machine = self._fsm.application
@@ -82,31 +115,44 @@ class ClientEndpoint:
             raise _other_release(f"{machine._definition.name} has no {kind} {call.name[:100]!r}")
         return method
 
-    async def _invoke(self, call: messages.Invoke, seconds: float) -> bytes | None:
-        try:
-            caller = self._caller(call)
-        except Exception as error:  # noqa: BLE001 - whatever a damaged description causes
-            raise _other_release(f"its class cannot be read: {describe_error(error)}") from None
-        if caller is None:
+    def _query_now(self, call: messages.Invoke) -> bytes | None:
+        if (caller := self._caller(call)) is None:
             return None
+        method, given = self._read(caller, call)
+        try:
+            entry = method.encode((), given, method.table)
+        except TypeError as error:
+            raise _other_release(str(error)) from None
+        return caller.answer(method, method.table, self._fsm.answer_query(method, entry))
+
+    async def _invoke(self, call: messages.Invoke, seconds: float) -> bytes | None:
+        if (caller := self._caller(call)) is None:
+            return None
+        method, given = self._read(caller, call)
+        payload = Hashed(call.fingerprint) if call.fingerprint else None
+        answer = await self._run(call, given, payload, seconds)
+        return caller.answer(method, self._fsm.table_of(method), answer)
+
+    def _read(self, caller: Caller, call: messages.Invoke) -> tuple[Method, dict[str, Any]]:
+        """Return the method of a call, and the arguments that the client gave."""
         refusal = caller.refusal or caller.why_hidden(call.base, call.name)
         if refusal is not None:
             raise VersionError(refusal)
         method = self._method(call)
         try:
-            values = caller.arguments(call.arguments)
+            return method, caller.arguments(call.arguments)
         except Exception as error:  # noqa: BLE001 - whatever damaged arguments cause
             raise _other_release(f"{method.label}: {error}") from None
-        payload = Hashed(call.fingerprint) if call.fingerprint else None
-        answer = await self._run(call, values, payload, seconds)
-        return caller.answer(method, self._fsm.table_of(method), answer)
 
     def _caller(self, call: messages.Invoke) -> Caller | None:
         if not call.description:
             return self._callers.get(call.caller)
+        try:
+            caller = Caller(self._fsm.application._definition, call.description)
+        except Exception as error:  # noqa: BLE001 - whatever a damaged description causes
+            raise _other_release(f"its class cannot be read: {describe_error(error)}") from None
         if len(self._callers) >= _CALLERS_MAX:
             del self._callers[next(iter(self._callers))]
-        caller = Caller(self._fsm.application._definition, call.description)
         self._callers[caller_id(call.description)] = caller
         return caller
 
@@ -142,6 +188,10 @@ class ClientEndpoint:
             return self._fsm.answer_query(method, entry)
         answer: bytes = await self._calls.replicate(entry, seconds, call.request_id, payload)
         return answer
+
+
+def _response(answer: object) -> ForwardResponse:
+    return ForwardResponse(200, encode_answers([answer]))
 
 
 def _other_release(text: str) -> VersionError:

@@ -21,13 +21,14 @@ from rafthttp.node.forwarding import format as messages
 from rafthttp.node.forwarding.format import APPLY, READ_INDEX
 from rafthttp.node.forwarding.requests import LeaderClient
 from rafthttp.node.given_state import TypedState
+from rafthttp.node.membership.member import Membership
 from rafthttp.node.monitoring.poll import REPORT, Monitor
 from rafthttp.node.operations import administrators
 from rafthttp.node.operations.backups import Backups
 from rafthttp.node.operations.client_format import CALL
 from rafthttp.node.operations.clients import CalledNode, ClientEndpoint
 from rafthttp.raft.errors import RaftError, ShutdownError
-from rafthttp.raft.raft import Raft
+from rafthttp.raft.raft import Raft, allows_stale_read
 
 
 class AnsweringNode(administrators.AdministeredNode, CalledNode, Protocol):
@@ -45,6 +46,11 @@ class AnsweringParts(Protocol):
     @property
     def leader_client(self) -> LeaderClient:
         """Has the streams that wait for a receipt."""
+        ...
+
+    @property
+    def membership(self) -> Membership:
+        """Knows whether the node is a member."""
         ...
 
     @property
@@ -82,7 +88,9 @@ def operation_table(
         "backup.read": backups.answer,
     }
     if typed is not None:
-        table[CALL] = ClientEndpoint(node, typed.fsm, typed.calls).answer
+        table[CALL] = ClientEndpoint(
+            node, typed.fsm, typed.calls, partial(_has_usable_copy, parts)
+        ).answer
         table[STATE] = partial(answer_state_request, typed.fsm, agreement)
     unknown = partial(answer_member, refuse_unknown, parts)
 
@@ -90,6 +98,14 @@ def operation_table(
         return table.get(request.op, unknown)(request)
 
     return answer
+
+
+def _has_usable_copy(parts: Callable[[], AnsweringParts]) -> bool:
+    """See the argument of `ClientEndpoint`."""
+    running = parts()
+    if not running.membership.takes_part() and (obstacle := running.membership.obstacle):
+        raise ShutdownError(obstacle)
+    return allows_stale_read(running.raft)
 
 
 async def answer_member(

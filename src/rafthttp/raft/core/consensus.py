@@ -384,6 +384,11 @@ class Consensus:
             server.begins_unconfirmed and server.received_index > index
         )
 
+    @property
+    def readmitted_index(self) -> Index:
+        """What was committed when this server came without state (`readmit`), or 0."""
+        return self._server.votes_from.index
+
     def match_index(self, peer: ServerID) -> Index:
         """Last entry that the peer is known to hold durably; 0 if unknown. For a leader."""
         progress = None if self._role.leadership is None else self._role.leadership.peers.get(peer)

@@ -1,0 +1,162 @@
+"""The member's answers to clients: stale queries, checks of arguments, and limits."""
+
+import asyncio
+import shutil
+import threading
+from dataclasses import dataclass
+
+import msgspec
+import pytest
+
+from harness.servers.typed_nodes import TypedNodes
+from harness.waiting import until
+from rafthttp import ShutdownError, StateMachine, TimedOutError, command, query
+from rafthttp.http import ForwardRequest, Principal
+from rafthttp.http.headers import Headers
+from rafthttp.node.forwarding.format import decode_answers
+from rafthttp.node.operations.client_format import Invoke
+from rafthttp.raft.runtime.commands.applier import Applier
+from rafthttp.state.encoding import results
+from rafthttp.state.encoding.callers import caller_id, describe_caller
+from rafthttp.state.replica.fsm import TypedFSM
+
+
+@dataclass
+class Total:
+    value: int
+
+
+class Counter(StateMachine):
+    value: int
+
+    @command
+    def add(self, amount: int = 1) -> int:
+        self.value += amount
+        return self.value
+
+    @query
+    def total(self) -> Total:
+        return Total(self.value)
+
+
+def send(node, name, given=None, *, machine=Counter, seconds=30.0, key=None, is_stale=False):
+    """Pass a request to a member; `given` is a dictionary of arguments, or their bytes."""
+    definition = machine._define()
+    description = describe_caller(definition, machine)
+    if not isinstance(given, bytes):
+        given = definition.methods[name].write(given or {}, definition.whole_table)
+    asked = Invoke(
+        name, given, key, b"", machine.__name__, caller_id(description), description, is_stale
+    )
+    body = msgspec.msgpack.encode((seconds, asked))
+    return node.handler.forward(ForwardRequest("call", Headers(()), body, Principal("a"), "a"))
+
+
+async def ask(node, name, given=None, *, machine=Counter, **options):
+    response = await send(node, name, given, machine=machine, **options)
+    (answer,) = decode_answers(response.body, 1)
+    if isinstance(answer, Exception):
+        raise answer
+    definition = machine._define()
+    return results.decode_result(definition.methods[name], definition.whole_table, answer)
+
+
+async def test_a_stale_query_is_answered_at_once_also_without_a_quorum(tmp_path) -> None:
+    async with TypedNodes(tmp_path, Counter, 2) as nodes:
+        follower = nodes.running[1 - nodes.leader]
+        await nodes.running[nodes.leader].call(Counter.add, 5)
+        await until(lambda: follower.state.value == 5)
+        await nodes.stop(nodes.leader)
+        assert send(follower, "total", is_stale=True).done()
+        assert await ask(follower, "total", is_stale=True) == Total(5)
+        with pytest.raises(TimedOutError):
+            await ask(follower, "total", seconds=0.05)
+
+
+async def test_a_command_cannot_be_stale(tmp_path) -> None:
+    async with TypedNodes(tmp_path, Counter, 1) as nodes:
+        node = nodes.running[0]
+        await node.call(Counter.add)
+        assert (await send(node, "add", key="k", is_stale=True)).status == 400
+        with pytest.raises(Exception, match="has no query 'add'"):
+            await ask(node, "add", is_stale=True)
+        assert (await node.read()).value == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_lost_its_disk", [False, True])
+async def test_a_member_that_has_not_caught_up_answers_no_stale_query(
+    tmp_path, monkeypatch, has_lost_its_disk
+) -> None:
+    async with TypedNodes(tmp_path, Counter) as nodes:
+        number = (nodes.leader + 1) % 3
+        for _ in range(5):
+            await nodes.running[number].call(Counter.add)
+        await nodes.running[number].read()
+        data_dir = nodes.running[number]._runner.settings.data_dir
+        await nodes.stop(number)
+        if has_lost_its_disk:
+            shutil.rmtree(data_dir)
+        leader = nodes.running[nodes.leader].raft
+        others = [node.raft._driver.applier for node in nodes.running.values()]
+        limit, advance = leader.applied_index - 2, Applier.advance
+        monkeypatch.setattr(
+            Applier,
+            "advance",
+            lambda self, to: advance(self, to if self in others else min(to, limit)),
+        )
+        node = await nodes.start(number)
+        await until(lambda: node.state.value and node.is_member and not node.joining)
+        assert node.state.value < 5
+        with pytest.raises(TimedOutError):
+            await ask(node, "total", seconds=0.1, is_stale=True)
+        monkeypatch.undo()
+        await nodes.running[nodes.leader].call(Counter.add, 0)
+        assert await ask(node, "total", is_stale=True) == Total(5)
+
+
+async def test_a_member_that_has_left_refuses_a_stale_query(tmp_path) -> None:
+    async with TypedNodes(tmp_path, Counter, 2) as nodes:
+        node = nodes.running[1 - nodes.leader]
+        assert await ask(node, "total", is_stale=True) == Total(0)
+        await node.leave()
+        with pytest.raises(ShutdownError, match="left its cluster"):
+            await ask(node, "total", is_stale=True)
+
+
+async def test_a_member_that_has_failed_refuses_a_stale_query(tmp_path) -> None:
+    async with TypedNodes(tmp_path, Counter, 1) as nodes:
+        node = nodes.running[0]
+        assert await ask(node, "total", is_stale=True) == Total(0)
+        await node.raft._begin_shutdown(OSError("the disk is full"))
+        with pytest.raises(ShutdownError, match="the disk is full"):
+            await ask(node, "total", is_stale=True)
+
+
+async def test_no_stale_query_runs_while_a_snapshot_replaces_the_state(
+    tmp_path, monkeypatch
+) -> None:
+    entered, released, restore = threading.Event(), threading.Event(), TypedFSM.restore
+
+    def restore_slowly(fsm, source):
+        entered.set()
+        assert released.wait(30)
+        restore(fsm, source)
+
+    async with TypedNodes(tmp_path, Counter, 1) as nodes:
+        node = nodes.running[0]
+        await node.call(Counter.add)
+        meta = await node.raft.snapshot()
+        await node.call(Counter.add)
+        assert await ask(node, "total", is_stale=True) == Total(2)
+        monkeypatch.setattr(TypedFSM, "restore", restore_slowly)
+        with node.raft._driver.snapshots.store.open(meta.id)[1] as source:
+            restoring = asyncio.create_task(node.raft.restore(meta, source))
+            try:
+                await until(entered.is_set)
+                with pytest.raises(TimedOutError):
+                    await ask(node, "total", seconds=0.05, is_stale=True)
+            finally:
+                released.set()
+                await restoring
+        assert await ask(node, "total", is_stale=True) == Total(1)

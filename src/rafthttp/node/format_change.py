@@ -1,7 +1,7 @@
 """`FormatChange`: what each member does before and after its cluster changes to format 2.
 
 Before, it checks that format 2 can keep its state: otherwise no snapshot could be taken afterwards.
-The check makes commands wait. So a member that has passed repeats it only when the leader requests
+The check costs a snapshot. So a member that has passed repeats it only when the leader requests
 that, just before the change.
 
 After, it takes a snapshot, so that no later release has to read format 1 for it.
@@ -10,14 +10,18 @@ After, it takes a snapshot, so that no later release has to read format 1 for it
 from __future__ import annotations
 
 import asyncio
+import io
 import logging
 import time
 from functools import partial
-from typing import Any, Final
+from typing import Any, BinaryIO, Final
 
 from rafthttp.raft.errors import RaftError, SnapshotError
+from rafthttp.raft.fsm import CaptureLostError
 from rafthttp.raft.raft import Raft
+from rafthttp.state.replica.forking import Forker
 from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.replica.rules import Rules
 from rafthttp.state.replica.snapshots import trial
 
 _log = logging.getLogger("rafthttp.node")
@@ -30,7 +34,7 @@ OUTDATED: Final = b"~"
 _PAUSE_SECONDS: Final = 0.05
 _READ_SECONDS: Final = 1.0
 _UNFIT_SECONDS: Final = 60.0
-"""Until a state that cannot be kept is checked again. Commands wait meanwhile."""
+"""Until a state that cannot be kept is checked again."""
 _VALID_SECONDS: Final = 60.0
 """Until a passed check is outdated, if the state has changed since."""
 
@@ -41,6 +45,7 @@ class FormatChange:
     def __init__(self, raft: Raft, fsm: TypedFSM[Any]) -> None:
         self._raft = raft
         self._fsm = fsm
+        self._forker = Forker()
         self._mark = UNCHECKED
         self._passed_at = 0.0
         self._passed_index = 0
@@ -107,8 +112,10 @@ class FormatChange:
             return
         index = fsm.changed_index
         try:
-            rules = fsm.rules.of[fsm.application._prefix]
-            await asyncio.to_thread(await self._raft._read_state(partial(trial, rules)))
+            try:
+                await self._try_format_2()
+            except CaptureLostError:
+                await self._try_format_2()
         except TypeError as error:
             self._mark = UNFIT
             _log.warning(
@@ -121,3 +128,31 @@ class FormatChange:
             await asyncio.sleep(_UNFIT_SECONDS)
         else:
             self._mark, self._passed_index, self._passed_at = b"", index, time.monotonic()
+
+    async def _try_format_2(self) -> None:
+        """Raise `TypeError` if format 2 cannot keep the state."""
+        fsm = self._fsm
+        take = partial(_Trial, fsm.rules.of[fsm.application._prefix])
+        tried = await self._raft._read_state(lambda: self._forker.capture(take, fsm.field_values()))
+
+        def write(sink: BinaryIO) -> None:
+            try:
+                tried.persist(sink)
+            finally:
+                tried.release()
+
+        with io.BytesIO() as sink:  # a cancellation closes it, which ends a forked process
+            await asyncio.to_thread(write, sink)
+
+
+class _Trial:
+    """An `FSMSnapshot` in format 2 that writes nothing."""
+
+    def __init__(self, rules: Rules) -> None:
+        self._write = trial(rules)
+
+    def persist(self, sink: BinaryIO) -> None:
+        self._write()
+
+    def release(self) -> None:
+        del self._write

@@ -18,6 +18,7 @@ from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.calls import Calls, ReadIndex, Replicate
 from rafthttp.state.changes import Changes
 from rafthttp.state.machine import StateMachine
+from rafthttp.state.replica.forking import ForkingFSM
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES
 from rafthttp.state.sessions.fsm import SessionFSM
@@ -55,7 +56,7 @@ class GivenState(NamedTuple):
         """
         if isinstance(given, type) and issubclass(given, StateMachine):
             typed: TypedFSM[Any] = TypedFSM(given)
-            return cls(typed.application, SessionFSM(typed), typed, applies_once=True)
+            return cls(typed.application, ForkingFSM(typed), typed, applies_once=True)
         if isinstance(given, StateMachine):
             name = type(given).__name__
             raise ConfigError(f"pass the class: Node({name}), not Node({name}())")

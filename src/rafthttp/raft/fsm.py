@@ -19,6 +19,10 @@ from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.types import Configuration, Index, Log
 
 
+class CaptureLostError(Exception):
+    """`FSMSnapshot.persist` has lost the captured state, and a second capture will keep it."""
+
+
 class FSMSnapshot(Protocol):
     """The state of a state machine at one point in time, ready to be written."""
 
@@ -27,7 +31,7 @@ class FSMSnapshot(Protocol):
 
         Runs on a worker thread while the event loop goes on to call `FSM.apply`. If this raises,
         the snapshot is dropped and the server goes on. If the server is shut down meanwhile, the
-        next write to `sink` raises.
+        next write to `sink`, or flush, raises.
         """
         ...
 

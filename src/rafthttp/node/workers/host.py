@@ -30,7 +30,7 @@ from rafthttp.node.workers.under_test import is_under_test_runner
 from rafthttp.raft.errors import ConfigError, ShutdownError
 from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.support.backoff import backoff
-from rafthttp.raft.support.inputs import parse_choice
+from rafthttp.raft.support.inputs import parse_switch
 from rafthttp.raft.support.threads import start_thread
 
 _log: Final = logging.getLogger("rafthttp.workers")
@@ -44,9 +44,6 @@ _RETRY_SECONDS_MAX: Final = 5.0
 _URLS_SECONDS: Final = 3.0
 _LATE_JOBS_SECONDS: Final = 5.0
 """Between two looks whether a module that was imported late has declared a job."""
-
-_YES: Final = ("1", "true", "yes", "on")
-_NO: Final = ("0", "false", "no", "off")
 
 
 class Host:
@@ -317,7 +314,7 @@ class Host:
 
 def _is_on(text: str, name: str) -> bool:
     try:
-        return bool(text.strip()) and parse_choice(text, _YES + _NO, name) in _YES
+        return bool(text.strip()) and parse_switch(text, name)
     except ConfigError as error:
         raise ConfigError(f"{error}. It is a switch: the web server sets their number") from None
 

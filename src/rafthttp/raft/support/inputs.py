@@ -19,6 +19,9 @@ from rafthttp.raft.errors import ConfigError
 
 _log: Final = logging.getLogger("rafthttp.raft")
 
+_YES: Final = ("1", "true", "yes", "on")
+_NO: Final = ("0", "false", "no", "off")
+
 _Choice = TypeVar("_Choice", bound=str)
 
 _NUMBER: Final = r"([0-9]{1,30})(?:\.([0-9]{0,30}))?|\.([0-9]{1,30})"
@@ -108,6 +111,11 @@ def _amounts(text: str, units: dict[str, int]) -> list[int]:
         amounts.append(int((match[1] or "") + decimals) * units[match[4]] // 10 ** len(decimals))
         position = match.end()
     return amounts
+
+
+def parse_switch(text: str, name: str) -> bool:
+    """Return whether a switch is on, or raise `ConfigError`."""
+    return parse_choice(text, _YES + _NO, name) in _YES
 
 
 def parse_choice(text: str, choices: Iterable[_Choice], name: str) -> _Choice:

@@ -14,6 +14,7 @@ from msgspec.structs import astuple
 from rafthttp.raft.errors import ReplicaFailedError, VersionError, describe_error
 from rafthttp.raft.fsm import FSM, FSMSnapshot
 from rafthttp.raft.runtime.commands.fsm_calls import answer_of
+from rafthttp.raft.support.object_graphs import discard
 from rafthttp.raft.types import Log, LogType
 from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.encoding import results
@@ -335,6 +336,7 @@ class TypedFSM(FSM, Generic[_S]):
 
     def adopt(self, restored: SnapshotContents) -> None:
         """Put the states of a snapshot in place. This is quick, whatever their size."""
+        replaced = self.field_values()
         for machine, values in zip(self.machines, restored.values, strict=True):
             vars(machine).update(values)
         self.history = restored.history
@@ -344,6 +346,11 @@ class TypedFSM(FSM, Generic[_S]):
         self.waiters.wake()
         self.cluster_waiters.wake()
         self.cluster.turns.wake_all()
+        discard(replaced)
+
+    def field_values(self) -> list[Any]:
+        """Return the values of the fields of both states."""
+        return [vars(one).get(name) for one in self.machines for name in one._definition.fields]
 
     def _adopt_rules(self, *, was_format_1: bool) -> None:
         """Apply later entries by the schemas that are active now."""

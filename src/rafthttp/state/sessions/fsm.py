@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from rafthttp.raft.errors import CommandError
 from rafthttp.raft.fsm import FSM, ConfigurationStore, FSMSnapshot, OwnState, check_fsm
 from rafthttp.raft.runtime.commands.fsm_calls import RefusedCommand, answer_of
+from rafthttp.raft.support.object_graphs import discard
 from rafthttp.raft.types import Configuration, Index, Log
 from rafthttp.state.sessions import answers
 from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES, MAGIC
@@ -106,11 +107,12 @@ class SessionFSM(FSM):
         """
         table, rest = split(source)
         self._inner.restore(rest)
-        self._table = table
+        self.adopt(table)
 
     def adopt(self, table: SessionTable) -> None:
         """Replace only the table, for a caller that restores the inner state machine itself."""
-        self._table = table
+        replaced, self._table = [self._table], table
+        discard(replaced)
 
     def restore_own(self, source: BinaryIO) -> None:
         """Replace only the table, as the inner state machine keeps its state itself (`OwnState`).

@@ -15,7 +15,7 @@ from contextlib import closing
 from typing import BinaryIO, Final, cast
 
 from rafthttp.raft.errors import SnapshotError, StorageError
-from rafthttp.raft.fsm import FSMSnapshot
+from rafthttp.raft.fsm import CaptureLostError, FSMSnapshot
 from rafthttp.raft.runtime.worker import Worker, forget
 from rafthttp.raft.storage.protocols import SnapshotMeta, SnapshotSink, SnapshotStore
 from rafthttp.raft.types import Configuration, Index, Term
@@ -81,6 +81,23 @@ class _TargetWriter(io.RawIOBase):
             self._target.write(piece)
         return len(piece)
 
+    def check(self) -> None:
+        """Raise SnapshotError if the snapshot was given up before its end."""
+        if not self.discards:
+            self._progress.check()
+
+
+class _Sink(io.BufferedWriter):
+    """The file that `FSMSnapshot.persist` gets. Even an empty flush notices a shutdown."""
+
+    def __init__(self, writer: _TargetWriter) -> None:
+        super().__init__(writer, _BUFFER_BYTES)
+        self._writer = writer
+
+    def flush(self) -> None:
+        self._writer.check()
+        super().flush()
+
 
 class _CountingReader(io.RawIOBase):
     """A file that counts the bytes read. Closing it closes the file."""
@@ -129,7 +146,7 @@ class Target:
 
     def open(self) -> SnapshotSink:
         """Create the snapshot in the store."""
-        self.sink = self.store.create(*self._args)
+        self.sink, self._size = self.store.create(*self._args), 0
         return self.sink
 
     def write(self, data: bytes) -> None:
@@ -190,7 +207,10 @@ def write_copy(
     Raises:
         Exception: of the application, the store or the disk. The incomplete copy is deleted.
     """
-    _write(target, take_snapshot(), progress)
+    try:
+        _write(target, take_snapshot(), progress)
+    except CaptureLostError:
+        _write(target, take_snapshot(), progress)
 
 
 def _write(target: Target, snapshot: FSMSnapshot, progress: TransferProgress) -> None:
@@ -199,7 +219,7 @@ def _write(target: Target, snapshot: FSMSnapshot, progress: TransferProgress) ->
         target.open()
         writer = _TargetWriter(target, progress)
         # Not a `with` statement: after a failure the rest of the buffer must not be written.
-        buffered = io.BufferedWriter(writer, _BUFFER_BYTES)
+        buffered = _Sink(writer)
         try:
             snapshot.persist(cast("BinaryIO", buffered))
             if not buffered.closed:

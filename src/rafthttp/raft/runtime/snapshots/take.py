@@ -22,7 +22,7 @@ from rafthttp.raft.errors import (
     SnapshotError,
     StorageError,
 )
-from rafthttp.raft.fsm import FSM, FSMSnapshot
+from rafthttp.raft.fsm import FSM, CaptureLostError, FSMSnapshot
 from rafthttp.raft.runtime.reporting.notifier import event
 from rafthttp.raft.runtime.snapshots import copying as snapshot_bytes
 from rafthttp.raft.runtime.snapshots.copying import Target, TransferProgress
@@ -289,13 +289,7 @@ class Snapshots:
             raise SnapshotError("this server has no snapshot store")
         worker = self.workers.start("rafthttp-persist")
         try:
-            target, snapshot = await self._capture(worker, self.store)
-            progress = taking.progress = self.persisting = TransferProgress(target.index)
-            writing = worker.begin(snapshot_bytes.persist, target, snapshot, progress)
-            try:
-                meta = await self._written(writing, taking, progress)
-            except Exception as error:
-                raise self._failed(target.index, error) from error
+            meta = await self._write(worker, self.store, taking, may_repeat=True)
         finally:
             worker.finish()
             if self.persisting is taking.progress:
@@ -313,6 +307,20 @@ class Snapshots:
             self.last_index, self.last_term = meta.index, meta.term
             await self.compact(meta.index, self._log_size.taken(meta.index, meta.size))
         return meta
+
+    async def _write(
+        self, worker: Worker, store: SnapshotStore, taking: _Taking, *, may_repeat: bool
+    ) -> SnapshotMeta:
+        """Capture the state, and write it."""
+        target, snapshot = await self._capture(worker, store)
+        progress = taking.progress = self.persisting = TransferProgress(target.index)
+        writing = worker.begin(snapshot_bytes.persist, target, snapshot, progress)
+        try:
+            return await self._written(writing, taking, progress)
+        except Exception as error:
+            if not (may_repeat and isinstance(error, CaptureLostError)):
+                raise self._failed(target.index, error) from error
+        return await self._write(worker, store, taking, may_repeat=False)
 
     async def _written(
         self, writing: asyncio.Future[SnapshotMeta], taking: _Taking, progress: TransferProgress

@@ -1,0 +1,250 @@
+"""`ChildProcess`: runs a function in a fork of this process, and passes on what it writes (ADR 19).
+
+The child has no usable descriptor but its pipe, gets no signal but SIGKILL, collects no garbage,
+and ends without any cleanup. It may wait forever for a lock that another thread held at the fork.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import gc
+import io
+import os
+import select
+import signal
+import struct
+import sys
+import weakref
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from itertools import chain, compress, cycle, repeat, tee
+from operator import call
+from pathlib import Path
+from typing import Any, BinaryIO, Final, NoReturn, cast
+
+from rafthttp.raft.errors import describe_error
+
+_PLATFORM: Final[str] = sys.platform
+
+_HEAD: Final = struct.Struct(">BI")
+"""The kind of a message in the pipe, and its size."""
+_DATA: Final = 0
+_RETURNED: Final = 1
+_RAISED: Final = 2
+
+_PIPE_SIZE_BYTES: Final = 1 << 20
+_POLL_MILLISECONDS: Final = 50
+_IDLE_POLLS_MAX: Final = 100
+"""After so many polls in which the child has neither written nor run, it counts as deadlocked."""
+
+# Linux has the same numbers on all common processors.
+_PR_SET_PDEATHSIG: Final = 1
+_F_SETPIPE_SZ: Final = 1031
+_F_GETFD: Final = 1
+_O_PATH: Final = 0o10000000
+
+
+class ChildError(Exception):
+    """The child could not be started, or did not finish. The text says why."""
+
+
+class ChildProcess:
+    """One child. It is killed when the thread that has created it ends.
+
+    Args:
+        function: runs in the child. It writes to a file, and returns a text.
+
+    Raises:
+        ChildError: this process cannot fork.
+    """
+
+    def __init__(self, function: Callable[[BinaryIO], str]) -> None:
+        try:
+            self._pid, self._pipe = _start(function)
+        except (OSError, AttributeError) as error:  # an embedded Python may hide its functions
+            raise ChildError(f"no process could be forked ({error})") from error
+        self._end = weakref.finalize(self, _end, self._pid, self._pipe)
+        self._poll = select.poll()
+        self._poll.register(self._pipe, select.POLLIN)
+
+    def copy_to(self, sink: BinaryIO) -> str:
+        """Write to `sink` what the function writes, and return its result.
+
+        While the child is silent, `sink` is flushed regularly, and may raise to end the wait.
+
+        Raises:
+            ChildError: the function has raised, or the child was killed or is deadlocked.
+        """
+        # Only the last message proves success: the application may reap all children itself.
+        while True:
+            kind, size = _HEAD.unpack(self._read(_HEAD.size, sink))
+            data = self._read(size, sink)
+            if kind == _DATA:
+                sink.write(data)
+                continue
+            text = data.decode(errors="surrogatepass")
+            if kind == _RAISED:
+                raise ChildError(f"the forked process {self._pid} failed with {text}")
+            return text
+
+    def close(self) -> None:
+        """Kill the child if it still runs, and reap it. Idempotent."""
+        self._end()
+
+    def _read(self, size: int, sink: BinaryIO) -> bytes:
+        parts = []
+        while size:
+            self._wait(sink)
+            parts.append(os.read(self._pipe, size))
+            if not parts[-1]:
+                raise ChildError(
+                    f"the forked process {self._pid} was killed, perhaps for lack of memory"
+                )
+            size -= len(parts[-1])
+        return b"".join(parts)
+
+    def _wait(self, sink: BinaryIO) -> None:
+        # Polls are counted, as the clock also runs while a container or a machine is paused.
+        idle_polls, seen_ticks = 0, 0
+        while not self._poll.poll(_POLL_MILLISECONDS):
+            sink.flush()
+            is_running, ticks = _activity(self._pid)
+            idle_polls = 0 if is_running or ticks != seen_ticks else idle_polls + 1
+            seen_ticks = ticks
+            if idle_polls >= _IDLE_POLLS_MAX:
+                raise ChildError(
+                    f"the forked process {self._pid} did nothing for"
+                    f" {idle_polls * _POLL_MILLISECONDS / 1000:g} s, perhaps because it needs a"
+                    " lock that another thread held"
+                )
+
+
+def _activity(pid: int) -> tuple[bool, int]:
+    """Return whether a process's first thread needs a processor or disk, and its processor time."""
+    try:
+        fields = Path(f"/proc/{pid}/task/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+        return fields[0] in (b"R", b"D"), int(fields[11]) + int(fields[12])
+    except (OSError, IndexError):
+        return False, 0
+
+
+def _end(pid: int, pipe: int) -> None:
+    os.close(pipe)
+    # If something else has reaped the child, its id may belong to another process.
+    with suppress(ChildProcessError, ProcessLookupError):
+        if not os.waitpid(pid, os.WNOHANG)[0]:
+            os.kill(pid, signal.SIGKILL)
+            os.waitpid(pid, 0)
+
+
+def _start(function: Callable[[BinaryIO], str]) -> tuple[int, int]:
+    """Return the id of a new child, and the pipe from it."""
+    c_api, parent = _c_api(), os.getpid()
+    reading, writing = os.pipe()
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+    try:
+        c_api.fcntl(writing, _F_SETPIPE_SZ, _PIPE_SIZE_BYTES)
+        pid = _fork(c_api, _isolation(c_api, writing))
+        if pid == 0:
+            _run(function, writing)
+    except BaseException:
+        os.close(reading)
+        raise
+    finally:
+        if os.getpid() != parent:
+            os._exit(1)
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+        os.close(writing)
+    return pid, reading
+
+
+def _c_api() -> ctypes.PyDLL:
+    """Return the functions of the C library and of Python. Their calls keep the global lock."""
+    # The system libraries of macOS do not survive a fork, and `_fork` relies on the global lock.
+    if _PLATFORM != "linux" or "t" in getattr(sys, "abiflags", ""):
+        raise OSError("that needs Linux, and a Python with the global interpreter lock")
+    c_api = ctypes.PyDLL(None, use_errno=True)
+    current, main = c_api.PyInterpreterState_Get, c_api.PyInterpreterState_Main
+    current.restype = main.restype = ctypes.c_void_p
+    if current() != main():
+        raise OSError("this is a subinterpreter")
+    return c_api
+
+
+def _isolation(c_api: ctypes.PyDLL, pipe: int) -> Iterator[object]:
+    """Return lazy C calls that tie a child's life to its parent, and close all but its pipe.
+
+    A descriptor that allows no operation takes each place, as objects still have these numbers.
+    """
+    table = Path("/proc/self/status").read_bytes().partition(b"FDSize:")[2].split(maxsplit=1)
+    if not table:
+        raise OSError("/proc/self/status lacks FDSize")
+    end = 2 * int(table[0])  # another thread may double the table before the fork
+    numbers, again = tee(chain(range(pipe), range(pipe + 1, end)))
+    are_open = map((-1).__ne__, map(c_api.fcntl, again, repeat(_F_GETFD)))
+    dead_end = map(c_api.open, [os.devnull.encode()], [_O_PATH])
+    return chain(
+        map(c_api.prctl, [_PR_SET_PDEATHSIG], [ctypes.c_ulong(signal.SIGKILL)]),
+        map(c_api.dup2, cycle(dead_end), compress(numbers, are_open)),
+    )
+
+
+def _fork(c_api: ctypes.PyDLL, first_in_child: Iterator[object]) -> int:
+    """Fork as `os.fork` does, but let the child run an iterator before any Python code.
+
+    In its child, `os.fork` runs the application's hooks, and finalizes the thread-local values of
+    all other threads. These could end a database session of the parent through a shared socket.
+    """
+    # No bytecode may run between these calls: it could hand the global lock to a thread that the
+    # child lacks. So lazy iterators, which are written in C, make the calls and choose the branch.
+    python = ctypes.pythonapi
+    before = _lazily(python.PyOS_BeforeFork, gc.disable)
+    forked, result = tee(_lazily(c_api.fork))
+    in_child = chain(first_in_child, _lazily(python.PyOS_AfterFork_Child))
+    in_parent = _lazily(gc.enable if gc.isenabled() else gc.disable, python.PyOS_AfterFork_Parent)
+    deque(chain(before, chain.from_iterable(map({0: in_child}.get, forked, [in_parent]))), 0)
+    pid: int = next(result)
+    if pid < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return pid
+
+
+def _lazily(*functions: Callable[[], Any]) -> Iterator[Any]:
+    return map(call, functions)
+
+
+def _run(function: Callable[[BinaryIO], str], pipe: int) -> NoReturn:
+    """Be the child."""
+    with suppress(OSError):  # if memory runs out, the kernel should kill this process first
+        Path("/proc/self/oom_score_adj").write_bytes(b"1000")
+    sys.stdout = sys.stderr = io.StringIO()
+    sink = io.BufferedWriter(_DataWriter(pipe), _PIPE_SIZE_BYTES // 4)
+    try:
+        kind, text = _RETURNED, function(cast("BinaryIO", sink))
+        sink.flush()
+    except BaseException as error:  # noqa: BLE001 - the parent reports it
+        kind, text = _RAISED, describe_error(error)
+    _send(pipe, kind, text.encode(errors="surrogatepass"))
+    os._exit(0)
+
+
+def _send(pipe: int, kind: int, data: bytes) -> None:
+    rest = memoryview(_HEAD.pack(kind, len(data)) + data)
+    while rest:
+        rest = rest[os.write(pipe, rest) :]
+
+
+class _DataWriter(io.RawIOBase):
+    """Sends what is written to the parent."""
+
+    def __init__(self, pipe: int) -> None:
+        self._pipe = pipe
+
+    def writable(self) -> bool:
+        return True
+
+    def write(self, data: Any, /) -> int:
+        part = bytes(data[:_PIPE_SIZE_BYTES])
+        _send(self._pipe, _DATA, part)
+        return len(part)

@@ -1,0 +1,122 @@
+"""Let a forked process capture and write a large state, so that commands do not wait (ADR 19).
+
+A small state is captured in this process. So is a large one if no process can do it.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Any, BinaryIO, Final
+
+from rafthttp.raft.fsm import CaptureLostError, FSMSnapshot
+from rafthttp.raft.support.inputs import parse_switch
+from rafthttp.raft.support.object_graphs import is_large
+from rafthttp.state.replica.child_process import ChildError, ChildProcess
+from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.sessions.fsm import SessionFSM
+from rafthttp.state.values.packing import RefusedError
+
+_log = logging.getLogger("rafthttp.raft.snapshots")
+
+_VARIABLE: Final = "RAFTHTTP_SNAPSHOT_FORK"
+
+
+class ForkingFSM(SessionFSM):
+    """The `SessionFSM` of a `StateMachine`. One fork captures both the table and the state."""
+
+    def __init__(self, typed: TypedFSM[Any]) -> None:
+        super().__init__(typed)
+        self._typed = typed
+        self._forker = Forker()
+
+    def begin(self, *, replayed_to: int) -> None:
+        """Prepare for a start (`SessionFSM.begin`).
+
+        Raises:
+            ConfigError: RAFTHTTP_SNAPSHOT_FORK is malformed.
+        """
+        _is_allowed()
+        super().begin(replayed_to=replayed_to)
+
+    def snapshot(self) -> FSMSnapshot:
+        """Capture the table and the state (`FSM.snapshot`)."""
+        typed = self._typed
+        typed.snapshot_index = typed.history.index  # the child only sets its own
+        return self._forker.capture(super().snapshot, [self._table, *typed.field_values()])
+
+
+class Forker:
+    """Decides for each snapshot whether a forked process takes it."""
+
+    def __init__(self) -> None:
+        self._has_lost_capture = False
+
+    def capture(self, take: Callable[[], FSMSnapshot], roots: Iterable[object]) -> FSMSnapshot:
+        """Return a snapshot of the present state. Call `persist` before this thread ends.
+
+        If `persist` raises `CaptureLostError`, the next call does not fork.
+
+        Args:
+            take: captures the state in the process that calls it.
+            roots: the objects of the state.
+        """
+        must_stay, self._has_lost_capture = self._has_lost_capture, False
+        if must_stay or not _is_allowed() or not is_large(roots):
+            return take()
+        try:
+            return _ForkedSnapshot(ChildProcess(partial(_write, take)), self._note_loss)
+        except ChildError as error:
+            _warn(error)
+        return take()
+
+    def _note_loss(self, error: ChildError) -> None:
+        self._has_lost_capture = True
+        _warn(error)
+
+
+class _ForkedSnapshot:
+    """An `FSMSnapshot` whose bytes come from a child."""
+
+    def __init__(self, child: ChildProcess, on_loss: Callable[[ChildError], None]) -> None:
+        self._child = child
+        self._on_loss = on_loss
+
+    def persist(self, sink: BinaryIO) -> None:
+        try:
+            refusal = self._child.copy_to(sink)
+        except ChildError as error:
+            self._on_loss(error)
+            raise CaptureLostError(str(error)) from error
+        if refusal:
+            raise TypeError(refusal)
+
+    def release(self) -> None:
+        self._child.close()
+
+
+def _is_allowed() -> bool:
+    return parse_switch(os.environ.get(_VARIABLE, "").strip() or "on", _VARIABLE)
+
+
+def _write(take: Callable[[], FSMSnapshot], sink: BinaryIO) -> str:
+    """Write a snapshot in the child, and return why a field cannot be kept, or an empty text."""
+    try:
+        take().persist(sink)
+    except TypeError as error:
+        # Any other cause may lie in the fork, such as a closed file that a validator needs.
+        if not isinstance(error.__cause__, RefusedError):
+            raise
+        return str(error)
+    return ""
+
+
+def _warn(error: ChildError) -> None:
+    _log.warning(
+        "Commands wait while this process captures its large state for a snapshot: %s. If you"
+        " cannot remove the cause, set %s=0.",
+        error,
+        _VARIABLE,
+    )

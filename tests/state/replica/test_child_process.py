@@ -1,0 +1,212 @@
+"""A forked child passes on what it writes, harms nothing of its parent, and always ends."""
+
+import errno
+import gc
+import io
+import os
+import signal
+import socket
+import sqlite3
+import subprocess
+import sys
+import threading
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+import pytest
+
+from harness.waiting import wait_until
+from rafthttp.state.replica import child_process
+from rafthttp.state.replica.child_process import ChildError, ChildProcess
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks")
+
+
+def run(function):
+    """Return what a function writes in a child, and its result."""
+    sink = io.BytesIO()
+    with closing(ChildProcess(function)) as child:
+        result = child.copy_to(sink)
+    assert not Path(f"/proc/{child._pid}").exists()
+    return sink.getvalue(), result
+
+
+def sleep_forever(_):
+    threading.Event().wait()
+
+
+@contextmanager
+def thread_local(make):
+    """Let another thread keep a value that only its thread-local storage refers to."""
+    local, is_made, may_end = threading.local(), threading.Event(), threading.Event()
+
+    def keep():
+        local.value = make()
+        is_made.set()
+        may_end.wait()
+        local.value.close()
+
+    thread = threading.Thread(target=keep)
+    thread.start()
+    is_made.wait()
+    try:
+        yield
+    finally:
+        may_end.set()
+        thread.join()
+
+
+@pytest.mark.parametrize("size", [0, 1, (3 << 20) + 1])
+def test_the_bytes_and_the_result_arrive(size):
+    data = os.urandom(size)
+    assert run(lambda sink: f"\ud800 {sink.write(data)}") == (data, f"\ud800 {size}")
+
+
+def test_the_parent_keeps_its_collector_signals_and_descriptors():
+    def observe():
+        return gc.isenabled(), signal.pthread_sigmask(signal.SIG_BLOCK, ())
+
+    before, descriptors = observe(), set(os.listdir("/proc/self/fd"))
+    assert run(lambda _: str(gc.isenabled()))[1] == "False"
+    assert observe() == before
+    assert set(os.listdir("/proc/self/fd")) <= descriptors
+
+
+def test_the_child_is_the_first_to_be_killed_for_memory():
+    assert run(lambda _: Path("/proc/self/oom_score_adj").read_text())[1] == "1000\n"
+
+
+def test_the_child_keeps_no_connection_open():
+    ours, theirs = socket.socketpair()
+    with ours, theirs, closing(ChildProcess(sleep_forever)):
+        theirs.close()
+        ours.settimeout(10)
+        assert ours.recv(1) == b""
+
+
+def test_a_finalizer_of_another_thread_cannot_use_a_connection_of_the_parent():
+    ours, theirs = socket.socketpair()
+    parent, finalized = os.getpid(), []
+
+    class Session:
+        def close(self):
+            pass
+
+        def __del__(self):
+            if os.getpid() != parent:
+                finalized.append(self)
+                theirs.send(b"quit")
+
+    with ours, theirs, thread_local(Session):
+        assert run(lambda _: str(len(finalized)))[1] == "1"
+        theirs.send(b"next")
+        assert ours.recv(100) == b"next"
+
+
+@pytest.mark.parametrize("mode", ["WAL", "DELETE"])
+def test_a_database_of_another_thread_keeps_its_files(tmp_path, mode):
+    def connect():
+        connection = sqlite3.connect(tmp_path / "db")
+        connection.executescript(
+            f"PRAGMA journal_mode={mode}; PRAGMA synchronous=OFF; CREATE TABLE t (a);"
+            " PRAGMA wal_checkpoint(TRUNCATE); BEGIN; INSERT INTO t VALUES (1)"
+        )
+        return connection
+
+    with thread_local(connect):
+        files = sorted(tmp_path.iterdir())
+        run(lambda _: "")
+        assert sorted(tmp_path.iterdir()) == files != [tmp_path / "db"]
+
+
+def test_no_signal_handler_runs_in_the_child():
+    def signal_itself(_):
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+            os.kill(os.getpid(), number)
+        return "alive"
+
+    assert run(signal_itself)[1] == "alive"
+
+
+def test_the_child_may_be_reaped_by_the_system():
+    before = signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+    try:
+        with closing(ChildProcess(lambda _: "done")) as child:
+            wait_until(lambda: not Path(f"/proc/{child._pid}").exists(), "the child is gone")
+            assert child.copy_to(io.BytesIO()) == "done"
+    finally:
+        signal.signal(signal.SIGCHLD, before)
+
+
+@pytest.mark.parametrize(
+    ("end", "text"),
+    [
+        (lambda: os.kill(os.getpid(), signal.SIGKILL), "was killed"),
+        (lambda: os._exit(0), "was killed"),
+        (lambda: sys.exit(0), "failed with SystemExit"),
+        (lambda: bytes(1 << 60), "failed with MemoryError"),
+        (lambda: sleep_forever(None), "did nothing for"),
+    ],
+)
+def test_a_child_that_does_not_finish_is_an_error(monkeypatch, end, text):
+    if "nothing" in text:
+        monkeypatch.setattr(child_process, "_IDLE_POLLS_MAX", 2)
+    with pytest.raises(ChildError, match=text):
+        run(lambda sink: (sink.write(bytes(1 << 20)), end()))
+
+
+def test_a_silent_child_that_computes_goes_on_until_the_sink_raises(monkeypatch):
+    monkeypatch.setattr(child_process, "_IDLE_POLLS_MAX", 5)
+    monkeypatch.setattr(child_process, "_POLL_MILLISECONDS", 10)
+    flushes = iter(range(20))
+
+    class Sink:
+        flush = flushes.__next__
+
+    with closing(ChildProcess(lambda _: any(iter(int, 1)))) as child, pytest.raises(StopIteration):
+        child.copy_to(Sink())
+    assert not Path(f"/proc/{child._pid}").exists()
+
+
+def test_a_forgotten_child_is_killed_and_reaped():
+    pid = ChildProcess(sleep_forever)._pid
+    assert not Path(f"/proc/{pid}").exists()
+
+
+def test_a_refused_fork_names_the_reason(monkeypatch):
+    c_api = child_process._c_api()
+    c_api.fork = lambda: c_api.close(-1)
+    monkeypatch.setattr(child_process, "_c_api", lambda: c_api)
+    with pytest.raises(ChildError, match=os.strerror(errno.EBADF)):
+        ChildProcess(sleep_forever)
+    assert gc.isenabled()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("first", ["", "import gevent.monkey; gevent.monkey.patch_all()"])
+def test_the_child_repeats_no_output_and_dies_with_its_parent(first):
+    program = f"""{first}
+import atexit, io, os, sys, time
+from rafthttp.state.replica.child_process import ChildProcess
+os.register_at_fork(after_in_child=lambda: os.write(1, b"hook"))
+atexit.register(print, "exit")
+sys.stdout.write("buffered ")
+child = ChildProcess(lambda sink: print("child", flush=True) or "done")
+sys.stdout.write(child.copy_to(io.BytesIO()))
+child.close()
+child = ChildProcess(lambda sink: (sink.write(b"x"), sink.flush(), time.sleep(60)))
+child._wait(io.BytesIO())
+print("", child._pid, flush=True)
+os._exit(0)
+"""
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, check=True)
+    *words, pid = done.stdout.decode().split()
+    assert (words, done.stderr) == (["buffered", "done"], b"")
+
+    def has_ended():
+        try:
+            return "(zombie)" in Path(f"/proc/{pid}/status").read_text()
+        except OSError:
+            return True
+
+    wait_until(has_ended, "the child has ended")

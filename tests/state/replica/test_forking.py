@@ -1,0 +1,198 @@
+"""A forked process takes the snapshot of a large state, and this process steps in if it cannot."""
+
+import asyncio
+import io
+import os
+import signal
+import sys
+import threading
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from harness.waiting import until
+from rafthttp import Node, StateMachine, command
+from rafthttp.raft.errors import ConfigError, ShutdownError, SnapshotError
+from rafthttp.raft.support import object_graphs
+from rafthttp.state.replica import child_process, forking
+from rafthttp.state.sessions.fsm import SessionFSM
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks")
+
+COUNT = 2000
+
+
+@dataclass
+class Booking:
+    user: str
+
+
+class Seats(StateMachine):
+    halls: dict[str, dict[int, Booking]]
+    other: Any = None
+
+    @command
+    def book(self, first: int, count: int) -> None:
+        hall = self.halls.setdefault("main", {})
+        hall.update((seat, Booking(f"user-{seat}")) for seat in range(first, first + count))
+
+    @command
+    def spoil(self) -> None:
+        self.other = object()
+
+
+@pytest.fixture(autouse=True)
+def children(monkeypatch):
+    """The ids of the forked processes. `COUNT` bookings are a large state."""
+    monkeypatch.setattr(object_graphs, "_LARGE_SIZE_BYTES", 50_000)
+    started, start = [], child_process._start
+
+    def note(function):
+        pid, pipe = start(function)
+        started.append(pid)
+        return pid, pipe
+
+    monkeypatch.setattr(child_process, "_start", note)
+    yield started
+    assert not [pid for pid in started if Path(f"/proc/{pid}").exists()]
+
+
+@asynccontextmanager
+async def large_node(tmp_path):
+    async with Node(Seats, data_dir=tmp_path) as node:
+        await node.call(Seats.book, 0, COUNT)
+        yield node
+
+
+def before_capture_in_child(monkeypatch, function):
+
+    write = forking._write
+
+    def delayed(take, sink):
+        function(sink)
+        return write(take, sink)
+
+    monkeypatch.setattr(forking, "_write", delayed)
+
+
+def written(snapshot):
+    sink = io.BytesIO()
+    try:
+        snapshot.persist(sink)
+    finally:
+        snapshot.release()
+    return sink.getvalue()
+
+
+async def bookings_after_restart(node, directory):
+    await node.stop()
+    async with Node(Seats, data_dir=directory) as again:
+        assert again.raft.stats()["last_snapshot_index"]
+        return len((await again.read()).halls["main"])
+
+
+async def test_a_small_state_is_captured_in_this_process(tmp_path, children):
+    async with Node(Seats, data_dir=tmp_path) as node:
+        await node.call(Seats.book, 0, 10)
+        await node.raft.snapshot()
+    assert not children
+
+
+async def test_commands_go_on_and_the_snapshot_has_the_bytes_of_its_moment(
+    tmp_path, children, monkeypatch
+):
+    async with large_node(tmp_path) as node:
+
+        def wait_for_file(_):
+            while not (tmp_path / "go").exists():
+                os.sched_yield()
+
+        before_capture_in_child(monkeypatch, wait_for_file)
+        fsm = node._given.fsm
+        snapshot = fsm.snapshot()
+        assert node._typed.fsm.snapshot_index == node._typed.fsm.history.index
+        expected = written(SessionFSM.snapshot(fsm))
+        await node.call(Seats.book, COUNT, 1)
+        (tmp_path / "go").touch()
+        assert written(snapshot) == expected != written(SessionFSM.snapshot(fsm))
+        assert len(children) == 1
+
+
+async def test_a_large_table_of_sessions_alone_is_a_large_state(tmp_path, children):
+    async with Node(Seats, data_dir=tmp_path) as node:
+        await asyncio.gather(*(node.call_once(f"key-{n}", Seats.book, 0, 1) for n in range(400)))
+        await node.raft.snapshot()
+    assert len(children) == 1
+
+
+async def test_a_field_that_cannot_be_kept_is_named_as_without_a_fork(
+    tmp_path, children, monkeypatch, caplog
+):
+    async with large_node(tmp_path) as node:
+        await node.call(Seats.spoil)
+        errors = []
+        for switch in ("on", "off"):
+            monkeypatch.setenv("RAFTHTTP_SNAPSHOT_FORK", switch)
+            with pytest.raises(SnapshotError, match="the field other of Seats") as raised:
+                await node.raft.snapshot()
+            errors.append(repr(raised.value.__cause__))
+        assert errors[0] == errors[1]
+        assert len(children) == 1
+        assert "Commands wait" not in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("fault", "text"),
+    [
+        (lambda: os.kill(os.getpid(), signal.SIGKILL), "was killed"),
+        (lambda: threading.Event().wait(), "did nothing"),
+        (lambda: len(None), "failed with TypeError"),
+    ],
+)
+async def test_this_process_repeats_the_snapshot_of_a_failed_child(
+    tmp_path, children, monkeypatch, caplog, fault, text
+):
+    async with large_node(tmp_path) as node:
+        with monkeypatch.context() as patch:
+            if text == "did nothing":
+                patch.setattr(child_process, "_IDLE_POLLS_MAX", 2)
+            before_capture_in_child(patch, lambda sink: (sink.write(bytes(1 << 20)), fault()))
+            meta = await node.raft.snapshot()
+        assert meta.size < 1 << 20
+        [warning] = [one.getMessage() for one in caplog.records if "Commands wait" in one.msg]
+        assert text in warning
+        assert len(children) == 1
+        await node.call(Seats.book, COUNT, 1)
+        await node.raft.snapshot()
+        assert len(children) == 2
+        assert await bookings_after_restart(node, tmp_path) == COUNT + 1
+
+
+async def test_another_system_captures_in_this_process(tmp_path, monkeypatch, caplog):
+    async with large_node(tmp_path) as node:
+        monkeypatch.setattr(child_process, "_PLATFORM", "darwin")
+        await node.raft.snapshot()
+        assert caplog.text.count("that needs Linux") == 1
+        assert await bookings_after_restart(node, tmp_path) == COUNT
+
+
+async def test_a_stop_ends_a_silent_child(tmp_path, children, monkeypatch, caplog):
+    async with large_node(tmp_path) as node:
+        before_capture_in_child(monkeypatch, lambda _: any(iter(int, 1)))
+        snapshot = asyncio.create_task(node.raft.snapshot())
+        await until(lambda: node.raft._driver.snapshots.persisting, "the snapshot is captured")
+        await node.stop()
+        with pytest.raises(ShutdownError):
+            await snapshot
+        assert len(children) == 1
+        assert "still hangs" not in caplog.text
+
+
+async def test_a_malformed_switch_is_refused_at_the_start(tmp_path, monkeypatch):
+    monkeypatch.setenv("RAFTHTTP_SNAPSHOT_FORK", "never")
+    node = Node(Seats, data_dir=tmp_path)
+    with pytest.raises(ConfigError, match="RAFTHTTP_SNAPSHOT_FORK"):
+        await node.start()

@@ -24,6 +24,9 @@ FIRST: Final = "ac141fb5bfa60288d9fa677c1cc8221be15ceb4f"
 LAST_WITH_FORMAT_1: Final = "298b5b0299303c5b01066e11c61b884b7cc24ae1"
 """The last release that writes the values of a `StateMachine` in format 1."""
 
+LAST_WITH_LARGE_SAMPLES: Final = "b330583a52ff19f65f95405d5b0071c11ed07762"
+"""The last commit with version 3 of `ClusterState`, whose samples of the state have no bound."""
+
 RELEASES: Final = (LAST_WITH_FORMAT_1,)
 """The commits with which today's code must stay compatible. `tests/release` runs with each."""
 

@@ -71,6 +71,8 @@ _INACTIVE_REMINDER_SECONDS: Final = 600.0
 fail meanwhile; and until it warns again."""
 
 _SWEEP_SECONDS: Final = 10.0
+_SWEEP_ENTRY_SECONDS: Final = 0.0005
+"""How long a copy reads for one entry of the comparison. A command behind the entry waits."""
 _IDLE_SWEEPS_MAX: Final = 4
 """Comparisons without a command between them. Their entries could cause snapshots without end."""
 _SWEEP_PAUSE_FACTOR: Final = 4
@@ -258,18 +260,21 @@ class Agreement:
             swept, self._swept = self._swept, self._fsm.history.index
             self._is_sweep_due.clear()
             self._idle_sweeps += 1
+            divider = StateDivider(self._fsm.rules)
             try:
-                await self._sweep()
+                await self._sweep(divider)
             except RaftError as error:  # the next leader begins again
                 self._swept = swept
                 _log.debug("%s: could not compare the whole state: %s", self._raft.id, error)
+            while divider.release():  # noqa: ASYNC110 - it works, and waits for nothing
+                await asyncio.sleep(0)
 
-    async def _sweep(self) -> None:
+    async def _sweep(self, divider: StateDivider) -> None:
         """Let all copies add their whole state to their checksums."""
-        fsm, sweep = self._fsm, StateDivider(self._fsm.rules)
+        fsm = self._fsm
         while fsm.rules.is_format_2:
             began = time.perf_counter()
-            parts = sweep.next_parts(fsm.rules)
+            parts = divider.next_parts(fsm.rules, _SWEEP_ENTRY_SECONDS)
             if not parts:
                 break
             # The leader reads each part twice: to divide the state, and to apply the entry.

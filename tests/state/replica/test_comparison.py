@@ -2,14 +2,17 @@
 
 import copy
 import random
+import weakref
 from collections import OrderedDict, deque
 from dataclasses import dataclass, field
 from datetime import datetime
+from itertools import pairwise
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 from pydantic import BaseModel
+from sortedcontainers import SortedDict
 
 from harness.typed_members import Members
 from rafthttp import StateMachine, command
@@ -341,3 +344,57 @@ def test_after_format_1_only_changed_values_count(function, is_equal):
     for member in members.members:
         member.fsm.apply(members.log[-1])
     assert sweep(members)[0] is is_equal
+
+
+@pytest.mark.parametrize("make", [dict, OrderedDict, SortedDict, lambda pairs: deque(dict(pairs))])
+@pytest.mark.parametrize("key", [int, lambda number: (number,)])
+def test_a_difference_is_found_at_both_ends_and_in_the_middle(make, key, monkeypatch):
+    monkeypatch.setattr(comparison, "_WINDOW_MIN", 16)
+    for changed in (None, 0, 49, 50, 99):
+        members = Members(Store, Store)
+        for member, place in zip(members.members, (None, changed), strict=True):
+            numbers = [at + 0.5 * (at == place) for at in range(100)]
+            member.state.content = make([(key(round(2 * one)), one) for one in numbers])
+            member.fsm.history.next_sample_ns = 1 << 63
+        assert sweep(members)[0] is (changed is None)
+
+
+def test_a_large_dictionary_is_read_from_its_nearer_end():
+    class Counted(dict):
+        def __iter__(self):
+            return (steps.append(key) or key for key in super().__iter__())
+
+        def __reversed__(self):
+            return (steps.append(key) or key for key in super().__reversed__())
+
+    for window in (range(5, 10), range(990, 995)):
+        steps = []
+        assert comparison._slice(Counted.fromkeys(range(1000)), window) == list(window)
+        assert len(steps) == 10
+
+
+def test_entries_that_end_by_the_clock_miss_nothing():
+    members = Members(Store)
+    members.first.state.content = list(range(300))
+    rules, positions = members.first.fsm.rules, []
+    divider = StateDivider(rules)
+    while parts := divider.next_parts(rules, 0):
+        assert sum(stop - start for _, start, stop, *_ in parts) < 100
+        positions += [at for one in parts if one[0] == 0 and one[3:] for at in range(*one[1:3])]
+    assert sorted(positions) == list(range(300))
+
+
+def test_the_leader_lets_go_of_the_objects_in_small_steps():
+    members = Members(Store)
+    members.first.state.content = items = [Item(0, [*range(30)]) for _ in range(300)]
+    items += [Item() for _ in range(20_000)]
+    rules, alive = members.first.fsm.rules, weakref.WeakSet(items)
+    divider = StateDivider(rules)
+    while divider.next_parts(rules):
+        pass
+    items.clear()
+    counts = [len(alive)]
+    while divider.release():
+        counts.append(len(alive))
+    assert not alive
+    assert max(before - after for before, after in pairwise(counts)) < counts[0] / 2

@@ -19,9 +19,14 @@ are locks, the runs of jobs, and `Versions`, which says which rules are active. 
 
 from __future__ import annotations
 
+from typing import Final
+
 from rafthttp.state.builtin.runs import Runs
 from rafthttp.state.encoding.schema import Schema, may_follow
 from rafthttp.state.machine import StateMachine, command
+
+SMALL_SAMPLES: Final = 4
+"""From this version of `ClusterState` on, a sample of any state takes a bounded amount of work."""
 
 
 class Versions(StateMachine):
@@ -47,6 +52,6 @@ class Versions(StateMachine):
 class ClusterState(Runs, Versions, prefix="raft."):
     """State of the library, beside the application's."""
 
-    version = 3
+    version = 4
     """A release that only has format 1 has version 1, and stops when a later one becomes active.
-    From version 3 on, a claim has its time."""
+    From version 3 on, a claim has its time. For version 4, see `SMALL_SAMPLES`."""

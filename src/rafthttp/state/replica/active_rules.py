@@ -13,6 +13,7 @@ from typing import Any, Final, TypeAlias
 
 import msgspec
 
+from rafthttp.state.builtin.state import SMALL_SAMPLES, ClusterState
 from rafthttp.state.encoding.methods import PLAIN, WALKED, Method, head_of
 from rafthttp.state.encoding.schema import (
     FORMAT_2,
@@ -25,6 +26,7 @@ from rafthttp.state.encoding.schema import (
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.rules import ExactRules, OldRules, Rules
 from rafthttp.state.values.format1.values import ENCODER
+from rafthttp.state.values.samples import sample
 
 ACTIVATE: Final = "raft.activate"
 """The only command that is always active."""
@@ -106,6 +108,19 @@ class ActiveRules:
     def may_have_had(self, name: str) -> bool:
         """Return whether a command may have been active earlier. Format 1 has no record of that."""
         return not self.is_format_2 or name in removed_commands(self.active)
+
+    def sample(self, index: int, before: ActiveRules) -> bytes:
+        """Return the sample of the application's state that every copy takes at a log entry.
+
+        Args:
+            index: of the entry, which was just applied.
+            before: the rules before the entry. They choose the kind of sample, because a member of
+                an earlier release still applies the activation after which it stops.
+        """
+        rules = next(iter(self.of.values()))
+        if before.is_format_2 and before.of[ClusterState._prefix].version >= SMALL_SAMPLES:
+            return sample(rules.compared, vars(rules.machine), rules.fields, index)
+        return rules.newest_items()
 
     def activation(self) -> bytes:
         """Return the log entry after which all members use what this program knows."""

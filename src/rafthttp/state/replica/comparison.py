@@ -16,7 +16,9 @@ objects: it names a further part for each object that was cut off and was not re
 
 from __future__ import annotations
 
+import math
 import sys
+import time
 from collections import defaultdict, deque
 from collections.abc import Collection, Sequence
 from itertools import islice
@@ -24,7 +26,8 @@ from typing import Any, Final, TypeAlias
 
 from rafthttp.state.replica.active_rules import ActiveRules
 from rafthttp.state.replica.rules import Rules
-from rafthttp.state.values.checksums import Checksums, as_compared, opened
+from rafthttp.state.values.checksums import Checksums, Opened, as_compared, opened
+from rafthttp.state.values.library import row_of
 from rafthttp.state.values.packing import DEPTH_MAX, SCALARS, pack
 from rafthttp.state.values.table import Table
 
@@ -32,7 +35,6 @@ COMPARE: Final = "raft.compare"
 
 Part: TypeAlias = list[int]
 _Path: TypeAlias = tuple[int, ...]
-_Opened: TypeAlias = tuple[Any, Collection[Any] | None, Collection[Any]]
 
 WORK_MAX = 4000
 """Work for one entry, where a scalar counts as 1. Not `Final`, so that tests can lower it."""
@@ -46,6 +48,10 @@ _TEXT_PIECE: Final = 256
 """Longer text is a sequence of pieces of this length."""
 _WINDOW_MIN: Final = 2048
 """A copy takes at least so many items from a dictionary after it has skipped to a position."""
+_SKIP_SHARE: Final = 4
+"""An entry skips at most so many times as long as it reads, so the comparison stays linear."""
+_STEP_OBJECTS: Final = 1000
+"""The leader drops so many waiting objects at a time."""
 _PATH_MAX: Final = 4 * DEPTH_MAX
 """The sweep names no longer path. A snapshot cannot keep an object that only such paths reach."""
 
@@ -87,7 +93,7 @@ class _Pieces(Sequence[Any]):
         return bytes(piece) if isinstance(piece, bytearray) else piece
 
 
-def _open(table: Table, value: Any) -> _Opened:
+def _open(table: Table, value: Any) -> Opened:
     """Do the same as `opened`, but divide text and bytes into pieces."""
     kind = type(value)
     if kind is str or kind is bytes or kind is bytearray:
@@ -100,15 +106,43 @@ class _Container:
 
     Attributes:
         inner: the containers in it that paths of this entry have led to, by position.
-        window: the position, keys and items that were last taken from it.
+        window: the positions that were last skipped to.
     """
 
-    def __init__(self, table: Table, path: _Path, content: _Opened) -> None:
+    def __init__(self, table: Table, path: _Path, value: Any, content: Opened) -> None:
         self.table, self.path = table, path
         self.label, self.keys, self.items = content
         self.size = len(self.items)
         self.inner: dict[int, _Container] = {}
-        self.window: tuple[int, list[Any], list[Any]] = (0, [], [])
+        self.window = range(0)
+        self._is_library_dict = isinstance(value, dict) and row_of(type(value)) is not None
+        self._value = value
+        self._keys: list[Any] = []
+        self._items: list[Any] = []
+
+    def skip_to(self, window: range) -> None:
+        """Move the window."""
+        self.window, self._items = window, []
+        self._keys = [] if self.keys is None else _slice(self.keys, window)
+
+    def pair(self, position: int) -> tuple[Any, Any]:
+        """Return the key, or None, and the item at a position in the window."""
+        at = position - self.window.start
+        key = self._keys[at] if self._keys else None
+        if self._is_library_dict and type(key) in SCALARS:  # saves skipping the items, too
+            return key, dict.__getitem__(self._value, key)
+        self._items = self._items or _slice(self.items, self.window)
+        return key, self._items[at]
+
+
+def _slice(values: Any, window: range) -> list[Any]:
+    """Return the values at some positions. A dictionary or a deque is read from its nearer end."""
+    if isinstance(values, Sequence) and not isinstance(values, deque):
+        return list(values[window.start : window.stop])
+    size = len(values)
+    if window.stop <= size - window.start:
+        return list(islice(values, window.start, window.stop))
+    return list(islice(reversed(values), size - window.stop, size - window.start))[::-1]
 
 
 class _PartReader:
@@ -134,12 +168,12 @@ class _PartReader:
         self.cut_off: list[tuple[Any, _Path]] = []
         self._covered = covered
         self._skip_work = 0
-        self._opened: dict[tuple[int, int], tuple[Any, _Opened]] = {}
+        self._opened: dict[tuple[int, int], tuple[Any, Opened]] = {}
         """Saves time only: an object counts as the same work each time."""
         self._machines: list[_Container] = []
         for number, one in enumerate(rules.of.values()):
             fields = [vars(one.machine).get(name) for name in one.fields]
-            self._machines.append(_Container(one.compared, (number,), (None, None, fields)))
+            self._machines.append(_Container(one.compared, (number,), None, (None, None, fields)))
 
     def follow(self, number: int, path: Sequence[int], stop: int) -> _Container:
         """Return the value at the end of a path, ready to read the items before `stop`."""
@@ -152,7 +186,7 @@ class _PartReader:
                 value = as_compared(table, pair[step >= 0])
                 self.work += 2 * _OBJECT_WORK
                 container.inner[step] = _Container(
-                    table, (*container.path, step), _open(table, value)
+                    table, (*container.path, step), value, _open(table, value)
                 )
             container = container.inner[step]
         self.found += (container.label, container.size)
@@ -172,23 +206,19 @@ class _PartReader:
         """Return the key and the item at a position, or None for each that does not exist."""
         if not 0 <= position < container.size:
             return None, None
-        first, keys, items = container.window
-        if not first <= position < first + len(items):
+        if position not in container.window:
             if container.keys is None and not isinstance(container.items, deque):
                 sequence: Any = container.items
                 return None, sequence[position]
             count = max(_WINDOW_MIN, container.size // _SKIPS_PER_WORK)
             stop = max(position + 1, min(count, container.size))
-            first = max(stop - count, 0)
-            keys = list(islice(container.keys or (), first, stop))
-            items = list(islice(container.items, first, stop))
-            container.window = first, keys, items
+            container.skip_to(range(max(stop - count, 0), stop))
             work = 2 * stop // _SKIPS_PER_WORK
             self.work += work
             self._skip_work += work
-        return keys[position - first] if keys else None, items[position - first]
+        return container.pair(position)
 
-    def _content(self, table: Table, value: Any) -> _Opened:
+    def _content(self, table: Table, value: Any) -> Opened:
         """Open an object. A large one is opened once for each entry, as that may copy its items."""
         key = id(table), id(value)
         if key in self._opened:
@@ -254,6 +284,10 @@ class _Objects:
     def __contains__(self, value: Any) -> bool:
         return id(value) in self._tables[id(value) >> 18]
 
+    def release(self) -> bool:
+        """Forget one table, and return whether there was one."""
+        return bool(self._tables and self._tables.popitem())
+
 
 class StateDivider:
     """Divides the state into parts, on the leader. Commands go on between two calls.
@@ -272,32 +306,54 @@ class StateDivider:
         """Objects that are or were in `_waiting`."""
         self._covered = _Objects()
 
-    def next_parts(self, rules: ActiveRules) -> list[Part]:
-        """Return the parts for the next entry, or none at the end."""
+    def next_parts(self, rules: ActiveRules, seconds: float = math.inf) -> list[Part]:
+        """Return the parts for the next entry, or none at the end.
+
+        Args:
+            rules: of the leader's copy.
+            seconds: how long a copy should read for the entry, because equal work is slower for
+                some classes. The time to skip to the first item comes on top.
+        """
         parts: list[Part] = []
+        began = time.perf_counter()
+        end = math.inf
         reader, waiting, skipped = _PartReader(rules, self._covered), self._waiting, 0
-        while waiting and reader.work < reader.work_max:
+        while waiting and reader.work < reader.work_max and time.perf_counter() < end:
             value, (number, *path), stop = waiting[0]
             if value in self._covered:
                 waiting.popleft()
                 skipped += 1
-                if skipped > WORK_MAX:
+                if skipped > _STEP_OBJECTS:
                     return parts or [[number, 0, 0]]
                 continue
             container = reader.follow(number, path, stop)
             if reader.work >= reader.work_max:
                 break
+            if not parts:
+                now = time.perf_counter()
+                end = now + max(seconds, (now - began) / _SKIP_SHARE)
             waiting.popleft()
             start = stop = min(stop, container.size)
             while start and reader.work < reader.work_max:
                 start -= 1
                 reader.read(container, start)
+                if time.perf_counter() >= end:
+                    break
             parts.append([number, start, stop, *path])
             if start:
                 waiting.appendleft((None, container.path, start))
             self._queue(reader.cut_off)
             reader.cut_off.clear()
         return parts
+
+    def release(self) -> bool:
+        """Let go of some objects at the end, and return whether to call this again.
+
+        To free the tables of a large state at once would block the event loop.
+        """
+        for _ in range(min(len(self._waiting), _STEP_OBJECTS)):
+            self._waiting.pop()
+        return bool(self._waiting) or self._met.release() or self._covered.release()
 
     def _queue(self, cut_off: list[tuple[Any, _Path]]) -> None:
         for value, path in cut_off:

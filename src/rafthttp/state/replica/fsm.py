@@ -271,7 +271,7 @@ class TypedFSM(FSM, Generic[_S]):
         values: tuple[Any, ...],
         is_old: bool,
     ) -> bytes:
-        machine, data = rules.machine, log.data
+        machine, data, before = rules.machine, log.data, self.rules
         try:
             result = machine._run(log, function, values)
         except BaseException as error:  # noqa: BLE001 - a result, or raised again
@@ -303,7 +303,7 @@ class TypedFSM(FSM, Generic[_S]):
                 self._adopt_rules(was_format_1=self.rules.is_format_1)
         history.time_ns = time_ns = log.appended_at_ns or 0
         if time_ns >= history.next_sample_ns:
-            history.add_sample(self.rules.of[self.application._prefix].newest_items(), time_ns)
+            history.add_sample(self.rules.sample(log.index, before), time_ns)
         history.add(log.index, data, seen)
         return answer
 

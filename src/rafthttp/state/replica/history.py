@@ -2,7 +2,7 @@
 
 Members compare the checksums of the same log entry: they differ if the copies of the state do. A
 checksum covers all answers so far, and about once in a second of the log's time also the newest
-items of each field, as many commands return nothing. After a snapshot, the leader lets them cover
+items of the fields, as many commands return nothing. After a snapshot, the leader lets them cover
 the whole state (`comparison`).
 """
 
@@ -111,7 +111,7 @@ class History:
         """Let the checksum of the next command cover a sample of the state.
 
         Args:
-            sample: See `newest_items`.
+            sample: See `ActiveRules.sample`.
             time_ns: The time of the log entry.
         """
         self.checksum = crc32(sample, self.checksum)

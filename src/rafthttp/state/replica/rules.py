@@ -17,10 +17,11 @@ from rafthttp.state.encoding.schema import Description, Schema
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.values.annotations.admission import Admission
 from rafthttp.state.values.annotations.binding import Binding
-from rafthttp.state.values.checksums import Checksums, newest_items
+from rafthttp.state.values.checksums import Checksums
 from rafthttp.state.values.format1.methods import RESULT
 from rafthttp.state.values.format1.shapes import UnknownPartError, decode_plain, reduced
 from rafthttp.state.values.format1.values import ENCODER
+from rafthttp.state.values.samples import old_sample
 from rafthttp.state.values.table import NotActiveError, Table, UnkeptError
 
 _UNTIL: Final = (
@@ -72,7 +73,7 @@ class Rules:
         raise _new(method.label)
 
     def newest_items(self) -> bytes:
-        """Encode the last items of each field, the same on all members if their states are."""
+        """Encode the last items of each field: the sample until `SMALL_SAMPLES` is active."""
         return b""
 
     def _why_too_old(self) -> str | None:
@@ -143,7 +144,7 @@ class ExactRules(Rules):
     def newest_items(self) -> bytes:
         """Encode the last items of each field (`Rules.newest_items`)."""
         values = vars(self.machine)
-        return b"".join(newest_items(self.compared, values.get(name)) for name in self.fields)
+        return b"".join(old_sample(self.compared, values.get(name)) for name in self.fields)
 
 
 class OldRules(Rules):

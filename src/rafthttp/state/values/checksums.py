@@ -6,11 +6,11 @@ copy, but two on a copy that was restored and has used the constant again.
 
 from __future__ import annotations
 
-from collections import defaultdict
+import sys
+from collections import OrderedDict, defaultdict
 from collections.abc import Collection, Iterator
 from datetime import tzinfo
-from itertools import islice
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 from zlib import crc32
 
 from rafthttp.state.values.library import Box, factory_of, keys_and_items
@@ -21,13 +21,13 @@ from rafthttp.state.values.stand_ins import stand_in
 from rafthttp.state.values.table import Table
 from rafthttp.state.values.writer import leave_out_new, leave_out_new_items
 
+Opened: TypeAlias = tuple[Any, Collection[Any] | None, Collection[Any]]
+
+_DICT: Final = (".dict", ())
+"""The label of a plain dictionary."""
+
 _ROUNDS_MAX: Final = 8
 """In a value with cycles, the checksum of an object depends on objects so many references away."""
-
-_NEWEST_ITEMS: Final = 8
-_NEWEST_SIZE_MAX: Final = 4 << 10
-_NEWEST_WORK_MAX: Final = 400
-"""Values in the sample of one field: a fraction of a millisecond."""
 
 
 def whole_as_int(value: Any) -> Any:
@@ -45,7 +45,7 @@ def as_compared(table: Table, value: Any) -> Any:
     return whole_as_int(value)
 
 
-def opened(table: Table, value: Any) -> tuple[Any, Collection[Any] | None, Collection[Any]]:
+def opened(table: Table, value: Any) -> Opened:
     """Return a plain label of a value, its keys if it has any, and the values in it."""
     kind = type(value)
     if kind in SCALARS:
@@ -55,21 +55,20 @@ def opened(table: Table, value: Any) -> tuple[Any, Collection[Any] | None, Colle
             return "offset", None, [value.utcoffset(None)]
         record = table.records.get(kind)
         if record is not None:
-            attributes = record.attributes(value)
+            attributes = record.attributes(value, not table.compares_copies)
             for name in attributes.pop(ABSENT, "").split():  # as a reader may have filled it in
                 if name in table.defaults[kind]:
                     attributes[name] = load(table.own, table.defaults[kind][name])
             if kind in table.new_parts:
                 leave_out_new(table, kind, attributes)
             given = attributes.pop(GIVEN, None)
-            given = None if table.compares_copies else given
             names = sorted(attributes)
             return [table.names[kind], names, given], None, [attributes[name] for name in names]
         if kind is defaultdict:
             factory = factory_of(value)
             is_named = isinstance(factory, type) and table.has(factory)
             if table.is_tolerant and factory is not None and not is_named:
-                return opened(table, stand_in(value))
+                return _DICT, *keys_and_items(value)
             return [table.factory_name(factory) if is_named else None], *keys_and_items(value)
         row = table.row(kind)
         if isinstance(row, Box):
@@ -81,11 +80,23 @@ def opened(table: Table, value: Any) -> tuple[Any, Collection[Any] | None, Colle
     except MemoryError:
         raise
     except Exception:  # noqa: BLE001 - a snapshot reports it, unless the field is filled again
-        equal = stand_in(value) if table.is_tolerant else None
-        if equal is not None:
-            return opened(table, equal)
+        if table.is_tolerant and (equal := _opened_stand_in(table, value)) is not None:
+            return equal
         return ("?", *keys_and_items(value)) if isinstance(value, dict) else ("?", None, ())
     return row.name, None, parts
+
+
+def _opened_stand_in(table: Table, value: Any) -> Opened | None:
+    """Open the `stand_in` of a value, if it has one. The usual dictionaries are not copied."""
+    if isinstance(value, dict):
+        items = type(value).items
+        if items is dict.items or items is OrderedDict.items:
+            return _DICT, *keys_and_items(value)
+        module = sys.modules.get("sortedcontainers")
+        if module is not None and items is module.SortedDict.items:
+            return _DICT, module.SortedKeysView(value), module.SortedValuesView(value)
+    equal = stand_in(value)
+    return None if equal is None else opened(table, equal)
 
 
 class _Object:
@@ -178,16 +189,3 @@ def _checksum_with_cycles(objects: dict[int, _Object], root: int) -> int:
         if len(distinct) <= count:  # further rounds would tell no more objects apart
             break
     return crc32(pack([checksums[root], sorted(distinct)]))
-
-
-def newest_items(table: Table, value: Any) -> bytes:
-    """Encode the last items of a value and of the values in it, with a bounded amount of work."""
-    waiting, sample = [value], list[Any]()
-    for one in islice(waiting, _NEWEST_WORK_MAX):
-        label, keys, items = opened(table, one)
-        sample += (label[:_NEWEST_SIZE_MAX] if type(one) in (str, bytes) else label, len(items))
-        is_record = type(one) in table.records
-        for part in (keys or (), items):
-            newest: Any = part
-            waiting += newest if is_record else islice(reversed(newest), _NEWEST_ITEMS)
-    return pack(sample)

@@ -124,8 +124,8 @@ class Record:
             )
         )
 
-    def attributes(self, value: Any) -> dict[str, Any]:
-        """Return a new dictionary with all attributes of an object.
+    def attributes(self, value: Any, has_given: bool = True) -> dict[str, Any]:
+        """Return a new dictionary with all attributes of an object, and perhaps with `GIVEN`.
 
         Raises:
             RefusedError: an attribute has a name that cannot be stored.
@@ -150,7 +150,8 @@ class Record:
             if absent := self.fields.difference(found):
                 found[ABSENT] = " ".join(sorted(absent))
         if self.given is not None:
-            found[GIVEN] = sorted(self.given.__get__(value))
+            if has_given:
+                found[GIVEN] = sorted(self.given.__get__(value))
             if self.extra is not None and (extra := self.extra.__get__(value)) is not None:
                 found[EXTRA] = extra
         return found

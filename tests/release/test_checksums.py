@@ -1,0 +1,41 @@
+"""Today's code has the checksums of each earlier release, as long as that can be a member."""
+
+import json
+import random
+
+import pytest
+
+from harness.releases import LAST_WITH_FORMAT_1, LAST_WITH_LARGE_SAMPLES, ROOT, build
+
+pytestmark = [pytest.mark.slow, pytest.mark.process]
+
+
+@pytest.mark.parametrize(
+    "commits",
+    [
+        (LAST_WITH_FORMAT_1,),
+        (LAST_WITH_LARGE_SAMPLES,),
+        (LAST_WITH_FORMAT_1, LAST_WITH_LARGE_SAMPLES),
+    ],
+    ids=lambda commits: "-".join(commit[:7] for commit in commits),
+)
+def test_a_rolling_upgrade_and_its_replay_find_no_difference(commits, today, tmp_path):
+    seeds = random.Random(0)
+
+    def run(library, action):
+        environment = library.environment(tmp_path, ROOT / "tests/release/applications")
+        environment["PYTHONHASHSEED"] = str(seeds.randrange(1000))
+        return json.loads(library.run(environment, "checksums", action, tmp_path / "log"))
+
+    for commit in commits:
+        old = run(release := build(commit), "activate")
+    mixed = run(today, "write")
+    assert len(mixed) > len(old)
+    assert mixed[: len(old)] == old
+    upgraded = run(today, "activate")
+    assert upgraded[: len(mixed)] == mixed
+    *checksums, refusal = run(release, "replay")
+    assert "version 4 of ClusterState is active" in refusal
+    assert len(checksums) == len(mixed) + 1  # it applies the activation, and stops behind it
+    count = len(mixed) if commits[-1] == LAST_WITH_FORMAT_1 else len(checksums)
+    assert checksums[:count] == upgraded[:count]

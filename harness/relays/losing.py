@@ -8,7 +8,7 @@ from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 
 from harness.relays.server import RelayServer, connect, relay
-from rafthttp.http.streams.call_frames import QUERY
+from rafthttp.http.streams.call_frames import CONFIRMATIONS
 from rafthttp.testing.member_relay import CHUNK_BYTES, copy
 
 
@@ -40,7 +40,7 @@ class LosingRelay:
         first = await reader.read(CHUNK_BYTES)
         target[1].write(first)
         back = copy
-        if QUERY.encode() in first.partition(b"\r\n")[0]:
+        if any(query.encode() in first.partition(b"\r\n")[0] for query in CONFIRMATIONS):
             back = self._copy_call_stream
         elif first.startswith(b"PUT "):
             back = self._copy_replies

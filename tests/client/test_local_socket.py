@@ -9,10 +9,13 @@ import pytest
 
 from harness.waiting import until
 from rafthttp.client.local_socket import LocalSocket
+from rafthttp.client.pool import Pool
 from rafthttp.http import ForwardResponse
 from rafthttp.node.member_process.clients import LocalClients
+from rafthttp.node.workers.client_frames import greeting
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ForwardError, Outcome
+from rafthttp.raft.support.supervisor import Supervisor
 
 
 @asynccontextmanager
@@ -45,10 +48,14 @@ async def connected():
         _runner=SimpleNamespace(keeps_data=False),
     )
     ends.member = LocalClients(node)
-    ends.client = LocalSocket("ann", connect, ends.memories.append)
+    tasks = Supervisor("ann")
+    ends.pool = Pool(tasks)
+    ends.client = LocalSocket("ann", ends.pool, connect, ends.memories.append)
     async with asyncio.TaskGroup() as serving:
         yield ends
     ends.released.set()
+    await tasks.close()
+    ends.pool.close()
     ends.client.close()
     await ends.member.close()
 
@@ -58,15 +65,15 @@ async def test_calls_of_any_size_get_their_own_answers_on_kept_connections():
         for _ in range(3):
             bodies = [bytes([size % 251]) * size for size in (0, 1, 70_000, 1 << 20)]
             answers = await asyncio.gather(*(ends.client.call(body, 60) for body in bodies))
-            assert [answer.body for answer in answers] == bodies
-        assert len(ends.sockets) == 4
+            assert answers == [(200, body) for body in bodies]
+        assert len(ends.sockets) == 4 + 1  # the last one is watched
         assert {(one.op, one.client) for one in ends.requests} == {("call", "ann")}
 
 
 async def test_a_request_that_is_too_large_is_refused():
     async with connected() as ends:
-        assert (await ends.client.call(bytes(4 << 20), 60)).status == 413
-        assert (await ends.client.call(b"next", 60)).body == b"next"
+        assert (await ends.client.call(bytes(4 << 20), 60))[0] == 413
+        assert (await ends.client.call(b"next", 60))[1] == b"next"
 
 
 async def test_nobody_gets_an_answer_that_comes_after_its_timeout():
@@ -76,19 +83,21 @@ async def test_nobody_gets_an_answer_that_comes_after_its_timeout():
             await ends.client.call(b"slow", 0.01)
         assert caught.value.outcome is Outcome.UNKNOWN
         ends.released.set()
-        assert (await ends.client.call(b"next", 60)).body == b"next"
+        assert (await ends.client.call(b"next", 60))[1] == b"next"
 
 
 async def test_a_member_that_does_not_greet_gets_no_call():
     ours, theirs = socket.socketpair()
-    with theirs, pytest.raises(ForwardError, match="no answer") as caught:
-        await LocalSocket("ann", lambda: ours, print).call(b"a", 0.01)
-    assert caught.value.outcome is Outcome.DEFINITE
-    await until(lambda: ours.fileno() < 0)
+    with theirs:
+        with pytest.raises(ForwardError, match="no answer") as caught:
+            await LocalSocket("ann", Pool(Supervisor("ann")), lambda: ours, print).call(b"a", 0.01)
+        assert caught.value.outcome is Outcome.DEFINITE
+        assert theirs.recv(1000) == greeting("ann")
+        assert theirs.recv(1000) == b""
 
 
 async def test_the_client_learns_at_once_that_a_state_in_memory_has_ended():
     async with connected() as ends:
         await ends.client.call(b"first", 60)
         await ends.member.close()
-        await until(lambda: [*map(len, ends.memories)] == [16, 0])
+        await until(lambda: [*map(len, ends.memories)] == [16, 16, 0])

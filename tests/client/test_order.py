@@ -1,6 +1,7 @@
 """Which member `Client(node)` asks, while that of its own host comes and goes."""
 
 import random
+import time
 
 import pytest
 
@@ -80,7 +81,7 @@ async def test_a_command_that_may_be_applied_goes_only_to_a_new_state_again(is_i
         return answer
 
     sender._request = request
-    call = sender.send_in_session(Invocation(Empty.add, (), {}, None))
+    call = sender.send_call(Invocation(Empty.add, (), {}, None), time.monotonic() + 60)
     if is_in_memory:
         assert await call == b"done"
     else:

@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from rafthttp.client.attempts import UnknownRequestError
 from rafthttp.client.remote_claims import RemoteClaims
-from rafthttp.client.sender import UnknownRequestError
 from rafthttp.node.operations import client_format as messages
 from rafthttp.raft.errors import Outcome, OverloadedError, TimedOutError
 from rafthttp.state.locks.claims import Asking, Place

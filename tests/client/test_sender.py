@@ -1,5 +1,7 @@
 """What a client makes of the answers of members: which error, and whether it is definite."""
 
+import time
+
 import pytest
 
 from rafthttp import Client, StateMachine, command
@@ -111,7 +113,7 @@ async def test_a_member_that_cannot_read_a_call_is_asked_again(scripted):
 async def test_a_command_that_may_be_applied_is_not_repeated_in_a_new_session(scripted):
     sender, members = scripted(answer(7), status(500), answer(SessionExpiredError("expired")))
     with pytest.raises(SessionExpiredError) as caught:
-        await sender.send_in_session(add())
+        await sender.send_call(Invocation(Counter.add, (1,), {}, None), time.monotonic() + 60)
     assert caught.value.outcome is Outcome.UNKNOWN
     assert members.asked == [FIRST, FIRST, SECOND]
 

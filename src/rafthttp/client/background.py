@@ -1,4 +1,4 @@
-"""`Background`: the thread on which a client sends its requests and renews its locks."""
+"""`Background`: the thread on which a client connects, repeats requests and renews its locks."""
 
 from __future__ import annotations
 
@@ -35,11 +35,11 @@ class Background:
 
     def __init__(self, settings: ClientSettings) -> None:
         green_threads.refuse_eventlet()
-        self._sender = Sender(settings)
-        self._claims = RemoteClaims(self._sender)
-        self.locks = LockKeeper(self._claims, self._sender.tasks.owner, settings.timeout)
+        self.sender = Sender(settings)
+        self._claims = RemoteClaims(self.sender)
+        self.locks = LockKeeper(self._claims, self.sender.tasks.owner, settings.timeout)
         """Only coroutines of `submit` may use it."""
-        self.own_host = self._sender.own_host
+        self.own_host = self.sender.own_host
         if self.own_host is not None:
             self.own_host.on_state_lost = self.locks.lose_all
         self._pid = os.getpid()
@@ -104,29 +104,42 @@ class Background:
 
     async def _do(self, work: Callable[[Sender], Awaitable[_T]]) -> _T:
         try:
-            return await work(self._sender)
+            return await work(self.sender)
         except asyncio.CancelledError:
             if not self._stop.is_set():
                 raise
-            text = "the client was closed during the call, which may still be applied"
-            raise ShutdownError(text, outcome=Outcome.UNKNOWN) from None
+            raise closed_during_call() from None
 
     def _run(self, loop: asyncio.AbstractEventLoop) -> None:
         with asyncio.Runner(loop_factory=lambda: loop) as runner:
             runner.run(self._serve())
 
     async def _serve(self) -> None:
-        self._sender.start()
+        self.sender.start()
         self._claims.start()
-        self.locks.start(self._sender.tasks)
+        self.locks.start(self.sender.tasks)
         await asyncio.sleep(0)  # tasks that have not begun would not clean up
         await self._stop.wait()
         self.locks.abandon()
         others = asyncio.all_tasks() - {asyncio.current_task()}
         for task in others:
             task.cancel()
-        await self._sender.close()
+        await self.sender.close()
         await asyncio.gather(*others, return_exceptions=True)
+
+
+def closed_during_call() -> ShutdownError:
+    """Return the error of a call that `Background.close` has ended."""
+    text = "the client was closed during the call, which may still be applied"
+    return ShutdownError(text, outcome=Outcome.UNKNOWN)
+
+
+def result_of(future: Future[_T]) -> _T:
+    """Wait for a result. If Ctrl-C or a task's time limit ends the wait, end the work, too."""
+    try:
+        return future.result()
+    finally:
+        future.cancel()
 
 
 def _new_loop() -> asyncio.AbstractEventLoop:

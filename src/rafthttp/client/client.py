@@ -1,7 +1,8 @@
 """`Client` and `AsyncClient`: the same calls, for threads and for coroutines.
 
-Both pass their work to a thread (`Background`). So a client belongs to no thread and no event loop
-of the application, and renews its locks while the application's code blocks.
+A caller makes the first attempt itself if it can (`direct.py`), and passes all other work to a
+thread (`Background`). So a client belongs to no thread and no event loop of the application, and
+renews its locks while the application's code blocks.
 """
 
 from __future__ import annotations
@@ -10,12 +11,12 @@ import asyncio
 import os
 import weakref
 from collections.abc import AsyncGenerator, Callable, Generator, Mapping, Sequence
-from concurrent.futures import Future
 from contextlib import _AsyncGeneratorContextManager, asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar
 
-from rafthttp.client.background import Background
+from rafthttp.client import direct
+from rafthttp.client.background import Background, result_of
 from rafthttp.client.invocation import Invocation
 from rafthttp.client.settings import ClientSettings
 from rafthttp.http.security.access import HeadersFactory
@@ -67,13 +68,6 @@ class _BaseClient:
         if background.own_host is not None:
             background.own_host.prepare(blocks=self._blocks)
         return background
-
-    def _send(self, call: Invocation) -> Future[bytes]:
-        if call.request_id == "":
-            raise ConfigError("the key of call_once is empty")
-        if call.is_query or call.request_id is not None:
-            return self._background().submit(lambda sender: sender.send(call, sender.timeout))
-        return self._background().submit(lambda sender: sender.send_in_session(call))
 
     def _hold(self, name: str, ttl: Duration, timeout: Duration | None) -> tuple[Hold, Background]:
         hold, background = Hold(name, ttl, timeout), self._background()
@@ -131,7 +125,7 @@ class Client(_BaseClient):
             TypeError: the arguments do not fit, and nothing was sent.
         """
         call = Invocation(function, args, kwargs, None)
-        result: R = call.result(_result(self._send(call)))
+        result: R = call.result(direct.send(self._background(), call))
         return result
 
     def call_once(
@@ -144,7 +138,23 @@ class Client(_BaseClient):
     ) -> R:
         """Call a command once for a key, such as the id of a task; see `Node.call_once`."""
         call = Invocation(function, args, kwargs, key)
-        result: R = call.result(_result(self._send(call)))
+        result: R = call.result(direct.send(self._background(), call))
+        return result
+
+    def call_stale(
+        self, function: Callable[Concatenate[Any, P], R], /, *args: P.args, **kwargs: P.kwargs
+    ) -> R:
+        """Call a query on one member's copy of the state, which may be behind.
+
+        The member asks no other member, so this is faster than `call`, and needs no quorum. The
+        result may lack this client's own commands, and may be older than an earlier result.
+
+        Raises:
+            TypeError: the method is a command.
+            Exception: the other errors of `call`.
+        """
+        call = Invocation(function, args, kwargs, None, is_stale=True)
+        result: R = call.result(direct.send(self._background(), call))
         return result
 
     @contextmanager
@@ -166,7 +176,7 @@ class Client(_BaseClient):
         """
         hold, background = self._hold(name, ttl, timeout)
         try:
-            _result(background.submit(lambda _: background.locks.take(hold)))
+            result_of(background.submit(lambda _: background.locks.take(hold)))
             yield Lock._of(hold)
             _check(hold)
         finally:
@@ -200,7 +210,7 @@ class AsyncClient(_BaseClient):
     ) -> R:
         """Call a command or a query; see `Client.call`."""
         call = Invocation(function, args, kwargs, None)
-        result: R = call.result(await asyncio.wrap_future(self._send(call)))
+        result: R = call.result(await direct.send_on_loop(self._background(), call))
         return result
 
     async def call_once(
@@ -213,7 +223,15 @@ class AsyncClient(_BaseClient):
     ) -> R:
         """Call a command once for a key; see `Node.call_once`."""
         call = Invocation(function, args, kwargs, key)
-        result: R = call.result(await asyncio.wrap_future(self._send(call)))
+        result: R = call.result(await direct.send_on_loop(self._background(), call))
+        return result
+
+    async def call_stale(
+        self, function: Callable[Concatenate[Any, P], R], /, *args: P.args, **kwargs: P.kwargs
+    ) -> R:
+        """Call a query on a copy of the state that may be behind; see `Client.call_stale`."""
+        call = Invocation(function, args, kwargs, None, is_stale=True)
+        result: R = call.result(await direct.send_on_loop(self._background(), call))
         return result
 
     def lock(
@@ -272,14 +290,6 @@ async def _release(keeper: LockKeeper, hold: Hold) -> None:
     released = keeper.give_back(hold)
     if released is not None and (hold.lease is not None or not keeper.is_silent):
         await asyncio.wait({released}, timeout=min(hold.ttl, keeper.timeout) / 2)
-
-
-def _result(future: Future[R]) -> R:
-    """Wait for a result. If Ctrl-C or a task's time limit ends the wait, end the work, too."""
-    try:
-        return future.result()
-    finally:
-        future.cancel()
 
 
 def _stop(backgrounds: Mapping[int, Background]) -> None:

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from rafthttp.node.operations.client_format import Call, Invoke
-from rafthttp.raft.errors import VersionError, describe_error
+from rafthttp.raft.errors import ConfigError, VersionError, describe_error
 from rafthttp.state.encoding import results
 from rafthttp.state.encoding.callers import caller_id, describe_caller
 from rafthttp.state.encoding.definition import KIND, OWNER, Definition
@@ -20,7 +20,7 @@ from rafthttp.state.encoding.methods import PLAIN, Method
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.sessions.envelope import SessionRequest
 from rafthttp.state.values.format1.values import ENCODER
-from rafthttp.state.values.packing import unpack
+from rafthttp.state.values.packing import pack, unpack
 from rafthttp.state.values.reader import Reader
 from rafthttp.state.values.table import Table
 
@@ -40,10 +40,13 @@ class Invocation:
 
     Attributes:
         is_query: whether it only reads.
+        is_stale: whether a copy that is behind may answer it.
+        needs_number: whether it is a command without a key, which is sent in a session.
         request_id: lets a command be applied once; None for a query.
 
     Raises:
         TypeError: the function is no command or query, or the arguments do not fit.
+        ConfigError: the key is empty.
     """
 
     def __init__(
@@ -52,19 +55,32 @@ class Invocation:
         args: Sequence[Any],
         kwargs: Mapping[str, Any],
         key: str | None,
+        *,
+        is_stale: bool = False,
     ) -> None:
         self._class, self._method, self._base = _find(function)
         method = self._method
         self._table: Table = self._class.definition.whole_table
         self.is_query = method.is_query
+        self.is_stale = is_stale
+        self.needs_number = key is None and not method.is_query
         self.request_id: str | SessionRequest | None = None if method.is_query else key
+        if is_stale and not method.is_query:
+            raise TypeError(f"{method.label} is a command, and call_stale takes only a @query")
+        if self.request_id == "":
+            raise ConfigError("the key of call_once is empty")
         method.bound(args, kwargs)
         given = method.given(args, kwargs)
-        self._arguments = method.write(dict(given), self._table)
+        for name, value in given.items():
+            if type(value) not in method.arguments[name].kind.free:
+                self._arguments = method.write(dict(given), self._table)
+                break
+        else:
+            self._arguments = PLAIN + pack(given)
         self._payload = b"" if self.request_id is None else method.encode_given(given)
         self._fingerprint = self._payload and hashlib.sha256(self._payload).digest()
 
-    def request(self, *, is_described: bool) -> Invoke:
+    def request(self, *, is_described: bool = False) -> Invoke:
         """Return the request, with or without the description of the class."""
         return Invoke(
             self._method.function.__name__,
@@ -74,6 +90,7 @@ class Invocation:
             self._base,
             self._class.id,
             self._class.description if is_described else b"",
+            self.is_stale,
         )
 
     def old_request(self) -> Call:

@@ -22,6 +22,11 @@ class NoMemberError(ForwardError):
 class Local(Protocol):
     """What the order depends on; see `OwnHost`."""
 
+    @property
+    def is_absent(self) -> bool:
+        """Whether an attempt has just found no member on this host."""
+        ...
+
     def admits(self, address: ServerAddress) -> bool:
         """Return whether to ask this address by HTTP now."""
         ...
@@ -44,8 +49,26 @@ class Order:
         self._local = local
         self._preferred = 0
 
-    def round(self) -> Iterator[ServerAddress]:
-        """Yield each member once. Asking for the next one means that this one has failed."""
+    def first(self) -> ServerAddress | None:
+        """Return the member that is likely to get the next request. Any thread may call this."""
+        local = self._local
+        if local is None:
+            return self._addresses[self._preferred]
+        if not (self.avoids_local or local.is_absent):
+            return LOCAL
+        if self._addresses and local.admits(address := self._addresses[self._preferred]):
+            return address
+        return None
+
+    def round(self, after: ServerAddress | None = None) -> Iterator[ServerAddress]:
+        """Yield each member once. Asking for the next one means that this one has failed.
+
+        Args:
+            after: a member that has failed just before, and is left out.
+        """
+        return (address for address in self._round() if address != after)
+
+    def _round(self) -> Iterator[ServerAddress]:
         local, is_last = self._local, self.avoids_local
         if local is not None and not is_last:
             yield LOCAL

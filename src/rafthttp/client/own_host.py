@@ -11,15 +11,19 @@ import logging
 import os
 import socket
 import threading
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
+from rafthttp.client.connection import Frame
 from rafthttp.client.local_socket import LocalSocket
 from rafthttp.client.order import NoMemberError
+from rafthttp.client.pool import Pool
 from rafthttp.http.headers import Headers
-from rafthttp.http.messages import ForwardRequest, ForwardResponse
+from rafthttp.http.messages import NOTHING_DONE, ForwardRequest, ForwardResponse
 from rafthttp.http.security.access import Principal
+from rafthttp.http.streams.call_frames import NOT_DONE
 from rafthttp.node.operations.client_format import CALL
 from rafthttp.node.parts import NodeParts
 from rafthttp.node.workers.host import Host
@@ -37,6 +41,9 @@ _log: Final = logging.getLogger("rafthttp.node")
 GRACE_SECONDS: Final = 1.0
 """How long a program that is no worker waits until a worker begins to replace a dead member."""
 
+_ABSENT_SECONDS: Final = 0.25
+"""For so long, calls with a stream to another address do not look for the local socket again."""
+
 _REMEDY: Final = (
     "Only a web server starts a member: start it with the same RAFTHTTP_ variables, and send it a"
     " request. A node without workers needs RAFTHTTP_ADDRESS. In a test, write `with node:`"
@@ -44,11 +51,12 @@ _REMEDY: Final = (
 
 
 class OwnHost:
-    """The way of one client to its node's member. All but `prepare` runs on the client's loop.
+    """The way of one client to its node's member. Only its coroutines need the client's loop.
 
     Args:
         node: the node.
         name: of the client.
+        pool: keeps the connections to the local socket.
 
     Attributes:
         on_state_lost: called when a member has ended that had its state only in memory.
@@ -58,15 +66,16 @@ class OwnHost:
         ConfigError: a setting of the node is malformed.
     """
 
-    def __init__(self, node: Node[Any], name: str) -> None:
+    def __init__(self, node: Node[Any], name: str, pool: Pool) -> None:
         self.on_state_lost: Callable[[], None] = lambda: None
         self.states_lost = 0
         self._node = node
         self._name = name
         self._address = node._host.settings().address
-        self._socket = LocalSocket(name, self._connect, self._note_memory)
+        self._socket = LocalSocket(name, pool, self._connect, self._note_memory)
         self._has_member = False
         """Whether the last attempt has found one."""
+        self._absent_until = 0.0
         self._memory: object = b""
         self._answering: set[asyncio.Task[ForwardResponse]] = set()
         """Tasks on the node's loop."""
@@ -97,13 +106,18 @@ class OwnHost:
             return None
         return ServerAddress(self._address)
 
+    @property
+    def is_absent(self) -> bool:
+        """Whether an attempt has just found no member on this host."""
+        return not self._has_member and time.monotonic() < self._absent_until
+
     def admits(self, address: ServerAddress) -> bool:
         """Return whether to ask an address by HTTP. A worker would wait for itself at its own."""
         if self._node._host.private_place is not None:  # a test reaches no real member
             return False
         return address != self._address or not (self._has_member or self._is_worker)
 
-    async def call(self, body: bytes, seconds: float) -> ForwardResponse:
+    async def call(self, body: bytes, seconds: float) -> Frame:
         """Send a request once; see `LocalSocket.call`."""
         self._has_member = True
         try:
@@ -111,7 +125,7 @@ class OwnHost:
                 return await self._call_here(running, body, seconds)
             return await self._socket.call(body, seconds)
         except NoMemberError:
-            self._has_member = False
+            self._has_member, self._absent_until = False, time.monotonic() + _ABSENT_SECONDS
             raise
 
     def is_in_vain(self, seconds: float) -> bool:
@@ -121,7 +135,7 @@ class OwnHost:
         return seconds >= GRACE_SECONDS and not self._is_starting()
 
     def close(self) -> None:
-        """Close the connections."""
+        """Stop watching the member."""
         self._socket.close()
 
     @property
@@ -174,7 +188,7 @@ class OwnHost:
             pass
         return False
 
-    async def _call_here(self, running: NodeParts, body: bytes, seconds: float) -> ForwardResponse:
+    async def _call_here(self, running: NodeParts, body: bytes, seconds: float) -> Frame:
         self._note_memory(b"" if self._node._runner.keeps_data else running.tasks)
         loop, ended = asyncio.get_running_loop(), asyncio.Event()
         request = ForwardRequest(CALL, Headers(()), body, Principal(self._name), self._name)
@@ -208,4 +222,5 @@ class OwnHost:
                 await ended.wait()
         if not responses:
             raise ForwardError("the node in this process did not answer", outcome=Outcome.UNKNOWN)
-        return responses[0]
+        (response,) = responses
+        return NOT_DONE if response.headers == NOTHING_DONE else response.status, response.body

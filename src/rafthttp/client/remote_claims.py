@@ -14,7 +14,8 @@ from functools import partial
 from operator import attrgetter
 from typing import Any, Final
 
-from rafthttp.client.sender import Sender, UnknownRequestError
+from rafthttp.client.attempts import UnknownRequestError
+from rafthttp.client.sender import Sender
 from rafthttp.client.starvation import StarvedError
 from rafthttp.http.outgoing.requests import CONNECTIONS_MAX
 from rafthttp.node.operations import client_format as messages

@@ -10,33 +10,40 @@ import os
 import random
 import re
 import socket
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+import time
+from typing import TYPE_CHECKING, Any, Final
 
-import msgspec
-
+from rafthttp.client.attempts import (
+    REFUSALS,
+    FailedAttempt,
+    Failures,
+    UnknownRequestError,
+    answer_in,
+    body_of,
+    raise_final,
+    refusal_of,
+)
+from rafthttp.client.connection import BODY_SIZE_BYTES_MAX, Connection, Frame
 from rafthttp.client.invocation import Invocation
 from rafthttp.client.order import LOCAL, NoMemberError, Order
+from rafthttp.client.pool import Pool
+from rafthttp.client.session import SharedSession
 from rafthttp.client.settings import ClientSettings
 from rafthttp.client.starvation import Starvation
-from rafthttp.http.headers import Headers
+from rafthttp.client.streams import Streams
 from rafthttp.http.messages import OUTCOME_HEADER
-from rafthttp.http.outgoing.connection import ClientResponse
 from rafthttp.http.outgoing.dial import dial_tcp, dial_tls
 from rafthttp.http.outgoing.foreign_answer import ANOTHER_SECRET
 from rafthttp.http.outgoing.requests import MemberClient
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.secret_files import follow, read_lines
-from rafthttp.http.streams.handshake import printable
-from rafthttp.node.forwarding.format import (
-    ANSWER_SIZE_BYTES_MAX,
-    ForwardFormatError,
-    decode_answers,
-)
 from rafthttp.node.operations.client_format import (
     CALL,
     SECONDS_MAX,
     Acquire,
     ClientRequest,
+    LockRequest,
+    Look,
     Open,
     Renew,
     RenewAll,
@@ -44,21 +51,18 @@ from rafthttp.node.operations.client_format import (
 )
 from rafthttp.raft.errors import (
     ConfigError,
-    EntryTooLargeError,
     ForwardError,
     Outcome,
-    OverloadedError,
     PeerUnreachableError,
     RaftError,
-    RequestReusedError,
     SessionExpiredError,
     ShutdownError,
-    TimedOutError,
     VersionError,
 )
+from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import ServerAddress
-from rafthttp.state.sessions.client import ClientSession
+from rafthttp.state.sessions.envelope import SessionRequest
 
 if TYPE_CHECKING:
     from rafthttp.client.own_host import OwnHost
@@ -70,69 +74,17 @@ doubles whenever all members were tried, so that a slow request gets through."""
 _ATTEMPT_SECONDS_MIN: Final = 0.05
 """With less time left there is no further attempt, which could only make the outcome unknown."""
 
-_MEMBER_SHARE: Final = 0.8
-"""The member gives up after this part of an attempt, so that its reason reaches the client."""
-
 _PAUSE_SECONDS: Final = 0.1
 """The average pause after all members were tried: about as long as a fast failover takes."""
 
-_FINAL: Final = (EntryTooLargeError, OverloadedError, RequestReusedError, SessionExpiredError)
-"""Errors that another member would report, too."""
-
-
-class UnknownRequestError(ForwardError):
-    """A member cannot read a request, perhaps because it runs an earlier release."""
-
-
-class _Failures:
-    """The failed attempts of one request.
-
-    Attributes:
-        refusal: of a member whose release does not fit; another member may run a newer one.
-        has_found: whether a member of this round may exist: not every connection was refused.
-        found_at: the last time that this was so.
-    """
-
-    def __init__(
-        self, request: ClientRequest | Invocation, now: float, *, may_be_unknown: bool
-    ) -> None:
-        self._is_command = isinstance(request, Invocation) and not request.is_query
-        self._final = (*_FINAL, UnknownRequestError) if may_be_unknown else _FINAL
-        self.outcome = Outcome.DEFINITE
-        self.reasons: dict[ServerAddress, str] = {}
-        self.texts = self.reasons.values()
-        self.refusal: VersionError | None = None
-        self.has_found = False
-        self.found_at = now
-
-    def note(self, address: ServerAddress, error: RaftError, now: float, deadline: float) -> None:
-        """Note an attempt, and raise its error if no other member can do better."""
-        if self._is_command and error.outcome is Outcome.UNKNOWN:
-            self.outcome = Outcome.UNKNOWN
-        if isinstance(error, self._final):
-            _raise_final(error, self.outcome)
-        if isinstance(error, VersionError):
-            self.refusal = error
-        if not isinstance(error, NoMemberError):
-            self.has_found, self.found_at = True, now
-        if address not in self.reasons or now < deadline:  # else it was cut short
-            self.reasons[address] = str(error) if address in str(error) else f"{address}: {error}"
-
-    def raise_error(self) -> NoReturn:
-        """End a request for which no attempt is left."""
-        if self.refusal is not None:
-            _raise_final(self.refusal, self.outcome)
-        is_definite = self.outcome is Outcome.DEFINITE
-        effect = "nothing was done" if is_definite else "it may still be applied"
-        text = f"no member carried the request out in time, and {effect}"
-        raise TimedOutError("; ".join([text, *self.texts]), outcome=self.outcome)
-
 
 class Sender:
-    """The connections and the session of one process. All methods run on one event loop.
+    """The connections and the session of one process. All but `route` runs on one event loop.
 
     Attributes:
         timeout: seconds for one call.
+        first_attempt_seconds: the part of it for the first attempt of a command or query.
+        session: numbers the commands.
         tasks: owns the background tasks of the client.
         own_host: None for a client without a node.
 
@@ -150,19 +102,29 @@ class Sender:
         self.own_host: OwnHost | None = None
         self._starvation: Starvation | None = None
         self._http: MemberClient | None = None
+        self._streams: Streams | None = None
+        self._pools = {address: Pool(self.tasks) for address in (LOCAL, *addresses)}
         if settings.node is None:
             self._open_http()
         else:  # it needs a key only to ask another host
             from rafthttp.client import own_host
 
-            self.own_host = own_host.OwnHost(settings.node, name)
+            self.own_host = own_host.OwnHost(settings.node, name, self._pools[LOCAL])
             self._starvation = Starvation(
                 settings.node, self.own_host, addresses, self._request, self.tasks
             )
         self._order = Order(addresses, self.own_host)
+        self._stale_order = (
+            self._order if self.own_host is None else Order(addresses, self.own_host)
+        )
+        """A member that is cut off still answers the stale queries of its host."""
         self._has_others = len(addresses) > 1
-        self._watch: asyncio.Task[None] | None = None
-        self._session: ClientSession | None = None
+        self.first_attempt_seconds = min(_ATTEMPT_SECONDS, self.timeout / 2)
+        if self.own_host is not None and not self._has_others:
+            # A repetition would only make the same member work again.
+            self.first_attempt_seconds = min(self.timeout, SECONDS_MAX)
+        self._watches: dict[Order, asyncio.Task[None]] = {}
+        self.session = SharedSession()
         self._opening = asyncio.Lock()
 
     def _open_http(self) -> MemberClient:
@@ -172,6 +134,8 @@ class Sender:
         self._identity = Identity(self.tasks.owner, self._key_file.keys(self._lines))
         dial = settings.dial or (dial_tcp() if self._tls is None else dial_tls(self._tls))
         self._http = MemberClient(settings.path, dial, settings.headers, identity=self._identity)
+        if settings.dial is None and not IS_WINDOWS:  # its transport may be more than a socket
+            self._streams = Streams(self._http, self.tasks)
         return self._http
 
     def start(self) -> None:
@@ -180,6 +144,8 @@ class Sender:
         def change(lines: tuple[str, ...]) -> None:
             self._identity.secrets = self._key_file.keys(lines)
             self._lines = lines
+            for pool in self._pools.values():
+                pool.renew()
 
         if self._http is None:
             return
@@ -194,36 +160,55 @@ class Sender:
         try:
             await self.tasks.close()
         finally:
+            for pool in self._pools.values():
+                pool.close()
             if self.own_host is not None:
                 self.own_host.close()
             if self._http is not None:
                 await self._http.close()
 
     @property
-    def _states_lost(self) -> int:
+    def states_lost(self) -> int:
+        """How often a member of this host has ended that had its state only in memory."""
         return 0 if self.own_host is None else self.own_host.states_lost
 
-    async def send_in_session(self, call: Invocation) -> Any:
-        """Send a command under the next number of the session; otherwise the same as `send`."""
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + self.timeout
+    def route(self, call: Invocation) -> tuple[ServerAddress, Pool, Connection] | None:
+        """Take an idle stream to the member that gets a call first. Any thread may call this."""
+        if not call.is_stale and self._starvation is not None and self._starvation.is_refusing:
+            return None
+        address = (self._stale_order if call.is_stale else self._order).first()
+        if address is None or (connection := (pool := self._pools[address]).take()) is None:
+            return None
+        return address, pool, connection
+
+    async def send_call(
+        self, call: Invocation, deadline: float, failed: FailedAttempt | None = None
+    ) -> Any:
+        """Send a command or query until a monotonic deadline; otherwise the same as `send`.
+
+        A command without a request id gets the next number of the session.
+        """
+        if not call.needs_number:
+            return await self.send(call, deadline - time.monotonic(), failed=failed)
+        number = None
         while True:
-            async with self._opening:  # calls before this one have earlier deadlines
-                if self._session is None or self._session.is_full:
-                    self._session = ClientSession(await self.send(Open(), deadline - loop.time()))
-                session, states_lost = self._session, self._states_lost
-            number = session.begin()
             try:
-                call.request_id = number
-                return await self.send(call, deadline - loop.time())
+                if call.request_id is None:
+                    async with self._opening:  # calls before this one have earlier deadlines
+                        while (number := self.session.begin_for(call)) is None:
+                            self.session.open(await self.send(Open(), deadline - time.monotonic()))
+                states_lost = self.states_lost if failed is None else failed.states_lost
+                return await self.send(call, deadline - time.monotonic(), failed=failed)
             except SessionExpiredError as error:
-                if self._session is session:
-                    self._session = None
+                if isinstance(call.request_id, SessionRequest):
+                    self.session.forget(call.request_id)
                 # What an earlier attempt did to a state in memory has ended with that state.
-                if error.outcome is Outcome.UNKNOWN and states_lost == self._states_lost:
+                if error.outcome is Outcome.UNKNOWN and states_lost == self.states_lost:
                     raise
+                call.request_id = failed = None
             finally:
-                session.end(number)
+                self.session.end(number)
+                number = None
 
     async def send(
         self,
@@ -232,6 +217,7 @@ class Sender:
         attempt_seconds_max: float = _ATTEMPT_SECONDS,
         *,
         may_be_unknown: bool = False,
+        failed: FailedAttempt | None = None,
     ) -> Any:
         """Return the first answer of a member.
 
@@ -240,6 +226,7 @@ class Sender:
             seconds: for all attempts together.
             attempt_seconds_max: for the first attempt at each member.
             may_be_unknown: whether the caller has a way for members that do not know the request.
+            failed: the first attempt, if the caller has made it.
 
         Raises:
             UnknownRequestError: only with `may_be_unknown`.
@@ -249,50 +236,65 @@ class Sender:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + seconds
         limit = min(_ATTEMPT_SECONDS, attempt_seconds_max, self.timeout / 2)
-        if self.own_host is not None and not self._has_others and isinstance(request, Invocation):
-            limit = SECONDS_MAX  # a repetition would only make the same member work again
-        failures = _Failures(request, loop.time(), may_be_unknown=may_be_unknown)
-        members = self._order.round()
-        # No worker waits for a renewal.
-        starvation = None if isinstance(request, Renew | RenewAll) else self._starvation
+        if isinstance(request, Invocation):
+            limit = self.first_attempt_seconds
+        order, starvation = self._rules_for(request)
+        failures = Failures(request, loop.time(), may_be_unknown=may_be_unknown)
+        members = order.round(after=None if failed is None else failed.address)
+
+        def note(address: ServerAddress, error: RaftError) -> None:
+            failures.note(address, error, loop.time(), deadline)
+            if starvation is not None:
+                starvation.suspect()
+            if address == LOCAL and not isinstance(error, NoMemberError | VersionError):
+                self._avoid_local(order)
+
+        if failed is not None:
+            note(failed.address, failed.error)
         while (left := deadline - loop.time()) > (_ATTEMPT_SECONDS_MIN if failures.reasons else 0):
             if starvation is not None and (refusal := starvation.refusal()) is not None:
-                _raise_final(refusal, failures.outcome)
+                raise_final(refusal, failures.outcome)
             if (address := next(members, None)) is None:
                 if failures.refusal is not None:
                     break
                 if self.own_host is None or failures.has_found:
                     limit = min(2 * limit, max(limit, left / 2), SECONDS_MAX)
                 elif self.own_host.is_in_vain(loop.time() - failures.found_at):
-                    _raise_final(ShutdownError("; ".join(failures.texts)), failures.outcome)
+                    raise_final(ShutdownError("; ".join(failures.texts)), failures.outcome)
                 await asyncio.sleep(_PAUSE_SECONDS * random.uniform(0.5, 1.5))  # noqa: S311 - jitter
-                members, failures.has_found = self._order.round(), False
+                members, failures.has_found = order.round(), False
                 continue
             try:
                 answer = await self._attempt(address, request, min(limit, left))
             except RaftError as error:
-                failures.note(address, error, loop.time(), deadline)
-                if starvation is not None:
-                    starvation.suspect()
-                if address == LOCAL and not isinstance(error, NoMemberError | VersionError):
-                    self._avoid_local()
+                note(address, error)
             else:
-                self._order.prefer(address)
+                order.prefer(address)
                 return answer
         return failures.raise_error()
 
-    def _avoid_local(self) -> None:
-        """Ask this host's member last, until it reaches a leader again."""
-        if self._has_others:
-            self._order.avoids_local = True
-            if self._watch is None or self._watch.done():
-                self._watch = self.tasks.start("waits for this host's member", self._watch_local())
+    def _rules_for(self, request: ClientRequest | Invocation) -> tuple[Order, Starvation | None]:
+        """Return the order of the members, and what may refuse the request."""
+        if isinstance(request, Invocation) and request.is_stale:
+            return self._stale_order, None  # it waits for no leader
+        # No worker waits for a renewal.
+        return self._order, None if isinstance(request, Renew | RenewAll) else self._starvation
 
-    async def _watch_local(self) -> None:
+    def _avoid_local(self, order: Order) -> None:
+        """Ask this host's member last, until it could answer again."""
+        if self._has_others:
+            order.avoids_local = True
+            if order not in self._watches or self._watches[order].done():
+                watch = self._watch_local(order)
+                self._watches[order] = self.tasks.start("waits for this host's member", watch)
+
+    async def _watch_local(self, order: Order) -> None:
+        # Both only read, and only the first needs a leader.
+        probe = Wait([], 0) if order is self._order else Look("", 0, is_current=False)
         try:
-            while self._order.avoids_local:
+            while order.avoids_local:
                 try:
-                    await self._request(LOCAL, Wait([], 0), _ATTEMPT_SECONDS)  # only reads
+                    await self._request(LOCAL, probe, _ATTEMPT_SECONDS)
                 except NoMemberError:  # finding that out costs a call no time
                     return
                 except RaftError:
@@ -302,7 +304,7 @@ class Sender:
                 else:
                     return
         finally:
-            self._order.avoids_local = False
+            order.avoids_local = False
 
     async def _attempt(
         self, address: ServerAddress, request: ClientRequest | Invocation, seconds: float
@@ -316,7 +318,7 @@ class Sender:
             return max(deadline - loop.time(), _ATTEMPT_SECONDS_MIN)
 
         try:
-            answer = await self._request(address, request.request(is_described=False), seconds)
+            answer = await self._request(address, request.request(), seconds)
         except UnknownRequestError:
             return await self._request(address, request.old_request(), left())
         if answer is None:
@@ -324,30 +326,29 @@ class Sender:
         return answer
 
     async def _request(self, address: ServerAddress, request: ClientRequest, seconds: float) -> Any:
-        body = msgspec.msgpack.encode((_MEMBER_SHARE * seconds, request))
+        body = body_of(request, seconds)
         seconds += request.wait if isinstance(request, Acquire | Wait) else 0
         if self.own_host is not None and address == LOCAL:
-            local = await self.own_host.call(body, seconds)
-            response = ClientResponse(local.status, Headers(local.headers), local.body)
+            code, answer = await self.own_host.call(body, seconds)
+        elif isinstance(request, LockRequest):  # a knock of `Starvation` must pass the web server
+            code, answer = await self._put(address, body, seconds)
         else:
-            response = await self._put(address, body, seconds)
-        if response.status != 200:
-            text = f"{address} answered {response.status}: {printable(response.body)}"
-            if response.status == 413:
-                raise EntryTooLargeError(text)
-            if response.status == 400:
-                raise UnknownRequestError(text, outcome=Outcome.DEFINITE)
-            is_refused = response.status in (401, 403) or OUTCOME_HEADER in response.headers
-            raise ForwardError(text, outcome=Outcome.DEFINITE if is_refused else Outcome.UNKNOWN)
-        try:
-            (answer,) = decode_answers(response.body, 1)
-        except ForwardFormatError as error:
-            raise ForwardError(f"the answer of {address} cannot be read: {error}") from error
-        if isinstance(answer, Exception):
-            raise answer
+            code, answer = await self._stream_or_put(address, body, seconds)
+        return answer_in(address, code, answer)
+
+    async def _stream_or_put(self, address: ServerAddress, body: bytes, seconds: float) -> Frame:
+        pool, deadline = self._pools[address], time.monotonic() + seconds
+        if (connection := pool.take()) is not None:
+            answer = await pool.call_on_loop(connection, body, seconds)
+            seconds = deadline - time.monotonic()
+            if answer[0] not in REFUSALS or seconds < _ATTEMPT_SECONDS_MIN:
+                return answer
+        answer = await self._put(address, body, seconds)
+        if answer[0] == 200 and self._streams is not None:
+            self._streams.note_request(address, pool)
         return answer
 
-    async def _put(self, address: ServerAddress, body: bytes, seconds: float) -> ClientResponse:
+    async def _put(self, address: ServerAddress, body: bytes, seconds: float) -> Frame:
         if (http := self._http) is None:
             try:
                 http = self._open_http()
@@ -355,13 +356,13 @@ class Sender:
                 raise NoMemberError(f"cannot ask it: {error}", outcome=Outcome.DEFINITE) from error
             self.start()
         try:
-            return await http.call(
+            response = await http.call(
                 address,
                 "PUT",
                 f"op={CALL}",
                 body,
                 seconds,
-                response_size_bytes_max=ANSWER_SIZE_BYTES_MAX + 16,  # and the arrays around it
+                response_size_bytes_max=BODY_SIZE_BYTES_MAX,
             )
         except PeerUnreachableError as error:
             text = str(error)
@@ -373,6 +374,9 @@ class Sender:
             outcome = Outcome.DEFINITE if error.never_sent else Outcome.UNKNOWN
             kind = NoMemberError if _was_refused(error) else ForwardError
             raise kind(text, outcome=outcome) from error
+        if OUTCOME_HEADER in response.headers and response.status not in (200, 400, 413):
+            raise refusal_of(address, response.status, response.body)
+        return response.status, response.body
 
 
 def _was_refused(error: BaseException | None) -> bool:
@@ -380,11 +384,3 @@ def _was_refused(error: BaseException | None) -> bool:
     while error is not None and not isinstance(error, ConnectionRefusedError):
         error = error.__cause__
     return error is not None
-
-
-def _raise_final(error: RaftError, outcome: Outcome) -> NoReturn:
-    """Raise the error of one attempt with the outcome of all attempts."""
-    if outcome is Outcome.DEFINITE or error.outcome is outcome:
-        raise error
-    text = f"another attempt may have been applied: {error}"
-    raise type(error)(text, outcome=outcome) from error

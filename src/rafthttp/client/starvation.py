@@ -94,7 +94,7 @@ class Starvation:
 
     def refusal(self) -> StarvedError | None:
         """Return the error for a call that may not wait."""
-        if not self._is_refusing:
+        if not self.is_refusing:
             return None
         self.suspect()
         return StarvedError(_CAUSE)
@@ -106,15 +106,16 @@ class Starvation:
             self._watch = self._tasks.start("looks for a free worker", self._look(address))
 
     @property
-    def _is_refusing(self) -> bool:
+    def is_refusing(self) -> bool:
+        """Whether calls may not wait. Any thread may read this."""
         return bool(_refused_until) and time.monotonic() < _refused_until.get(self._node, 0.0)
 
     async def _look(self, own: ServerAddress) -> None:
         others = [one for one in self._addresses if one != own]
-        if not self._is_refusing:
+        if not self.is_refusing:
             if not await self._is_starved(own, others if time.monotonic() < self._due else ()):
                 return
-            if not self._is_refusing:  # another client may have been faster
+            if not self.is_refusing:  # another client may have been faster
                 _log.warning("%s", _CAUSE)
         self._due = time.monotonic() + _AGAIN_SECONDS
         for turn in itertools.count():

@@ -27,7 +27,7 @@ from rafthttp.http.security.signatures import (
     digest,
     signature_of,
 )
-from rafthttp.http.streams.call_frames import CONFIRMATION, QUERY, NoCallStreamError
+from rafthttp.http.streams.call_frames import CONFIRMATIONS, NoCallStreamError
 from rafthttp.http.streams.handshake import ClientHandshake, printable
 from rafthttp.http.validation import is_header
 from rafthttp.raft.errors import HandshakeError, PeerUnreachableError, TransportError
@@ -226,7 +226,8 @@ class MemberClient:
         except BaseException:
             stream.abort()
             raise
-        if query == QUERY and established.headers.get(CONFIRMATION[0]) != CONFIRMATION[1]:
+        confirmation = CONFIRMATIONS.get(query)
+        if confirmation and established.headers.get(confirmation[0]) != confirmation[1]:
             stream.abort()
             raise NoCallStreamError(f"{address} has no call streams")
         return stream

@@ -39,6 +39,8 @@ CLIENT_CONFIRMATION: Final = ("Raft-Stream", "client")
 CLIENT_OPERATIONS: Final = ("ping", "call")
 """The body of `call` is a request of `node/operations/client_format.py`."""
 
+CONFIRMATIONS: Final = {QUERY: CONFIRMATION, CLIENT_QUERY: CLIENT_CONFIRMATION}
+
 PING: Final = OPERATIONS.index("ping")
 
 NOT_DONE: Final = 0

@@ -3,22 +3,15 @@
     client:  CLIENT, and `ClientHello` with its length in front
     member:  a frame of a call stream (`http/streams/call_frames.py`) with `ClientWelcome`
 
-Then the connection is a call stream with the one operation `call`: one call, one answer.
+Then the connection is a client's call stream, with its `CLIENT_OPERATIONS`.
 """
 
 from __future__ import annotations
-
-from typing import Final
 
 import msgspec
 
 from rafthttp.http.streams.call_frames import frame
 from rafthttp.node.workers.messages import CLIENT, framed
-
-OPERATIONS: Final = ("ping", "call")
-"""The code of a call is its position here."""
-
-_CALL: Final = OPERATIONS.index("call")
 
 
 class ClientHello(msgspec.Struct, frozen=True):
@@ -49,8 +42,3 @@ def greeting(name: str) -> bytes:
 def welcome(memory: bytes) -> bytes:
     """Return the first bytes of the member."""
     return frame(200, msgspec.msgpack.encode(ClientWelcome(memory)))
-
-
-def call(body: bytes) -> bytes:
-    """Return the frame of a request (`operations/client_format.py`)."""
-    return frame(_CALL, body)

@@ -9,6 +9,7 @@ This module imports gevent only after the application has patched the process wi
 
 from __future__ import annotations
 
+import _thread
 import asyncio
 import importlib
 import select
@@ -17,7 +18,7 @@ import sys
 import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future, InvalidStateError
-from contextlib import closing, suppress
+from contextlib import AbstractContextManager, closing, suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from rafthttp.raft.errors import ConfigError
@@ -46,6 +47,32 @@ def original(module: str, name: str) -> Any:
     return sys.modules["gevent.monkey"].get_original(module, name)
 
 
+def thread_lock() -> AbstractContextManager[object]:
+    """Return a reentrant lock for real threads. No code may wait while it holds the lock."""
+    lock: AbstractContextManager[object] = (
+        original("_thread", "RLock") if uses_gevent() else _thread.RLock
+    )()
+    return lock
+
+
+def blocking_poll() -> Any:
+    """Return a `select.poll` object that belongs to no thread, and blocks all greenlets."""
+    return original("select", "poll")() if "gevent.monkey" in sys.modules else select.poll()
+
+
+def wait_for_socket(descriptor: int, seconds: float, *, writes: bool) -> None:
+    """Let other greenlets run until a socket can be read or written, or the time is over."""
+    sockets = importlib.import_module("gevent.socket")
+    with suppress(_TimeIsOverError):
+        (sockets.wait_write if writes else sockets.wait_read)(
+            descriptor, seconds, _TimeIsOverError()
+        )
+
+
+class _TimeIsOverError(Exception):
+    """Cannot be mistaken for a `TimeoutError` with which the application ends a greenlet."""
+
+
 if TYPE_CHECKING:
     _Selector = selectors.SelectSelector
 else:  # Windows has no `poll`, and eventlet removes it
@@ -60,7 +87,7 @@ class PollSelector(_Selector):
 
     @staticmethod
     def _selector_cls() -> Any:
-        return original("select", "poll")() if uses_gevent() else select.poll()
+        return blocking_poll()
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         """Wait until a descriptor is ready, and return those that are."""

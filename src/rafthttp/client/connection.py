@@ -1,0 +1,239 @@
+"""`Connection`: a client's end of a call stream, which belongs to no thread and no event loop.
+
+It owns a socket that does not block. A thread, a greenlet or a task uses it for one call at a time.
+If that caller stops waiting, for any reason, the connection stays unusable. So a late answer
+reaches nobody.
+"""
+
+from __future__ import annotations
+
+import _socket  # gevent replaces the sockets of `socket` by ones that belong to one thread
+import asyncio
+import math
+import select
+import ssl
+import time
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+
+from rafthttp.http.streams.call_frames import FrameReader
+from rafthttp.node.forwarding.format import ANSWER_SIZE_BYTES_MAX
+from rafthttp.raft.errors import ForwardError, Outcome
+from rafthttp.raft.support import green_threads
+
+if TYPE_CHECKING:
+    from rafthttp.http.streams.websocket_frames import Framing
+
+Frame: TypeAlias = tuple[int, bytes]
+"""The code and the body of an answer."""
+
+BODY_SIZE_BYTES_MAX: Final = ANSWER_SIZE_BYTES_MAX + 16
+"""Of an answer, with the arrays around it."""
+
+_PIECE_SIZE_BYTES: Final = 64 << 10
+"""How much is encrypted, masked or read at a time."""
+
+_ENDED: Final = "it has closed the connection"
+
+
+class TLS(NamedTuple):
+    """An established TLS session, and the buffers between it and the socket."""
+
+    session: ssl.SSLObject
+    incoming: ssl.MemoryBIO
+    outgoing: ssl.MemoryBIO
+
+    def encrypt(self, data: bytes | memoryview) -> bytes:
+        """Return what to send for these bytes."""
+        self.session.write(data)
+        return self.outgoing.read()
+
+    def decrypt(self, data: bytes) -> bytes:
+        """Return the bytes in the records that are complete, or raise `OSError`."""
+        self.incoming.write(data)
+        parts: list[bytes] = []
+        with suppress(ssl.SSLWantReadError):
+            while self.incoming.pending or self.session.pending():
+                if part := self.session.read(_PIECE_SIZE_BYTES):
+                    parts.append(part)
+                else:  # the end of the connection follows
+                    self.incoming.read()
+        return b"".join(parts)
+
+
+class Connection:
+    """One call at a time. End it with `close`.
+
+    Args:
+        descriptor: of a connected socket, which it owns from now on.
+        tls: the session on that socket, if it has one.
+        framing: for the WebSocket carrier.
+
+    Attributes:
+        is_usable: whether it may carry another call.
+        idle_since: the monotonic time at which its last call ended.
+        expires_at: the monotonic time after which it begins no call.
+    """
+
+    def __init__(
+        self, descriptor: int, tls: TLS | None = None, framing: Framing | None = None
+    ) -> None:
+        self._socket = _socket.socket(fileno=descriptor)
+        self._socket.setblocking(False)
+        self._tls = tls
+        self._framing = framing
+        self._poll = green_threads.blocking_poll()
+        self._poll.register(descriptor, select.POLLIN)
+        self._reader = FrameReader()
+        self._rest: bytes | memoryview = b""
+        """Of the call, not yet framed or encrypted."""
+        self._unsent: bytes | memoryview = b""
+        self._outcome = Outcome.DEFINITE
+        self.is_usable = True
+        self.idle_since = 0.0
+        self.expires_at = math.inf
+        from rafthttp.node.workers.forks import keep_from_children
+
+        keep_from_children(self)
+
+    def __del__(self) -> None:
+        self.close()  # a signal's exception can make its caller lose it
+
+    def fileno(self) -> int:
+        """Return the descriptor, or -1 after `close`."""
+        return self._socket.fileno()
+
+    def close(self) -> None:
+        """Close the socket. Only its current user may do this. Idempotent."""
+        self.is_usable = False
+        self._socket.close()
+
+    def interrupt(self) -> None:
+        """End the call that another thread makes on it."""
+        with suppress(OSError):
+            self._socket.shutdown(_socket.SHUT_RDWR)
+
+    def is_quiet(self) -> bool:
+        """Return whether the member has sent nothing but pings since the last answer, nor left."""
+        while self.is_usable and self._poll.poll(0):
+            self.is_usable = False
+            with suppress(ForwardError):
+                self.is_usable = not self._receive() and self._send()
+        return self.is_usable
+
+    def call(self, data: bytes, seconds: float) -> Frame:
+        """Send a call and return its answer. This blocks the thread, or only the greenlet.
+
+        Raises:
+            ForwardError: there is no answer; definite if the member has not got the whole call.
+        """
+        self.is_usable, self._rest, self._outcome = False, data, Outcome.DEFINITE
+        deadline, left = time.monotonic() + seconds, seconds
+        while left > 0:
+            is_sent = self._send()
+            if green_threads.uses_gevent():
+                green_threads.wait_for_socket(self.fileno(), left, writes=not is_sent)
+            elif is_sent:
+                self._poll.poll(1000 * left)
+            else:
+                writable = green_threads.blocking_poll()
+                writable.register(self.fileno(), select.POLLOUT)
+                writable.poll(1000 * left)
+            if (answer := self._read()) is not None:
+                return answer
+            left = deadline - time.monotonic()
+        raise self._silence(seconds)
+
+    async def call_on_loop(self, data: bytes, seconds: float) -> Frame:
+        """Do the same as `call`, and let the running event loop wait."""
+        self.is_usable, self._rest, self._outcome = False, data, Outcome.DEFINITE
+        loop, descriptor = asyncio.get_running_loop(), self.fileno()
+        deadline, left = time.monotonic() + seconds, seconds
+        while left > 0:
+            is_sent = self._send()
+            woken: asyncio.Future[None] = loop.create_future()
+            timer = loop.call_later(left, _wake, woken)
+            try:
+                (loop.add_reader if is_sent else loop.add_writer)(descriptor, _wake, woken)
+                await woken
+            finally:
+                timer.cancel()
+                (loop.remove_reader if is_sent else loop.remove_writer)(descriptor)
+            if (answer := self._read()) is not None:
+                return answer
+            left = deadline - time.monotonic()
+        raise self._silence(seconds)
+
+    def _send(self) -> bool:
+        """Send as much as the socket takes, and return whether that was all."""
+        try:
+            while self._unsent or self._rest:
+                if not self._unsent:
+                    piece, self._rest = self._rest, b""
+                    if len(piece) > _PIECE_SIZE_BYTES:
+                        whole = memoryview(piece)
+                        piece, self._rest = whole[:_PIECE_SIZE_BYTES], whole[_PIECE_SIZE_BYTES:]
+                    if self._framing is not None:
+                        piece = self._framing.send(piece)
+                    self._unsent = piece if self._tls is None else self._tls.encrypt(piece)
+                self._unsent = self._unsent[self._socket.send(self._unsent) :]
+                if not (self._unsent or self._rest):
+                    self._outcome = Outcome.UNKNOWN
+        except BlockingIOError:
+            return False
+        except OSError as error:
+            if error.errno is None:  # of a signal handler, such as a TimeoutError
+                raise
+            raise ForwardError(_ENDED, outcome=self._outcome) from error
+        return True
+
+    def _receive(self) -> bytes:
+        """Return the bytes of the stream that have arrived, which may be none."""
+        try:
+            if not (data := self._socket.recv(_PIECE_SIZE_BYTES)):
+                raise ForwardError(_ENDED, outcome=self._outcome) from ConnectionResetError()
+            if self._tls is not None:
+                data = self._tls.decrypt(data)
+            if self._framing is not None:
+                data, pong = self._framing.receive(data)
+                if self._framing.ended:
+                    self.expires_at = 0.0
+                    if not data:
+                        raise ForwardError(_ENDED, outcome=self._outcome)
+                elif pong:
+                    if not self._rest:  # the end of the call may leave without the pong
+                        self._outcome = Outcome.UNKNOWN
+                    pong = pong if self._tls is None else self._tls.encrypt(pong)
+                    self._unsent = bytes(self._unsent) + pong
+        except BlockingIOError:
+            return b""
+        except OSError as error:
+            if error.errno is None:
+                raise
+            raise ForwardError(_ENDED, outcome=self._outcome) from error
+        return data
+
+    def _read(self) -> Frame | None:
+        """Return the answer if it is complete. A caller that wakes up late still gets all of it."""
+        while data := self._receive():
+            if (read := self._reader.read(data, self._admit)) is not None:
+                code, body, has_more = read
+                self.is_usable = not (has_more or self._unsent or self._rest)
+                return code, body
+        return None
+
+    def _admit(self, size_bytes: int) -> bool:
+        if size_bytes > BODY_SIZE_BYTES_MAX:
+            text = f"its answer has {size_bytes} bytes, and the limit is {BODY_SIZE_BYTES_MAX}"
+            raise ForwardError(text, outcome=self._outcome)
+        return True
+
+    def _silence(self, seconds: float) -> ForwardError:
+        error = ForwardError(f"no answer within {seconds:.3g} s", outcome=self._outcome)
+        error.__cause__ = TimeoutError()
+        return error
+
+
+def _wake(woken: asyncio.Future[None]) -> None:
+    if not woken.done():
+        woken.set_result(None)

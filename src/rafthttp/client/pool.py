@@ -1,0 +1,175 @@
+"""`Pool`: the call streams of a client, which all its threads and event loops share.
+
+Only the client's own thread opens them. It also closes idle ones that the member has ended, because
+a web server that stops waits for that with TLS and with WebSocket.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from typing import Final
+from weakref import WeakSet
+
+from rafthttp.client.attempts import REFUSALS
+from rafthttp.client.connection import Connection, Frame
+from rafthttp.http.outgoing.requests import CONNECTIONS_MAX, IDLE_CONNECTIONS_MAX
+from rafthttp.http.streams.call_frames import CLIENT_OPERATIONS, frame
+from rafthttp.raft.errors import ForwardError
+from rafthttp.raft.support import green_threads
+from rafthttp.raft.support.supervisor import Supervisor
+
+IDLE_SECONDS_MAX: Final = 15.0
+"""Firewalls and load balancers silently drop idle connections, some after only 30 s."""
+
+_SWEEP_SECONDS: Final = 0.25
+
+_CALL: Final = CLIENT_OPERATIONS.index("call")
+
+
+class Pool:
+    """The connections to one member. `add` and `close` run on the client's loop, all else anywhere.
+
+    Whoever has removed a connection from the list of idle ones owns it, so a call needs no lock.
+
+    Args:
+        tasks: of the client.
+
+    Attributes:
+        refused_at: the monotonic time at which the member last refused a call on a stream.
+    """
+
+    def __init__(self, tasks: Supervisor) -> None:
+        self.refused_at = float("-inf")
+        self._tasks = tasks
+        self._pid = os.getpid()
+        self._idle: list[Connection] = []
+        self._open: WeakSet[Connection] = WeakSet()
+        self._mutex = green_threads.thread_lock()
+        """Keeps `close` from interrupting a descriptor that has just been given out again."""
+        self._sweeper: asyncio.Task[None] | None = None
+        self._is_closed = False
+
+    def __len__(self) -> int:
+        return len(self._open)
+
+    def add(self, connection: Connection) -> None:
+        """Count a new connection. Its owner passes it to `give_back` or `call_on_loop`."""
+        with self._mutex:
+            self._open.add(connection)
+        if self._sweeper is None or self._sweeper.done():
+            self._sweeper = self._tasks.start("closes idle connections", self._sweep())
+
+    def take(self, *, is_bounded: bool = True) -> Connection | None:
+        """Return an idle connection for `call`, or None.
+
+        Args:
+            is_bounded: whether to return None, too, while `CONNECTIONS_MAX` are in use.
+        """
+        idle = self._idle
+        while idle and not (is_bounded and len(self._open) - len(idle) >= CONNECTIONS_MAX):
+            try:
+                connection = idle.pop()
+            except IndexError:  # another thread was faster
+                break
+            # The process may have been suspended, and then nothing has swept.
+            if (
+                time.monotonic() - connection.idle_since < IDLE_SECONDS_MAX
+                and connection.is_quiet()
+            ):
+                return connection
+            self._discard(connection)
+        return None
+
+    def give_back(self, connection: Connection) -> None:
+        """Keep a connection for the next call, or close it."""
+        connection.idle_since = now = time.monotonic()
+        if connection.is_usable and now < connection.expires_at:
+            self._idle.append(connection)
+            if self._is_closed:
+                self._close_idle()
+        else:
+            self._discard(connection)
+
+    def call(self, connection: Connection, body: bytes, seconds: float) -> Frame:
+        """Send a request once, and give the connection back; see `Connection.call`."""
+        try:
+            answer = connection.call(frame(_CALL, body), seconds)
+            if answer[0] != 200:
+                self._note_refusal(connection, answer[0])
+        except ForwardError:
+            self._close_idle()  # whatever has cut this one has probably cut them, too
+            raise
+        finally:
+            self.give_back(connection)
+        return answer
+
+    async def call_on_loop(self, connection: Connection, body: bytes, seconds: float) -> Frame:
+        """Do the same as `call`, and let the running event loop wait."""
+        try:
+            answer = await connection.call_on_loop(frame(_CALL, body), seconds)
+            if answer[0] != 200:
+                self._note_refusal(connection, answer[0])
+        except ForwardError:
+            self._close_idle()
+            raise
+        finally:
+            self.give_back(connection)
+        return answer
+
+    def renew(self) -> None:
+        """Close each connection once it is idle."""
+        with self._mutex:
+            for connection in self._open:
+                connection.expires_at = 0.0
+        self._close_idle()
+
+    def close(self) -> None:
+        """Close the idle connections, and end the calls on the others."""
+        self._is_closed = True
+        self._close_idle()
+        with self._mutex:
+            for connection in list(self._open):
+                connection.interrupt()
+
+    def _note_refusal(self, connection: Connection, code: int) -> None:
+        if code in REFUSALS:  # the member may close it next
+            connection.is_usable = False
+            self.refused_at = time.monotonic()
+            self._close_idle()
+
+    def _discard(self, connection: Connection) -> None:
+        if self._pid != os.getpid():  # a thread of the parent may have held the mutex
+            return
+        with self._mutex:
+            self._open.discard(connection)
+            connection.close()
+
+    def _close_idle(self) -> None:
+        for connection in self._idle.copy():
+            if self._claim(connection):
+                self._discard(connection)
+
+    def _claim(self, connection: Connection) -> bool:
+        try:
+            self._idle.remove(connection)
+        except ValueError:
+            return False
+        return True
+
+    async def _sweep(self) -> None:
+        while self._open:
+            await asyncio.sleep(_SWEEP_SECONDS)
+            self._close_unneeded(time.monotonic())
+
+    def _close_unneeded(self, now: float) -> None:
+        for connection in self._idle[::-1]:
+            if now - connection.idle_since < _SWEEP_SECONDS or not self._claim(connection):
+                continue
+            ends_at = min(connection.idle_since + IDLE_SECONDS_MAX, connection.expires_at)
+            has_room = len(self._idle) < IDLE_CONNECTIONS_MAX
+            if has_room and now < ends_at and connection.is_quiet():
+                self._idle.insert(0, connection)
+            else:
+                self._discard(connection)

@@ -1,0 +1,169 @@
+"""`Streams`: opens call streams to the members of other hosts, beside the calls.
+
+No call waits for a handshake. A call that finds no idle stream is a signed request, and a series of
+such requests opens another stream. So a script with one call opens none, and a member or proxy that
+has no streams costs a handshake every few minutes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import os
+import time
+from dataclasses import dataclass
+from typing import Any, Final
+
+from rafthttp.client.connection import TLS, Connection
+from rafthttp.client.pool import IDLE_SECONDS_MAX, Pool
+from rafthttp.http.outgoing.requests import CONNECTIONS_MAX, MemberClient
+from rafthttp.http.streams.call_frames import CLIENT_QUERY, NoCallStreamError
+from rafthttp.http.streams.handshake import ClientHandshake
+from rafthttp.raft.errors import HandshakeError, TransportError
+from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.transport.socket_stream import TransportStream
+from rafthttp.raft.types import ServerAddress
+
+_log: Final = logging.getLogger("rafthttp.http")
+
+REQUESTS_MIN: Final = 4
+"""So many signed requests in a series open a stream. The first command of a client needs three."""
+
+_AGE_SECONDS_MAX: Final = 60.0
+"""Then a stream is replaced, so that new certificates and `headers` are presented."""
+
+_HANDSHAKE_SECONDS: Final = 5.0
+
+_PAUSE_SECONDS: Final = 2.0
+"""After a failure, before the next handshake. It doubles up to `_PAUSE_SECONDS_MAX`."""
+
+_REFUSED_PAUSE_SECONDS: Final = 60.0
+"""The least pause after a refusal: the member is of an earlier release, or behind a proxy."""
+
+_PAUSE_SECONDS_MAX: Final = 600.0
+
+
+@dataclass(slots=True)
+class _Demand:
+    """What decides on the next handshake with one member."""
+
+    requests: int = 0
+    requested_at: float = -math.inf
+    due_at: float = -math.inf
+    """Infinite during a handshake."""
+    pause: float = 0.0
+    needs_websocket: bool = False
+
+
+class Streams:
+    """Opens the streams of one client. All methods run on its event loop.
+
+    Args:
+        http: makes the handshakes, with the library's own dial function.
+        tasks: of the client.
+    """
+
+    def __init__(self, http: MemberClient, tasks: Supervisor) -> None:
+        self._http = http
+        self._tasks = tasks
+        self._demands: dict[ServerAddress, _Demand] = {}
+
+    def note_request(self, address: ServerAddress, pool: Pool) -> None:
+        """Note that a member has answered a signed request for which no stream was idle."""
+        demand, now = self._demands.setdefault(address, _Demand()), time.monotonic()
+        is_series = now - demand.requested_at < IDLE_SECONDS_MAX
+        demand.requests, demand.requested_at = (demand.requests + 1 if is_series else 1), now
+        is_due = now >= max(demand.due_at, pool.refused_at + _PAUSE_SECONDS)
+        if is_due and demand.requests >= REQUESTS_MIN and len(pool) < CONNECTIONS_MAX:
+            demand.due_at = math.inf
+            self._tasks.start("opens a call stream", self._add(address, demand, pool))
+
+    async def _add(self, address: ServerAddress, demand: _Demand, pool: Pool) -> None:
+        least = _PAUSE_SECONDS
+        try:
+            async with asyncio.timeout(_HANDSHAKE_SECONDS):
+                connection = await self._open(address, demand)
+        except (TransportError, HandshakeError, OSError) as error:
+            _log.debug("no call stream to %s, so calls are signed requests: %s", address, error)
+            status = error.status if isinstance(error, HandshakeError) else None
+            if isinstance(error, NoCallStreamError) or status not in (None, 502, 503, 504):
+                least = _REFUSED_PAUSE_SECONDS
+            demand.pause = min(max(2 * demand.pause, least), _PAUSE_SECONDS_MAX)
+            demand.needs_websocket = False
+        else:
+            demand.pause = 0.0
+            connection.expires_at = time.monotonic() + _AGE_SECONDS_MAX
+            pool.add(connection)
+            pool.give_back(connection)
+        demand.due_at = time.monotonic() + demand.pause
+
+    async def _open(self, address: ServerAddress, demand: _Demand) -> Connection:
+        async def upgrade(handshake: type[ClientHandshake]) -> TransportStream:
+            return await self._http.upgrade(
+                address, handshake, CLIENT_QUERY, _HANDSHAKE_SECONDS, None
+            )
+
+        if not demand.needs_websocket:
+            try:
+                return Connection(*await _take_over(await upgrade(ClientHandshake)))
+            except HandshakeError as refusal:
+                # A web server may ask for WebSocket, and a proxy may pass no other upgrade.
+                if refusal.status in (None, 401, 403, 503):
+                    raise
+        from rafthttp.http.streams.websocket_frames import Framing, WebSocketHandshake
+
+        demand.needs_websocket = True
+        descriptor, tls = await _take_over(await upgrade(WebSocketHandshake))
+        return Connection(descriptor, tls, Framing(is_client=True))
+
+
+class _Ending:
+    """Waits until the event loop has let go of a stream; implements `StreamReceiver`."""
+
+    def __init__(self) -> None:
+        self.has_data = False
+        self.is_over = asyncio.Event()
+
+    def data_received(self, data: bytes) -> None:
+        self.has_data = self.has_data or bool(data)
+
+    def closed(self, error: Exception | None) -> None:
+        del error  # the connection that takes over finds it, too
+        self.is_over.set()
+
+    def pause_writing(self) -> None:
+        """Do nothing: nothing is written."""
+
+    def resume_writing(self) -> None:
+        """Do nothing, as `pause_writing`."""
+
+
+async def _take_over(stream: TransportStream) -> tuple[int, TLS | None]:
+    """Take the socket and the TLS session of a new stream from the event loop.
+
+    Raises:
+        OSError: the member has ended the stream already.
+    """
+    ending, tls = _Ending(), None
+    try:
+        await asyncio.sleep(0)  # the stream sets the options of its socket
+        stream.start(ending)
+        if stream.is_closing or ending.has_data:
+            raise ConnectionResetError("the member ended the stream before the first call")
+        transport: Any = stream.transport
+        if stream.is_tls:
+            try:  # asyncio has no public name for the buffers of a session
+                buffers = transport._ssl_protocol._incoming, transport._ssl_protocol._outgoing
+            except AttributeError as error:
+                raise OSError("this version of asyncio keeps its TLS sessions") from error
+            tls = TLS(transport.get_extra_info("ssl_object"), *buffers)
+        descriptor = os.dup(transport.get_extra_info("socket").fileno())
+    finally:
+        stream.abort()  # sends nothing, and the copy of the descriptor keeps the connection open
+    try:
+        await ending.is_over.wait()
+    except BaseException:
+        os.close(descriptor)
+        raise
+    return descriptor, tls

@@ -115,7 +115,7 @@ class Connection:
 
     def is_quiet(self) -> bool:
         """Return whether the member has sent nothing but pings since the last answer, nor left."""
-        while self.is_usable and self._poll.poll(0):
+        while self.is_usable and (self._unsent or self._poll.poll(0)):
             self.is_usable = False
             with suppress(ForwardError):
                 self.is_usable = not self._receive() and self._send()
@@ -218,7 +218,7 @@ class Connection:
         while data := self._receive():
             if (read := self._reader.read(data, self._admit)) is not None:
                 code, body, has_more = read
-                self.is_usable = not (has_more or self._unsent or self._rest)
+                self.is_usable = not (has_more or self._rest)
                 return code, body
         return None
 

@@ -1,0 +1,129 @@
+"""Calls whose first attempt the caller makes itself, and what becomes of them if it fails."""
+
+import asyncio
+from contextlib import asynccontextmanager
+
+import pytest
+from fastapi import FastAPI
+
+from harness.relays.losing import losing_relay
+from harness.servers.in_process import address_of, loopback_listener, served
+from harness.servers.typed_nodes import TypedNodes
+from harness.streaming_clients import Tally, calling
+from harness.waiting import until
+from rafthttp import AsyncClient, Client, Node, Outcome, ShutdownError, TimedOutError, query
+from rafthttp.client import pool, sender, streams
+
+pytestmark = pytest.mark.parametrize("kind", [Client, AsyncClient])
+
+
+class OtherTally(Tally):
+    @query
+    def get(self) -> int:
+        return self.value
+
+
+@asynccontextmanager
+async def behind_relay(kind, *, has_second=False, timeout=60):
+    """Yield a node, a relay to it, and a caller that has a session and a stream through it."""
+    listener, front = loopback_listener(), loopback_listener()
+    node = Node(Tally, address=address_of(listener))
+    members = [address_of(front), *([node.address] if has_second else [])]
+    async with (
+        served(node.mount(FastAPI()), listener),
+        losing_relay(front, node.address) as relay,
+        calling(kind(members, timeout=timeout)) as caller,
+    ):
+        await node.call(Tally.get)
+        await caller.call(Tally.add)
+        await caller.use_stream()
+        caller.handed_over = 0
+        yield node, relay, caller
+
+
+async def test_callers_number_their_commands_in_one_session_on_both_paths(kind, monkeypatch):
+    monkeypatch.setattr(streams, "CONNECTIONS_MAX", 3)
+    async with behind_relay(kind) as (node, _, caller):
+        values = await asyncio.gather(*(caller.call(Tally.add) for _ in range(100)))
+        assert sorted(values) == list(range(2, 102))
+        assert 0 < caller.handed_over < 100
+        assert node.handler.client_streams.count <= 3
+        assert caller.client._background().sender.session._current.span == 0
+
+
+async def test_a_command_whose_answer_is_lost_keeps_its_number(kind):
+    async with behind_relay(kind, has_second=True) as (node, relay, caller):
+        relay.lose(1)
+        assert await caller.call(Tally.add) == 2
+        assert (relay.lost, caller.handed_over, node.state.value) == (1, 1, 2)
+
+
+async def test_a_silent_member_is_left_after_one_attempt(kind):
+    async with behind_relay(kind, has_second=True) as (node, relay, caller):
+        caller.client._background().sender.first_attempt_seconds = 0.2
+        relay.holds = True
+        assert await caller.call(Tally.add) == 2
+        assert await caller.call(Tally.add) == 3
+        assert (relay.held, node.state.value) == (1, 3)
+
+
+async def test_the_first_attempt_alone_makes_the_outcome_unknown(kind):
+    async with behind_relay(kind) as (node, relay, caller):
+        own = caller.client._background().sender
+        own.timeout = own.first_attempt_seconds = 0.1
+        relay.holds = True
+        with pytest.raises(TimedOutError, match="may still be applied") as caught:
+            await caller.call(Tally.add)
+        assert caught.value.outcome is Outcome.UNKNOWN
+        await until(lambda: (relay.held, node.state.value) == (1, 2))
+
+
+async def test_a_stream_that_has_ended_while_idle_leaves_the_outcome_definite(kind, monkeypatch):
+    monkeypatch.setattr(pool, "_SWEEP_SECONDS", 600)
+    listener = loopback_listener()
+    node = Node(Tally, address=address_of(listener))
+    async with calling(kind([node.address])) as caller:
+        async with served(node.mount(FastAPI()), listener):
+            await caller.call(Tally.add)
+            await caller.use_stream()
+        assert len(caller.pool(node.address))
+        caller.client._background().sender.timeout = 0.1
+        with pytest.raises(TimedOutError, match="nothing was done") as caught:
+            await caller.call(Tally.add)
+    assert caught.value.outcome is Outcome.DEFINITE
+
+
+async def test_close_ends_a_call_on_a_stream(kind, monkeypatch):
+    monkeypatch.setattr(sender, "_ATTEMPT_SECONDS", 600)
+    async with behind_relay(kind, timeout=1200) as (_, relay, caller):
+        relay.holds = True
+        waiting = asyncio.create_task(caller.call(Tally.add))
+        await until(lambda: relay.held)
+        await caller.close()
+        with pytest.raises(ShutdownError, match="may still be applied") as caught:
+            await waiting
+        assert (caught.value.outcome, caller.handed_over) == (Outcome.UNKNOWN, 0)
+
+
+async def test_a_member_that_knows_neither_session_nor_class_gets_both(kind):
+    async with behind_relay(kind) as (node, _, caller):
+        await node.stop()
+        await node.start()
+        await caller.use_stream()
+        assert await caller.call(OtherTally.get) == 0
+        assert await caller.call(Tally.add) == 1
+
+
+@pytest.mark.slow
+async def test_a_stale_query_needs_no_quorum_and_a_command_is_refused(kind, tmp_path, monkeypatch):
+    monkeypatch.setenv("RAFTHTTP_SECRET_FILE", str(tmp_path / "secret"))
+    async with TypedNodes(tmp_path, Tally) as nodes:
+        last, *others = nodes.running.values()
+        await last.call(Tally.add)
+        await until(lambda: last.state.value == 1)
+        await asyncio.gather(*(node.stop() for node in others))
+        async with calling(kind([last.address])) as caller:
+            await caller.use_stream()
+            assert await caller.call_stale(Tally.get) == 1
+            with pytest.raises(TypeError, match=r"Tally.add\(\) is a command"):
+                await caller.call_stale(Tally.add)

@@ -61,6 +61,10 @@ class CoreNetwork:
         self.on_link_cut: Callable[[Link], None] | None = None
         self.checks = Invariants()
         self.lease_reads = 0
+        self.shared_reads = 0
+        self._askers: dict[tuple[ServerID, int], Index] = {}
+        """What was committed when a follower last had a term. A request of that moment for a read
+        index may reach any server at any later time."""
         self.slow_installs = False
         """Whether a snapshot is installed in steps, each of which is a message."""
         self._numbers = 0
@@ -127,6 +131,7 @@ class CoreNetwork:
                 return
             ready = member.core.ready()
             if ready is None:
+                self._check_shared_reads()
                 return
             if self.on_ready is not None:
                 self.on_ready(member, ready)
@@ -245,6 +250,21 @@ class CoreNetwork:
         else:
             self.lease_reads += 1
             self.checks.on_read_confirmed(member_id, read, index)
+
+    def _check_shared_reads(self) -> None:
+        cores = {one.id: one.core for one in self.members.values() if one.core is not None}
+        for member_id, core in cores.items():
+            if core.state is State.FOLLOWER:
+                self._askers[member_id, core.term] = self.checks.committed_index
+        for member_id, core in cores.items():
+            if core.state is not State.LEADER:
+                continue
+            for asker, committed in self._askers.items():
+                if (index := core.clients.shared_read_index(*asker)) is not None:
+                    self.shared_reads += 1
+                    assert index >= committed, (
+                        f"fresh reads: {member_id} gives {asker} {index}, not {committed}"
+                    )
 
     def compact(self, member_id: ServerID, index: Index, trailing: int) -> None:
         """Take a snapshot at `index`, and keep only `trailing` entries before its end.

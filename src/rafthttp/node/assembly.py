@@ -34,7 +34,7 @@ from rafthttp.node.settings import NO_ADDRESS, NodeSettings, open_identity
 from rafthttp.node.stores import SNAPSHOTS, Stores, as_only_process, open_stores
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ReplicaFailedError, StorageError
-from rafthttp.raft.raft import Raft
+from rafthttp.raft.raft import Raft, reads_of
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import ServerAddress, ServerID
@@ -198,6 +198,7 @@ class Assembly:
             except ReplicaFailedError:
                 await raft.shutdown()
                 raise
+        leader_client.asker = reads_of(raft).asker
         handler.call_streams.send_receipt = partial(leader_client.send_receipt, raft)
         parts = self._create_parts(
             raft, handler, layer, transport, leader_client, membership, tasks

@@ -106,7 +106,9 @@ class CallChecks:
     async def before(self, waiting: Awaitable[_T], deadline: float | None, text: str) -> _T:
         """Wait for something that changes nothing. A timeout is therefore definite."""
         try:
-            async with asyncio.timeout_at(deadline):
+            if deadline is None:
+                return await waiting
+            with self._timeouts.at(deadline):
                 return await waiting
         except TimeoutError:
             raise TimedOutError(text, outcome=Outcome.DEFINITE, leader=self.leader()) from None

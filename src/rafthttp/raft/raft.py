@@ -710,9 +710,9 @@ class Raft:
         return self._stop
 
 
-def allows_stale_read(raft: Raft) -> bool:
-    """Return `Reads.allows_stale_read` of a server. It is for this package only."""
-    return raft._reads.allows_stale_read()
+def reads_of(raft: Raft) -> Reads:
+    """Return what confirms the reads of a server. It is for this package only."""
+    return raft._reads
 
 
 def applied_reader(raft: Raft) -> AppliedReader:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from functools import partial
+from typing import NamedTuple
 
 from rafthttp.raft.calls import CallChecks
 from rafthttp.raft.core.consensus import Consensus
@@ -17,10 +18,20 @@ from rafthttp.raft.types import (
     Index,
     Leader,
     LogPosition,
+    ServerID,
     State,
+    Term,
 )
 
 ForwardRead = Callable[[Leader, float], Awaitable[Index]]
+
+
+class Asker(NamedTuple):
+    """A follower that requests a read index, as it was after its readers began to wait."""
+
+    id: ServerID
+    term: Term
+    commit_index: Index
 
 
 class Reads:
@@ -88,6 +99,19 @@ class Reads:
         """Return a read index of this leader: by its lease if that holds, otherwise by a round."""
         by_lease = self._lease_read_index()
         return await self.confirm_by_round(deadline) if by_lease is None else by_lease
+
+    def asker(self) -> Asker | None:
+        """Return what this server adds to a request for a read index, if it follows a leader."""
+        driver = self._driver
+        if driver.leader is None or driver.failure is not None or self._calls.is_closed:
+            return None
+        return Asker(self._id, driver.core.term, driver.core.commit_index)
+
+    def confirm_with(self, asker: Asker) -> Index | None:
+        """Return a read index for a follower without a round, if the two servers are a quorum."""
+        if self._calls.is_closed or self._driver.failure is not None:
+            return None
+        return self._driver.core.clients.shared_read_index(asker.id, asker.term)
 
     def confirm_by_round(self, deadline: float | None) -> Awaitable[Index]:
         """Have a quorum confirm that this server leads; return the commit index of that time."""

@@ -27,12 +27,14 @@ class RunHistory(Protocol):
 )
 def test_random_histories_keep_every_property(batch: int, history: RunHistory) -> None:
     """Election safety, log matching, leader completeness, state machine safety, fresh reads."""
-    committed = 0
+    committed = shared_reads = 0
     for seed in range(batch, HISTORIES, 8):
         try:
             ended = history(seed)
         except AssertionError as error:
             raise AssertionError(f"seed {seed}: {error}") from error
         committed += ended.net.checks.committed_index
+        shared_reads += ended.net.shared_reads
     # A history without commits would check nothing.
     assert committed > 10 * HISTORIES // 8
+    assert shared_reads

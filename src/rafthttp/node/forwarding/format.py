@@ -5,7 +5,8 @@ This module knows msgpack and errors. `batches.py` puts commands into requests, 
 its own timeout and its own answer, and one that cannot be decoded does not affect the others.
 
 Request for operation `apply`: msgpack `[1, [milliseconds, ...], [command, ...]]`.
-Request for operation `read_index`: `[1, milliseconds]`.
+Request for operation `read_index`: `[1, milliseconds, id, term, commit_index]`. The last three
+describe the follower that asks (`raft.reading.Asker`), and may be missing.
 
 Answer to both: `[1, [item, ...]]`, with one item for each command, or one for the read index:
 
@@ -46,6 +47,7 @@ from rafthttp.raft.errors import (
     VersionError,
     describe_error,
 )
+from rafthttp.raft.reading import Asker
 from rafthttp.raft.types import Index, Leader, ServerAddress, ServerID
 
 VERSION: Final = 1
@@ -121,21 +123,23 @@ def decode_commands(body: bytes) -> list[tuple[bytes, float]]:
     return [(data, milliseconds / 1000) for data, milliseconds in zip(commands, timeouts)]  # noqa: B905 - as long
 
 
-def encode_read_index(timeout: float) -> bytes:
+def encode_read_index(timeout: float, asker: Asker | None = None) -> bytes:
     """Encode the request for `read_index`, with a timeout in seconds."""
-    return msgpack.packb([VERSION, max(1, int(min(timeout * 1000, _MILLISECONDS_MAX)))])
+    milliseconds = max(1, int(min(timeout * 1000, _MILLISECONDS_MAX)))
+    return msgpack.packb((VERSION, milliseconds, *(asker or ())))
 
 
-def decode_read_index(body: bytes) -> float:
-    """Decode what `encode_read_index` wrote: the timeout in seconds.
+def decode_read_index(body: bytes) -> tuple[float, Asker | None]:
+    """Decode what `encode_read_index` wrote: the timeout in seconds, and who asks.
 
     Raises:
         ForwardFormatError: the body cannot be read.
     """
-    milliseconds = _unpack(body, 2)[1]
+    _, milliseconds, *rest = _unpack(body, 2)
     if type(milliseconds) is not int or not 0 < milliseconds <= _MILLISECONDS_MAX:
         raise ForwardFormatError("the timeout is out of bounds")
-    return milliseconds / 1000
+    is_asker = [type(field) for field in rest[:3]] == [str, int, int]
+    return milliseconds / 1000, Asker(*rest[:3]) if is_asker else None
 
 
 def encode_answers(answers: Sequence[object]) -> bytes:
@@ -234,14 +238,15 @@ def _item(packer: msgpack.Packer, answer: object) -> bytes:
             item = packer.pack((_OK, answer))
         else:
             item = packer.pack((_PACKED, packer.pack(answer)))
-        if len(item) <= ANSWER_SIZE_BYTES_MAX:
-            return item
-        reason = f"it has {len(item)} bytes, and at most {ANSWER_SIZE_BYTES_MAX} are allowed"
     except Exception as error:  # noqa: BLE001 - packing runs methods of the application's object
         packer.reset()
-        reason = describe_error(error)
-    result = f"its result of type {type(answer).__name__}"
-    return packer.pack([_RAISED, _applied_without_result(result, reason)])
+        result = f"its result of type {type(answer).__name__}"
+        return packer.pack([_RAISED, _applied_without_result(result, describe_error(error))])
+    if len(item) <= ANSWER_SIZE_BYTES_MAX:
+        return item
+    # The type is not named: for a `StateMachine` it is always bytes.
+    reason = f"it has {len(item)} bytes, and at most {ANSWER_SIZE_BYTES_MAX} are allowed"
+    return packer.pack([_RAISED, _applied_without_result("its result", reason)])
 
 
 def _applied_without_result(result: str, reason: str) -> str:

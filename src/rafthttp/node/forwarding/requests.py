@@ -30,6 +30,7 @@ from rafthttp.raft.errors import (
     UnknownLeaderError,
 )
 from rafthttp.raft.raft import Raft
+from rafthttp.raft.reading import Asker
 from rafthttp.raft.types import Index, Leader, ServerAddress, ServerID, State
 from rafthttp.state.sessions.client import ClientSession, OnceClient
 from rafthttp.state.sessions.envelope import Payload, SessionRequest, plain
@@ -94,7 +95,8 @@ class BaseRequests(ABC):
             size, size_max = len(command), self._command_size_bytes_max
             if size > size_max:
                 raise EntryTooLargeError(
-                    f"the command has {size} bytes; at most {size_max} are allowed"
+                    f"the command has {size} bytes; at most {size_max} are allowed. Send the data"
+                    " in parts, or raise entry_size_bytes_max on all members"
                 )
             if self._session_client is not None:
                 return await self._session_client.apply(
@@ -205,6 +207,7 @@ class LeaderClient:
 
     Attributes:
         calls: the streams to the leader.
+        asker: describes this server in its requests for a read index (`Reads.asker`).
     """
 
     def __init__(
@@ -216,6 +219,7 @@ class LeaderClient:
         applies_once: bool,
     ) -> None:
         self.calls = CallClient(layer, needs_receipts=not applies_once)
+        self.asker: Callable[[], Asker | None] = lambda: None
         self._address_of = address_of
         self._found: Leader | None = None
         """The leader that `find_leader` found. What the server itself hears takes precedence."""
@@ -273,7 +277,7 @@ class LeaderClient:
         Raises:
             RaftError: always definite, as a read changes nothing.
         """
-        body = messages.encode_read_index(timeout)
+        body = messages.encode_read_index(timeout, self.asker())
         response = await self.calls.call(
             self.locate(leader), messages.READ_INDEX, body, timeout, _INDEX_RESPONSE_BYTES_MAX
         )

@@ -28,7 +28,7 @@ from rafthttp.node.operations.backups import Backups
 from rafthttp.node.operations.client_format import CALL
 from rafthttp.node.operations.clients import CalledNode, ClientEndpoint
 from rafthttp.raft.errors import RaftError, ShutdownError
-from rafthttp.raft.raft import Raft, allows_stale_read
+from rafthttp.raft.raft import Raft, reads_of
 
 
 class AnsweringNode(administrators.AdministeredNode, CalledNode, Protocol):
@@ -105,7 +105,7 @@ def _has_usable_copy(parts: Callable[[], AnsweringParts]) -> bool:
     running = parts()
     if not running.membership.takes_part() and (obstacle := running.membership.obstacle):
         raise ShutdownError(obstacle)
-    return allows_stale_read(running.raft)
+    return reads_of(running.raft).allows_stale_read()
 
 
 async def answer_member(
@@ -142,12 +142,15 @@ async def apply(parts: AnsweringParts, request: ForwardRequest) -> ForwardRespon
 
 async def read_index(parts: AnsweringParts, request: ForwardRequest) -> ForwardResponse:
     """Return the index that a linearizable read must include."""
-    timeout = messages.decode_read_index(request.body)
-    try:
-        index = await parts.raft.confirm_read_index(timeout=timeout)
-    except RaftError as error:
-        return ForwardResponse(200, messages.encode_answers([error]))
-    parts.raft.flush_commit()  # the follower that asked waits until it hears of this commit
+    raft, (timeout, asker) = parts.raft, messages.decode_read_index(request.body)
+    index = None if asker is None else reads_of(raft).confirm_with(asker)
+    if index is None:
+        try:
+            index = await raft.confirm_read_index(timeout=timeout)
+        except RaftError as error:
+            return ForwardResponse(200, messages.encode_answers([error]))
+    if asker is None or asker.commit_index < index:
+        raft.flush_commit()  # the follower that asked waits until it hears of this commit
     return ForwardResponse(200, messages.encode_answers([index]))
 
 

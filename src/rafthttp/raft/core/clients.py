@@ -13,7 +13,7 @@ from rafthttp.raft.errors import (
     LeadershipTransferError,
     UnknownLeaderError,
 )
-from rafthttp.raft.types import Configuration, Index, ServerID
+from rafthttp.raft.types import Configuration, Index, ServerID, Term
 
 
 class Clients:
@@ -112,6 +112,24 @@ class Clients:
         if leadership is None or not leadership.holds_lease(now_ns):
             return None
         return self._server.commit_index
+
+    def shared_read_index(self, follower: ServerID, term: Term) -> Index | None:
+        """The index for a follower's read, if that follower and this leader are a quorum.
+
+        `term` is the follower's term at some time after the read began. So its request proves what
+        its response to a round would: it had not voted in a later term when the read began. If
+        this server still leads that term, neither had a quorum, and no other leader has committed
+        anything. No clock is involved. The index is valid only for that follower's read.
+
+        Returns:
+            None if `on_read` is needed.
+        """
+        server, leadership = self._server, self._role.leadership
+        if leadership is None or term != server.term or not leadership.has_committed:
+            return None
+        members = server.members
+        count = sum(1 for voter in members.voters if voter in (follower, server.local_id))
+        return server.commit_index if count >= members.quorum else None
 
     def forget_lease(self, now_ns: int) -> None:
         """Discard the lease, because the clock did not advance for a while.

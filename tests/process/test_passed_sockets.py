@@ -16,11 +16,13 @@ import pytest
 
 from harness.hosts import DJANGO, FASTAPI, FLASK, Hosts, gunicorn, paused, single, uvicorn, uwsgi
 from harness.releases import LAST_WITH_FORMAT_1, build
+from harness.servers.client_streams import ClientStream, client_layer
 from harness.servers.ports import free_ports
 from harness.servers.table import TlsFiles
 from harness.servers.worker_table import ACCEPTED, REFUSED
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp.http.security.identity import NOBODY, Identity
+from rafthttp.http.security.roles import Role, role_key
 from rafthttp.http.security.signatures import DIGEST_HEADER, digest
 
 pytestmark = pytest.mark.process
@@ -136,6 +138,14 @@ def test_the_guards_of_the_endpoint_hold(peer):
     assert b"web pages" in peer.exchange(from_page + body).text
     twice = peer.put(body, ("Content-Length", str(len(body))), (DIGEST_HEADER, digest(b"other")))
     assert peer.exchange(twice + body).status == 403
+
+
+@pytest.mark.parametrize("carrier", ["auto", "websocket"])
+async def test_a_clients_call_stream_reaches_the_member(peer, carrier):
+    async with client_layer(role_key(peer.identity.secrets[0], Role.CLIENT), carrier) as layer:
+        stream = await ClientStream.open(layer, peer.host.address)
+        for size_bytes in (0, 70_000):
+            assert (await stream.call(padded_call(size_bytes)))[0] == 200
 
 
 @pytest.mark.parametrize("size_bytes", [0, 3000, 8000, 70_000, 3 << 20])

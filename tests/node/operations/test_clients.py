@@ -3,6 +3,7 @@
 import asyncio
 import shutil
 import threading
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
 import msgspec
@@ -10,14 +11,26 @@ import pytest
 
 from harness.servers.typed_nodes import TypedNodes
 from harness.waiting import until
-from rafthttp import ShutdownError, StateMachine, TimedOutError, command, query
+from rafthttp import (
+    CommandError,
+    EntryTooLargeError,
+    Node,
+    ShutdownError,
+    StateMachine,
+    TimedOutError,
+    VersionError,
+    command,
+    query,
+)
 from rafthttp.http import ForwardRequest, Principal
 from rafthttp.http.headers import Headers
 from rafthttp.node.forwarding.format import decode_answers
+from rafthttp.node.operations import clients
 from rafthttp.node.operations.client_format import Invoke
 from rafthttp.raft.runtime.commands.applier import Applier
 from rafthttp.state.encoding import results
-from rafthttp.state.encoding.callers import caller_id, describe_caller
+from rafthttp.state.encoding.callers import Caller, caller_id, describe_caller
+from rafthttp.state.encoding.methods import PLAIN
 from rafthttp.state.replica.fsm import TypedFSM
 
 
@@ -37,6 +50,32 @@ class Counter(StateMachine):
     @query
     def total(self) -> Total:
         return Total(self.value)
+
+    @query
+    def scaled(self, factor: float, among: list[int] | None = None) -> str:
+        return repr((factor, among))
+
+    @query
+    def zeros(self, count: int) -> bytes:
+        return bytes(count)
+
+    @command
+    def echo(self, data: bytes) -> bytes:
+        return data
+
+
+def earlier_counter():
+    @dataclass
+    class Total:
+        pass
+
+    class Counter(StateMachine):
+        value: int
+
+        @query
+        def total(self) -> Total: ...
+
+    return Counter, Total
 
 
 def send(node, name, given=None, *, machine=Counter, seconds=30.0, key=None, is_stale=False):
@@ -160,3 +199,74 @@ async def test_no_stale_query_runs_while_a_snapshot_replaces_the_state(
                 released.set()
                 await restoring
         assert await ask(node, "total", is_stale=True) == Total(1)
+
+
+@asynccontextmanager
+async def lone_node():
+    async with Node(Counter) as node:
+        await node.call(Counter.add, 0)
+        yield node
+
+
+@pytest.mark.parametrize("is_stale", [False, True])
+async def test_the_arguments_of_a_query_are_checked_and_converted(is_stale) -> None:
+    def scaled(**given):
+        return ask(node, "scaled", PLAIN + msgspec.msgpack.encode(given), is_stale=is_stale)
+
+    async with lone_node() as node:
+        assert await scaled(factor=1.5) == "(1.5, None)"
+        assert await scaled(among=[1], factor=2.0) == "(2.0, [1])"
+        assert await scaled(factor=2) == await node.call(Counter.scaled, 2)
+        for wrong in (
+            {},
+            {"factor": "a"},
+            {"factor": 1.0, "a": 1},
+            {"factor": 1.0, "among": ["a"]},
+        ):
+            with pytest.raises(VersionError, match=r"Counter\.scaled"):
+                await scaled(**wrong)
+        for damaged in (b"", PLAIN, PLAIN + b"\x01", PLAIN + b"\x91\x01", PLAIN + b"\x81\x01\x01"):
+            with pytest.raises(VersionError, match=r"Counter\.scaled"):
+                await ask(node, "scaled", damaged, is_stale=is_stale)
+
+
+async def test_an_answer_is_translated_only_for_a_client_with_other_classes() -> None:
+    earlier, earlier_total = earlier_counter()
+    async with lone_node() as node:
+        assert vars(await ask(node, "total", machine=earlier)) == vars(earlier_total())
+        method = Counter._define().methods["total"]
+        answer = results.encode_result(method, method.table, Total(1))
+        same = Caller(Counter._define(), describe_caller(Counter._define(), Counter))
+        assert same.answer(method, method.table, answer) is answer
+
+
+async def test_an_answer_or_a_command_that_is_too_large_is_named(monkeypatch) -> None:
+    monkeypatch.setattr(clients, "_ANSWER_SIZE_BYTES_MAX", 100)
+    async with lone_node() as node:
+        for is_stale in (False, True):
+            with pytest.raises(CommandError, match=r"zeros\(\) has an answer of 204 bytes.* 100 "):
+                await ask(node, "zeros", {"count": 200}, is_stale=is_stale)
+        with pytest.raises(
+            CommandError, match=r"echo\(\) was applied, but it has an answer of 204"
+        ):
+            await ask(node, "echo", {"data": bytes(200)}, key="a")
+        with pytest.raises(EntryTooLargeError, match="raise entry_size_bytes_max"):
+            await ask(node, "echo", {"data": bytes(16 << 20)}, key="b")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("size", "needs_rounds"), [(3, False), (5, True)])
+async def test_a_followers_query_needs_a_round_only_if_it_and_the_leader_are_no_quorum(
+    tmp_path, monkeypatch, size, needs_rounds
+) -> None:
+    async with TypedNodes(tmp_path, Counter, size) as nodes:
+        leader, follower = nodes.running[nodes.leader], nodes.running[(nodes.leader + 1) % size]
+        await follower.call(Counter.add, 0)
+        rounds, confirm = [], leader.raft.confirm_read_index
+        monkeypatch.setattr(
+            leader.raft, "confirm_read_index", lambda **how: rounds.append(1) or confirm(**how)
+        )
+        for value in range(1, 11):
+            await leader.call(Counter.add)
+            assert await ask(follower, "total") == Total(value)
+        assert len(rounds) >= 10 if needs_rounds else not rounds

@@ -97,7 +97,11 @@ class CallBudget:
     def _add_bytes(self, more_bytes: int, body_size_bytes: int) -> None:
         largest = self._body_size_bytes_max
         if body_size_bytes > largest:
-            raise RequestRefusedError(413, f"the body is larger than {largest} bytes")
+            raise RequestRefusedError(
+                413,
+                f"the body is larger than {largest} bytes, the limit for a call with its arguments."
+                " Send the data in parts, or raise entry_size_bytes_max on all members",
+            )
         if self.size_bytes + more_bytes > LARGEST_BODIES_MAX * largest:
             raise RequestRefusedError(503, "too much data is under way", headers=NOTHING_DONE)
         self.size_bytes += more_bytes

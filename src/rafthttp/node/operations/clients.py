@@ -13,7 +13,7 @@ from typing import Any, Final, Protocol
 import msgspec
 
 from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
-from rafthttp.node.forwarding.format import encode_answers
+from rafthttp.node.forwarding.format import ANSWER_SIZE_BYTES_MAX, encode_answers
 from rafthttp.node.operations import client_format as messages
 from rafthttp.node.operations.client_locks import ClientLocks
 from rafthttp.raft.errors import CommandError, ConfigError, RaftError, VersionError, describe_error
@@ -24,6 +24,9 @@ from rafthttp.state.encoding.methods import Method
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions.client import ClientSession
 from rafthttp.state.sessions.envelope import Hashed, Payload
+
+_ANSWER_SIZE_BYTES_MAX: Final = ANSWER_SIZE_BYTES_MAX - 7
+"""`encode_answers` puts 7 bytes in front of an answer."""
 
 _CALLERS_MAX: Final = 256
 """Descriptions of clients' classes that a member keeps. A client sends its own again if needed."""
@@ -119,19 +122,16 @@ class ClientEndpoint:
         if (caller := self._caller(call)) is None:
             return None
         method, given = self._read(caller, call)
-        try:
-            entry = method.encode((), given, method.table)
-        except TypeError as error:
-            raise _other_release(str(error)) from None
-        return caller.answer(method, method.table, self._fsm.answer_query(method, entry))
+        answer = self._fsm.run_query(method, _checked(method, given))
+        return _sendable(method, caller.answer(method, method.table, answer))
 
     async def _invoke(self, call: messages.Invoke, seconds: float) -> bytes | None:
         if (caller := self._caller(call)) is None:
             return None
         method, given = self._read(caller, call)
         payload = Hashed(call.fingerprint) if call.fingerprint else None
-        answer = await self._run(call, given, payload, seconds)
-        return caller.answer(method, self._fsm.table_of(method), answer)
+        answer = await self._run(call, method, given, payload, seconds)
+        return _sendable(method, caller.answer(method, self._fsm.table_of(method), answer))
 
     def _read(self, caller: Caller, call: messages.Invoke) -> tuple[Method, dict[str, Any]]:
         """Return the method of a call, and the arguments that the client gave."""
@@ -167,27 +167,49 @@ class ClientEndpoint:
             raise _other_release(f"{method.label}: {error}") from None
         payload = method.encode_given(call.arguments) if isinstance(call.request_id, str) else None
         given = {name: values[name] for name in call.arguments}
-        answer = await self._run(call, given, payload, seconds)
-        return answer_in_format_1(method, self._fsm.table_of(method), answer)
+        answer = await self._run(call, method, given, payload, seconds)
+        return _sendable(method, answer_in_format_1(method, self._fsm.table_of(method), answer))
 
     async def _run(
         self,
         call: messages.Call | messages.Invoke,
+        method: Method,
         given: dict[str, Any],
         payload: Payload,
         seconds: float,
     ) -> bytes:
-        """Check the arguments again, add the defaults, and write the entry anew."""
+        """Check the arguments again, add the defaults, and run a query or write a new entry."""
+        if call.request_id is None:
+            values = _checked(method, given)
+            if not self._fsm.cluster.schemas:
+                await self._calls.wait_active(seconds)
+            await self._node.read_index(timeout=seconds)
+            return self._fsm.run_query(method, values)
         function = getattr(type(self._fsm.application), call.name)
         try:
-            method, entry = await self._calls.encode(function, (), given, seconds)
+            _, entry = await self._calls.encode(function, (), given, seconds)
         except TypeError as error:
             raise _other_release(str(error)) from None
-        if call.request_id is None:
-            await self._node.read_index(timeout=seconds)
-            return self._fsm.answer_query(method, entry)
         answer: bytes = await self._calls.replicate(entry, seconds, call.request_id, payload)
         return answer
+
+
+def _checked(query: Method, given: dict[str, Any]) -> tuple[Any, ...]:
+    try:
+        return query.checked(given)
+    except TypeError as error:
+        raise _other_release(str(error)) from None
+
+
+def _sendable(method: Method, answer: bytes) -> bytes:
+    """Return an answer, or raise `CommandError` if no client would accept its size."""
+    if len(answer) <= _ANSWER_SIZE_BYTES_MAX:
+        return answer
+    effect = "" if method.is_query else " was applied, but it"
+    raise CommandError(
+        f"{method.label}{effect} has an answer of {len(answer)} bytes, and at most"
+        f" {_ANSWER_SIZE_BYTES_MAX} can be sent to a client. Return the data in parts"
+    )
 
 
 def _response(answer: object) -> ForwardResponse:

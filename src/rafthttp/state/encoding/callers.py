@@ -25,7 +25,7 @@ from rafthttp.state.values.annotations.descriptions import (
 )
 from rafthttp.state.values.checksums import Checksums
 from rafthttp.state.values.format1.methods import encode_text
-from rafthttp.state.values.packing import unpack
+from rafthttp.state.values.packing import SCALARS, unpack
 from rafthttp.state.values.reader import Reader
 from rafthttp.state.values.table import Table
 
@@ -99,6 +99,8 @@ class Caller:
         binding.add(definition.fields, described.fields, "")
         self._table = binding.end(adds_classes=False)
         self._table.drops_new_fields = True
+        self._shared: dict[bool, tuple[Table, bool]] = {}
+        """For queries and for commands: the latest table, and whether the client reads it."""
 
     def why_hidden(self, base_name: str, name: str) -> str | None:
         """Do the same as `Definition.why_hidden`, for the name of a base class."""
@@ -110,6 +112,8 @@ class Caller:
     def arguments(self, data: bytes) -> dict[str, Any]:
         """Return the arguments that the client gave. Damaged ones may raise any exception."""
         values: dict[str, Any] = unpack(data[len(PLAIN) :])
+        if SCALARS.issuperset(map(type, values.values())):
+            return values
         reader = Reader(self._table)
         reader.values(values)
         for kind, name, value in reader.unknown:
@@ -123,11 +127,22 @@ class Caller:
             return answer
         if results.is_error(answer):
             return results.encode_noted_error(self._table, results.decode_error(table, answer))
+        shared = self._shared.get(method.is_query)
+        if shared is None or shared[0] is not table:
+            shared = self._shared[method.is_query] = (table, self._has_classes_of(table))
+        if shared[1]:
+            return answer
         try:
             result, losses = results.read_result(method, table, answer)
         except CommandError as error:
             return results.encode_unavailable(str(error))
         return results.encode_result(method, self._table, result, losses)
+
+    def _has_classes_of(self, table: Table) -> bool:
+        """Return whether the client has each class of a table, with the same name and parts."""
+        own = self._table
+        has_parts = not own.new_parts and not table.unknown_fields
+        return has_parts and table.names.items() <= own.names.items()
 
 
 def _is_foreign(client: _Described, definition: Definition, methods: Collection[str]) -> bool:

@@ -206,15 +206,33 @@ class Method:
             bound = self.bind(*args, **kwargs)
         except TypeError as error:
             self._raise_for(args, kwargs, error)
-        for at, value in enumerate(astuple(bound)):
-            if type(value) not in self._free[at]:
-                break
-        else:
+        if self._are_free(astuple(bound)):
             try:
                 return self._plain_head + _encode_scalars(bound)
             except (OverflowError, UnicodeEncodeError):
                 pass
         return self.head + self.write(asdict(bound), table)
+
+    def checked(self, given: Mapping[str, Any]) -> tuple[Any, ...]:
+        """Return all arguments of a query by position, as `encode` and `read` would.
+
+        Raises:
+            TypeError: the arguments do not fit the function.
+        """
+        try:
+            bound = self.bind(**given)
+        except TypeError as error:
+            self._raise_for((), given, error)
+        values = astuple(bound)
+        if self._are_free(values):
+            return values
+        return astuple(self.read(self.table, self.write(asdict(bound), self.table)))
+
+    def _are_free(self, values: tuple[Any, ...]) -> bool:
+        for at, value in enumerate(values):  # noqa: SIM110 - a generator takes twice as long
+            if type(value) not in self._free[at]:
+                return False
+        return True
 
     def bound(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
         """Return all arguments of a call by name, or raise `TypeError`."""

@@ -182,8 +182,11 @@ class TypedFSM(FSM, Generic[_S]):
 
     def answer_query(self, method: Method, data: bytes) -> bytes:
         """Run a query on this process's copy. It is encoded as a command, and so is its answer."""
+        return self.run_query(method, astuple(method.read(method.table, data[len(method.head) :])))
+
+    def run_query(self, method: Method, values: tuple[Any, ...]) -> bytes:
+        """Do the same as `answer_query`, with the arguments from `Method.checked`."""
         machine = self.rules.of[method.prefix].machine
-        values = astuple(method.read(method.table, data[len(method.head) :]))
         try:
             result = machine._ask(
                 method.function.__name__, partial(method.with_values, machine, *values)

@@ -7,6 +7,7 @@ import socket
 from collections.abc import AsyncGenerator, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final
 
 import uvicorn
@@ -154,6 +155,16 @@ async def uvicorn_server(
         finally:
             server.should_exit = True
             await serving
+
+
+def keeping_socket(app: Any) -> Any:
+    """Wrap an application so that it cannot find uvicorn's socket, as under other ASGI servers."""
+
+    async def wrapper(scope: Any, receive: Any, send: Any) -> None:
+        copy = {**scope, "headers": list(scope.get("headers", ())), "state": {}}
+        await app(copy, partial(receive), send)
+
+    return wrapper
 
 
 @dataclass(frozen=True, slots=True)

@@ -160,6 +160,7 @@ SERVERS: Final[Mapping[str, WebServer]] = {
     "uvicorn as it is": WebServer(
         _uvicorn("auto", "websockets-sansio"),
         lambda port, _: ["-m", *COMMANDS["uvicorn"](port, "served:app")],
+        carriers=_BOTH,
     ),
     "aiohttp": WebServer(_aiohttp, _aiohttp_command, "aiohttp_app", _BOTH),
     "hypercorn": WebServer(command=_hypercorn_command),

@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from harness.servers.endpoints import (
+    keeping_socket,
     uvicorn_server,
 )
 from rafthttp.http.incoming.handler import Handler
@@ -43,7 +44,8 @@ async def served(server: str, handler: Handler, port: int = 0) -> AsyncGenerator
             yield listener.port
             await handler.close()
         return
-    async with uvicorn_server(handler, http, ws=ws) as (taken, _):
+    app = handler if ws == "none" else keeping_socket(handler)
+    async with uvicorn_server(app, http, ws=ws) as (taken, _):
         yield taken
         await handler.close()
 

@@ -12,6 +12,7 @@ from harness.servers.call_streams import listening
 from harness.servers.endpoints import (
     EchoReceiver,
     RecordingReceiver,
+    keeping_socket,
     raw_connection,
     uvicorn_server,
 )
@@ -34,7 +35,7 @@ async def test_websocket_pings_keep_a_stream_open_behind_a_proxy(
     template = (TEMPLATES / ("nginx.conf" if kind == "nginx" else "haproxy.cfg")).read_text()
     address = ServerAddress(f"127.0.0.1:{free_ports(1)[0]}")
     handler = Handler(authorize=allow_everybody)
-    async with uvicorn_server(handler, "h11", ws="websockets-sansio") as (port, _):
+    async with uvicorn_server(keeping_socket(handler), "h11", ws="websockets-sansio") as (port, _):
         upstream = Upstream("n1", address, f"127.0.0.1:{port}")
         with closing(Proxy(kind, tmp_path / "proxy", template, [upstream], {"IDLE": "1s"})) as p:
             await asyncio.to_thread(p.start)

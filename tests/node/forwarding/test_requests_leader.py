@@ -11,7 +11,7 @@ import uvicorn
 from starlette.applications import Starlette
 
 from harness.memory_cluster import Recorder
-from harness.servers.endpoints import uvicorn_server
+from harness.servers.endpoints import keeping_socket, uvicorn_server
 from harness.servers.in_memory import in_memory
 from harness.servers.in_process import address_of, loopback_listener
 from harness.servers.ports import free_ports
@@ -70,7 +70,7 @@ def test_a_refusal_is_definite_only_if_the_member_says_so(status: int) -> None:
 
 
 @asynccontextmanager
-async def on_plain_uvicorn(
+async def over_websocket(
     *, applies_once: bool = False
 ) -> AsyncGenerator[tuple[Node, Node, uvicorn.Server]]:
     """Run three nodes. Yield the leader, a follower that has written, and the leader's server."""
@@ -85,7 +85,11 @@ async def on_plain_uvicorn(
         (_, server), *_ = [
             await stack.enter_async_context(
                 uvicorn_server(
-                    node.mount(Starlette()), "h11", port, ws="websockets-sansio", lifespan="on"
+                    keeping_socket(node.mount(Starlette())),
+                    "h11",
+                    port,
+                    ws="websockets-sansio",
+                    lifespan="on",
                 )
             )
             for node, port in zip(nodes, ports, strict=True)
@@ -102,7 +106,7 @@ async def on_plain_uvicorn(
 async def test_a_command_under_way_succeeds_when_plain_uvicorn_stops(
     applies_once: bool, seconds: float
 ) -> None:
-    async with on_plain_uvicorn(applies_once=applies_once) as (leader, follower, server):
+    async with over_websocket(applies_once=applies_once) as (leader, follower, server):
         assert leader.handler is not None
         answer = leader.handler.forward
         on_stream: set[bool] = set()
@@ -128,7 +132,7 @@ async def test_a_command_under_way_succeeds_when_plain_uvicorn_stops(
 async def test_a_leader_that_stops_sends_its_receipts_before_it_hands_over(
     stopping: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with on_plain_uvicorn() as (leader, _, server):
+    async with over_websocket() as (leader, _, server):
         steps: list[str] = []
 
         async def send_receipt(member: ServerID, _: Receipt) -> None:
@@ -154,7 +158,7 @@ async def test_no_command_waits_for_a_dial_to_a_former_leader(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(forwarder, "REQUESTS_MAX", 1)
-    async with on_plain_uvicorn() as (leader, follower, _):
+    async with over_websocket() as (leader, follower, _):
         client = follower._runner.check_running().leader_client
         with loopback_listener() as silent:
 

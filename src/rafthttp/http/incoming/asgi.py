@@ -1,8 +1,8 @@
 """The endpoint as an ASGI application, on any ASGI server.
 
-ASGI has no way to hand over a connection's socket, so streams use WebSocket (`asgi_websocket.py`).
-A server with an adapter puts a `Connection` into `scope["extensions"]`, through which the endpoint
-can take the socket over (`http/servers/uvicorn/protocol.py`).
+ASGI has no way to hand over a connection's socket, so streams use WebSocket (`asgi_websocket.py`),
+except under uvicorn (`asgi_uvicorn.py`). A server with an adapter puts a `Connection` into
+`scope["extensions"]` (`http/servers/uvicorn/protocol.py`).
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from typing import Any, Final, Protocol, TypeAlias, TypeVar, cast
 from urllib.parse import quote
 
 from rafthttp.http.headers import HeaderFields, Headers, PeerCertificate, SocketAddress
+from rafthttp.http.incoming.asgi_uvicorn import Upgrade, find_config, keep_unparsed
 from rafthttp.http.incoming.asgi_websocket import AsgiStream
 from rafthttp.http.messages import Request, Response, encoded_headers, text_response
 from rafthttp.raft.support.tasks import start_task
@@ -105,12 +106,17 @@ async def serve(handle: Handle, scope: Scope, receive: Receive, send: Send) -> N
         raise RuntimeError(f"an endpoint does not serve {scope['type']!r}")
     request = _request(scope, receive)
     connection = _connection(scope)
-    if connection is None:
-        response = await handle(request)
-    else:
+    if connection is not None:
         answer = PendingResponse(request)
         connection.on_stop(answer.stop)
         response = await answer.wait(handle(request))
+    elif (upgrade := Upgrade.find(scope, receive)) is not None:
+        request.take = upgrade.take
+        answer = PendingResponse(request)
+        with upgrade.waiting(answer.stop):
+            response = await answer.wait(handle(request))
+    else:
+        response = await handle(request)
     if response is None:
         # The server has detached the connection and ignores this response; middleware expects one.
         status, body = 101, b""
@@ -135,6 +141,7 @@ async def serve_lifespan(
     Raises:
         Exception: What `start` raises, after the server got the reason.
     """
+    keep_unparsed(find_config(receive))
     await receive()
     try:
         await start()

@@ -14,6 +14,7 @@ from http import HTTPStatus
 from types import FrameType
 from typing import Final
 
+from rafthttp.http.incoming.asgi_uvicorn import asks_for_stream
 from rafthttp.node.agreement import STATE
 from rafthttp.node.forwarding.format import APPLY, READ_INDEX
 from rafthttp.node.monitoring.poll import REPORT
@@ -65,7 +66,7 @@ def without_this_request() -> Generator[None]:
 
 
 def drop_upgrade_warnings() -> None:
-    """Drop uvicorn's warning of each upgrade of a member, which renews spare streams regularly."""
+    """Drop uvicorn's warning of an unsupported upgrade if the request asks for a stream."""
     logging.getLogger("uvicorn.error").addFilter(_is_not_about_a_member)
 
 
@@ -77,7 +78,7 @@ def _is_not_about_a_member(record: logging.LogRecord) -> bool:
     while frame is not None and frame.f_code.co_filename != record.pathname:
         frame = frame.f_back
     protocol = None if frame is None else frame.f_locals.get("self")
-    return (b"upgrade", b"raft") not in (getattr(protocol, "headers", None) or ())
+    return not asks_for_stream(getattr(protocol, "headers", None) or ())
 
 
 def _is_not_passed(record: logging.LogRecord) -> bool:

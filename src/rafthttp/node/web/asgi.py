@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, MutableMapping
 from typing import Any, Protocol
 
 from rafthttp.http.incoming.asgi import Receive, Scope, Send, serve, serve_lifespan
+from rafthttp.http.incoming.asgi_uvicorn import find_config
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import NOTHING_DONE, Request, Response, text_response
 from rafthttp.http.probes import HEALTH, is_probe, probe_paths
@@ -78,7 +79,8 @@ class Endpoint:
     ) -> None:
         """Serve one ASGI connection."""
         if scope["type"] == "lifespan":
-            if root := _root_path(receive):
+            # uvicorn puts it in front of the path of every request. This scope does not have it.
+            if root := str(getattr(find_config(receive), "root_path", "")):
                 self._node.paths = (*self._own_paths, *(root + path for path in self._own_paths))
             await serve_lifespan(self._node.start, self._node.stop, receive, send)
             return
@@ -116,12 +118,3 @@ class Endpoint:
             self._is_silent = True
             _log.warning("refused a request from %s: %s", request.client, text)
         return text_response(503, text, NOTHING_DONE)
-
-
-def _root_path(receive: object) -> str:
-    """Return uvicorn's `--root-path`, which it puts in front of the path of every request.
-
-    The scope of a lifespan does not have it, but the object behind its `receive` does.
-    """
-    config = getattr(getattr(receive, "__self__", None), "config", None)
-    return str(getattr(config, "root_path", ""))

@@ -16,6 +16,7 @@ from functools import partial
 from typing import Any, Final, TypeVar
 
 from rafthttp.http.incoming.asgi import Receive, Scope, Send, serve
+from rafthttp.http.incoming.asgi_uvicorn import find_cycle, unparsed
 from rafthttp.http.incoming.budgets import CallBudget, drain
 from rafthttp.http.messages import (
     NOTHING_DONE,
@@ -46,14 +47,14 @@ class AsgiPasser:
     """The endpoint and the probes of a node in an ASGI worker."""
 
     def __init__(self, passer: Passer) -> None:
+        drop_upgrade_warnings()  # for every node; uvicorn warns before the application runs
         self._passer = passer
         self._bodies = CallBudget(_BODIES_MAX, passer.body_size_bytes_max)
         self._threads = ThreadPoolExecutor(_THREADS_MAX, "rafthttp-passing")
 
     async def serve(self, path: str, scope: Scope, receive: Receive, send: Send) -> None:
         """Pass on the connection of a request for the member's `path`, or refuse the request."""
-        drop_upgrade_warnings()
-        owner = _owner_of(scope, receive)
+        owner = find_cycle(scope, receive)
         if owner is None and scope["type"] == "http" and _is_test_client(scope, receive):
             await self.relay(path, scope, receive, send)
         elif owner is None or owner.transport.get_extra_info("sslcontext") is not None:
@@ -91,7 +92,7 @@ class AsgiPasser:
             return await _refuse(_refusal(error), request)
         except ConnectionError:
             return text_response(400, "the connection is closed", close=True)
-        passed = _passed(request, path, body, is_whole, _unparsed(owner))
+        passed = _passed(request, path, body, is_whole, unparsed(owner))
         # Now uvicorn sends and logs no response. With httptools, it would mark only the last of
         # several pipelined requests.
         owner.disconnected = True
@@ -151,41 +152,13 @@ class AsgiPasser:
         return await asyncio.shield(asyncio.wrap_future(self._threads.submit(function, *args)))
 
 
-def _owner_of(scope: Scope, receive: Receive) -> Any:
-    """Return uvicorn's object for a request, or None under another server."""
-    if _is_uvicorn(owner := getattr(receive, "__self__", None)):
-        return owner
-    # Middleware has wrapped `receive`, and may have copied the scope and begun another task.
-    for task in asyncio.all_tasks():
-        frame = getattr(task.get_coro(), "cr_frame", None)
-        if frame is None or frame.f_code.co_name != "run_asgi":
-            continue
-        if _is_uvicorn(owner := frame.f_locals.get("self")) and any(
-            key in scope and owner.scope.get(key) is scope[key] for key in ("headers", "state")
-        ):
-            return owner
-    return None
-
-
-def _is_uvicorn(owner: object) -> bool:
-    is_theirs = any(one.__module__.startswith("uvicorn.") for one in type(owner).__mro__)
-    return is_theirs and hasattr(owner, "transport")
-
-
 def _is_test_client(scope: Scope, receive: Receive) -> bool:
     is_starlette = (scope.get("client") or ("",))[0] == "testclient"
     return is_starlette or str(getattr(receive, "__module__", "")).startswith(_TEST_CLIENTS)
 
 
-def _unparsed(owner: Any) -> bytes:
-    """Return the bytes that wait in h11, and those that `raft_protocol()` has kept from it."""
-    parser = getattr(owner, "conn", None)
-    kept: bytes = getattr(owner.transport.get_protocol(), "unparsed", b"")
-    return kept if parser is None else bytes(parser.trailing_data[0]) + kept
-
-
 def _passed(
-    request: Request, path: str, body: bytes, is_whole: bool, unparsed: bytes = b""
+    request: Request, path: str, body: bytes, is_whole: bool, behind: bytes = b""
 ) -> PassedRequest:
     """Return a request for the member, with the whole decoded body or with its beginning."""
     is_resized = is_whole and request.has_body
@@ -196,7 +169,7 @@ def _passed(
     target = f"{path}?{request.query}" if request.query else path
     version = "1.0" if request.http_version == "1.0" else "1.1"
     head = head_of(request.method, target, version, fields)
-    return PassedRequest(head + body + unparsed, request.scheme)
+    return PassedRequest(head + body + behind, request.scheme)
 
 
 def _refusal(error: RequestRefusedError) -> Response:

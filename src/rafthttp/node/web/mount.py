@@ -11,6 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from rafthttp.http.incoming.asgi import Application, Receive, Scope, Send
+from rafthttp.http.incoming.asgi_uvicorn import find_config, keep_unparsed
 from rafthttp.http.probes import probe_paths
 from rafthttp.node.web.error_answers import ErrorAnswers, answer_error
 from rafthttp.node.web.first_request import FirstRequest
@@ -76,6 +77,7 @@ class Front:
         """Serve one ASGI connection."""
         mount = self._mount
         if scope["type"] == "lifespan":
+            keep_unparsed(find_config(receive))
             await mount.lifespan.serve(self.app, scope, receive, send)
             return
         if mount.first_request.check_due():

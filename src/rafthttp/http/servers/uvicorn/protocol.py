@@ -16,6 +16,7 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from rafthttp.http.headers import PeerCertificate, SocketAddress
 from rafthttp.http.incoming.asgi import EXTENSION
+from rafthttp.http.incoming.asgi_uvicorn import take_over
 from rafthttp.http.servers.descriptors.accepting import AcceptedConnection
 from rafthttp.http.servers.uvicorn.flow import PARSE_SECONDS, JoinedWrites, PacedFlow, slice_size
 from rafthttp.http.streams.handshake import RAFT_PROTOCOL
@@ -247,20 +248,7 @@ class HandOver(_Base):
             or self.transport.is_closing()
         ):
             raise ConnectionResetError("the client has disconnected, or the server stops")
-        transport, connections, leftover = self.transport, self.connections, bytes(self._held)
-        self._unset_keepalive_if_required()
-        # uvicorn takes the client for disconnected: it forgets the connection, and drops what the
-        # application or its middleware still sends. If given an error, it leaves the transport
-        # open.
-        self.connection_lost(ConnectionResetError("taken over"))
-        transport.write(head)
-        stream = TransportStream.adopt(transport, leftover)
-        entry = _StreamEntry(stream)
-        # When uvicorn stops, it closes the connections in this set and waits for them.
-        open_connections = cast("set[_StreamEntry]", connections)
-        open_connections.add(entry)
-        stream.add_lost_callback(lambda: open_connections.discard(entry))
-        return stream
+        return take_over(self, head, bytes(self._held))
 
     def on_stop(self, callback: Callable[[], object]) -> None:
         """Call `callback` when the server stops, or now if it is stopping."""
@@ -417,17 +405,3 @@ class _UvicornConnection:
     def on_stop(self, callback: Callable[[], object]) -> None:
         """Call `callback` when the server stops: it waits for open requests."""
         self._protocol.on_stop(callback)
-
-
-class _StreamEntry:
-    """Represents a stream in uvicorn's set of open connections."""
-
-    def __init__(self, stream: TransportStream) -> None:
-        self._stream = stream
-
-    def retire(self, within: float) -> None:
-        """Do nothing: the server stops soon (`--timeout-lame-duck`), and works until then."""
-
-    def shutdown(self) -> None:
-        """Close the stream: the server stops."""
-        self._stream.stop()

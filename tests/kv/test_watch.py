@@ -3,6 +3,7 @@
 import asyncio
 import json
 import signal
+import tracemalloc
 from contextlib import AsyncExitStack, aclosing
 from pathlib import Path
 from typing import Any
@@ -186,3 +187,21 @@ async def test_a_head_request_ends_and_frees_its_connection(services: Any, http:
         response = await client.head("/kv?watch")
         assert response.headers["content-type"].startswith("text/event-stream")
         assert (await client.put("/kv/a")).status_code == 204  # on the same connection
+
+
+async def test_watches_copy_no_large_value(services: Any) -> None:
+    value = bytes(1 << 20)
+    async with services() as (member,), KVClient([member.url]) as client, AsyncExitStack() as stack:
+        watches = [
+            await stack.enter_async_context(aclosing(client.watch(prefix=prefix)))
+            for prefix in ("a", "b") * 15
+        ]
+        for events in watches:
+            await anext(events)
+        tracemalloc.start()
+        try:
+            await client.put("a", value)
+            assert {(await anext(events)).key for events in watches[::2]} == {"a"}
+            assert tracemalloc.get_traced_memory()[1] < 12 * len(value)
+        finally:
+            tracemalloc.stop()

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from contextlib import aclosing, suppress
-from typing import Final
+from functools import lru_cache
+from typing import Any, Final
 
 import msgspec
 from starlette.responses import StreamingResponse
 from starlette.types import Receive, Scope, Send
 
-from rafthttp import Node, OverloadedError, RaftError
+from rafthttp import Change, Node, OverloadedError, RaftError
 from rafthttp.http import clients_max
 from rafthttp.kv.model import Event
 from rafthttp.kv.state import KeyValues
@@ -19,6 +20,8 @@ from rafthttp.kv.state import KeyValues
 _CONFIRM_SECONDS: Final = 3.0
 # Each watcher gets its own copy. For a larger value, it sends a request of its own.
 _VALUE_SIZE_BYTES_MAX: Final = 64 << 10
+_SHARED_EVENTS_MAX: Final = 16
+"""The last events are encoded once for all watches."""
 _HEADERS: Final = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}  # the latter for nginx
 
 
@@ -54,14 +57,29 @@ async def _events(node: Node[KeyValues], prefix: str, after: int | None) -> Asyn
     Every few seconds the node confirms that it is up to date. The client then gets the last index,
     so that it can resume although none of its keys has changed.
     """
+
+    def has_prefix(_: str, arguments: Mapping[str, Any]) -> bool:
+        key: str | None = arguments.get("key")
+        return key is None or key.startswith(prefix)
+
     with suppress(RaftError):
-        async with aclosing(node.changes(after, progress=_CONFIRM_SECONDS)) as changes:
+        changes = node.changes(after, progress=_CONFIRM_SECONDS, where=has_prefix)
+        async with aclosing(changes):
             async for change in changes:
-                key, value = change.arguments.get("key"), change.arguments.get("value")
-                if value is not None and len(value) > _VALUE_SIZE_BYTES_MAX:
-                    value = None
-                if change.command == "":
-                    yield b"id: %d\n\n" % change.index
-                elif key is None or key.startswith(prefix):
-                    event = Event(change.index, change.command or "reset", key, value)
-                    yield b"id: %d\ndata: %b\n\n" % (change.index, msgspec.json.encode(event))
+                event = _event(change)
+                del change  # or a watch that stalls or waits would keep a large value alive
+                yield event
+
+
+def _event(change: Change) -> bytes:
+    if change.command == "":
+        return b"id: %d\n\n" % change.index
+    key, value = change.arguments.get("key"), change.arguments.get("value")
+    if value is not None and len(value) > _VALUE_SIZE_BYTES_MAX:
+        value = None
+    return _encoded(change.index, change.command or "reset", key, value)
+
+
+@lru_cache(maxsize=_SHARED_EVENTS_MAX)
+def _encoded(index: int, kind: str, key: str | None, value: bytes | None) -> bytes:
+    return b"id: %d\ndata: %b\n\n" % (index, msgspec.json.encode(Event(index, kind, key, value)))

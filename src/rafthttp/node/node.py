@@ -6,7 +6,7 @@ This module documents the API. `runner.py` starts and stops the parts that do th
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from functools import cached_property
@@ -532,7 +532,11 @@ class Node(Generic[M]):
         await self.read_index(timeout=timeout)
 
     def changes(
-        self, after: int | None = None, *, progress: Duration | None = None
+        self,
+        after: int | None = None,
+        *,
+        progress: Duration | None = None,
+        where: Callable[[str, Mapping[str, Any]], object] | None = None,
     ) -> AsyncGenerator[Change]:
         """Follow the commands that change the state, in their order, on any member.
 
@@ -548,6 +552,8 @@ class Node(Generic[M]):
                 is not too old, the changes go on behind it. The last 10,000 are kept, or 16 MiB.
             progress: every so many seconds, confirm that this member reaches a quorum, and yield a
                 change with an empty command. Its `index` also covers commands that are left out.
+            where: gets the name and the arguments of each command, and returns whether to yield it.
+                The iterator is not woken for the others. It may be called in another task.
 
         Raises:
             RaftError: definite; this member cannot reach the others.
@@ -555,7 +561,7 @@ class Node(Generic[M]):
         """
         if self._typed is None:
             raise TypeError("changes() needs a StateMachine")
-        return self._typed.changes.after(after, _seconds(progress, "progress"))
+        return self._typed.changes.after(after, _seconds(progress, "progress"), where)
 
     # -- membership and leadership
 

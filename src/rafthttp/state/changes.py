@@ -1,20 +1,38 @@
-"""`Changes`: the commands that were applied, as they come, for pages that update themselves."""
+"""`Changes`: the commands that were applied, as they come, for pages that update themselves.
+
+A reader has only its position in the `History`, so one that stalls keeps no command alive. The
+readers on an event loop decode each command once, and one task wakes those that want it.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Awaitable, Callable
-from contextlib import suppress
+from collections import OrderedDict
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Mapping
+from contextlib import contextmanager
+from contextvars import Context
 from dataclasses import dataclass, field
-from typing import Any
+from types import MappingProxyType
+from typing import Any, Final, TypeAlias
 
 from rafthttp.raft.errors import ConfigError
 from rafthttp.state.encoding.methods import MAGIC, PLAIN, WALKED, decode_call
+from rafthttp.state.replica import history
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.values.format1.shapes import decode_plain
 from rafthttp.state.values.packing import unpack
 from rafthttp.state.values.plain import as_plain
 from rafthttp.state.values.reader import Reader
+
+Where: TypeAlias = Callable[[str, Mapping[str, Any]], object]
+
+_MUTABLE: Final = frozenset({list, dict})
+"""The classes of plain values that can change."""
+
+_DECODED_MAX: Final = 1024
+"""So many decoded commands are kept for readers that are behind."""
+_BACKLOG_STEP: Final = 64
+"""A reader that is behind catches up by so many log entries in an iteration of the event loop."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,6 +51,187 @@ class Change:
     arguments: dict[str, Any] = field(default_factory=dict[str, Any])
 
 
+class _Call:
+    """A decoded command. Readers share its text and bytes, but no list or dictionary."""
+
+    def __init__(self, fsm: TypedFSM[Any], entry: bytes) -> None:
+        self.size_bytes = len(entry)
+        self.name, raw = decode_call(memoryview(entry)[len(MAGIC) :])
+        data = memoryview(raw)
+        form = bytes(data[: len(PLAIN)])
+        values = unpack(data[len(PLAIN) :]) if form in (PLAIN, WALKED) else decode_plain(data)
+        if form == WALKED:
+            table = fsm.rules.of[fsm.application._prefix].table
+            Reader(table).values(values)
+            values = {key: as_plain(table, value) for key, value in values.items()}
+        self._values: dict[str, Any] = values
+        is_flat = _MUTABLE.isdisjoint(map(type, values.values()))
+        self._view = MappingProxyType(self._values) if is_flat else None
+
+    def arguments(self) -> dict[str, Any]:
+        """Return the arguments for one reader."""
+        return _copy(self._values, {}) if self._view is None else self._values.copy()
+
+    def matches(self, where: Where | None) -> bool:
+        """Return whether a reader wants this command."""
+        return where is None or bool(where(self.name, self._view or self.arguments()))
+
+
+def _copy(container: Any, copies: dict[int, Any]) -> Any:
+    """Copy all lists and dictionaries in a plain value, which may have cycles."""
+    made = copies[id(container)] = container.copy()
+    for key, item in enumerate(container) if type(container) is list else container.items():
+        if type(item) in _MUTABLE:
+            made[key] = copies[id(item)] if id(item) in copies else _copy(item, copies)
+    return made
+
+
+@dataclass(eq=False, slots=True)
+class _Cursor:
+    """A reader.
+
+    Attributes:
+        index: of the last command that it has passed.
+        where: which commands it wants.
+        found: what it yields or raises next.
+    """
+
+    index: int
+    where: Where | None
+    found: Change | Exception | None = None
+
+    def offer(self, index: int, call: _Call) -> bool:
+        """Pass a command if the reader wants it or fails on it, and return whether it does."""
+        try:
+            if not call.matches(self.where):
+                return False
+            self.found = Change(index, call.name, call.arguments())
+        except Exception as error:  # noqa: BLE001 - `take` raises it, for this reader alone
+            self.found = error
+        self.index = index
+        return True
+
+    def take(self) -> Change:
+        """Return or raise what was found, and forget it."""
+        found, self.found = self.found, None
+        if isinstance(found, Exception):
+            raise found
+        assert found is not None
+        return found
+
+
+class _Readers:
+    """What the readers on one event loop share.
+
+    Attributes:
+        count: of the readers.
+    """
+
+    def __init__(self, fsm: TypedFSM[Any]) -> None:
+        self.count = 0
+        self._is_open = True
+        self._fsm = fsm
+        self._calls = OrderedDict[int, _Call]()
+        self._size_bytes = 0
+        self._waiting: dict[_Cursor, asyncio.Future[None]] = {}
+        self._index = 0
+        """The readers that wait want no command up to here."""
+        self._task: asyncio.Task[None] | None = None
+
+    def close(self) -> None:
+        """Let the readers end when they next run. Any thread may call this."""
+        self._is_open = False
+
+    def is_open(self) -> bool:
+        """Return whether the readers go on."""
+        return self._is_open
+
+    def _next_call(self, index: int) -> tuple[int, _Call | None] | None:
+        """Return the command behind an index, if it is known. One that is left out has no call."""
+        applied = self._fsm.history.next_after(index)
+        if applied is None:
+            return None
+        index, entry = applied
+        call = self._calls.get(index)
+        if call is None and entry:
+            call = self._calls[index] = _Call(self._fsm, entry)
+            self._size_bytes += call.size_bytes
+            while len(self._calls) > _DECODED_MAX or self._size_bytes > history.SIZE_BYTES_MAX:
+                self._size_bytes -= self._calls.popitem(last=False)[1].size_bytes
+        return index, call
+
+    def find(self, cursor: _Cursor, last: int) -> bool:
+        """Move a reader to its next change, or else up to `last`. Return whether it has one."""
+        while cursor.found is None and cursor.index < last:
+            if (following := self._next_call(cursor.index)) is None:
+                break
+            cursor.index, call = following
+            if call is not None:
+                cursor.offer(cursor.index, call)
+        return cursor.found is not None
+
+    async def wait(self, cursor: _Cursor, due: float | None) -> None:
+        """Let a reader that has passed all commands wait for one that it wants, or until a time."""
+        self._offer_new_commands()
+        if not self._waiting:
+            self._index = cursor.index
+        elif self._index > cursor.index:  # another thread has applied a command meanwhile
+            return
+        loop = asyncio.get_running_loop()
+        future = self._waiting[cursor] = loop.create_future()
+        if self._task is None or self._task.done():
+            self._task = loop.create_task(self._follow(), name="follows changes", context=Context())
+        timer = None if due is None else loop.call_at(due, self._wake, cursor)
+        self._forget_calls()
+        try:
+            await future
+        finally:
+            if timer is not None:
+                timer.cancel()
+            self._wake(cursor)
+            if not self._waiting and self._task is not None:
+                self._task.cancel()
+                self._task = None
+
+    async def _follow(self) -> None:
+        """Offer each command to the readers that wait, and give them any error."""
+        waiters = self._fsm.waiters
+        try:
+            while self._waiting:
+                seen = waiters.changes
+                self._offer_new_commands()
+                self._forget_calls()
+                if self._waiting:
+                    await waiters.wait(seen)
+        except Exception as error:  # noqa: BLE001 - the readers raise it
+            for cursor in list(self._waiting):
+                cursor.found = error
+                self._wake(cursor)
+
+    def _offer_new_commands(self) -> None:
+        while self._waiting and (following := self._next_call(self._index)) is not None:
+            index, call = following
+            if call is not None:
+                for cursor in [one for one in self._waiting if one.offer(index, call)]:
+                    self._wake(cursor)
+            self._index = index
+        if not self._is_open or not self._fsm.history.continues_from(self._index):
+            for cursor in list(self._waiting):
+                self._wake(cursor)
+
+    def _wake(self, cursor: _Cursor) -> None:
+        future = self._waiting.pop(cursor, None)
+        if future is not None:
+            cursor.index = max(cursor.index, self._index)
+            if not future.done():
+                future.set_result(None)
+
+    def _forget_calls(self) -> None:
+        if len(self._waiting) == self.count:
+            self._calls.clear()
+            self._size_bytes = 0
+
+
 class Changes:
     """Follows the commands of the application on this process's copy of the state.
 
@@ -44,53 +243,54 @@ class Changes:
     def __init__(self, fsm: TypedFSM[Any], read_index: Callable[[], Awaitable[Any]]) -> None:
         self._fsm = fsm
         self._read_index = read_index
-        self._ends = 0
+        self._readers: dict[asyncio.AbstractEventLoop, _Readers] = {}
 
     def end(self) -> None:
         """Let all iterators end that were begun before."""
-        self._ends += 1
+        ended, self._readers = self._readers, {}
+        for readers in list(ended.values()):
+            readers.close()
         self._fsm.waiters.wake()
 
-    def _change(self, index: int, entry: bytes) -> Change:
-        name, raw = decode_call(memoryview(entry)[len(MAGIC) :])
-        data = memoryview(raw)
-        if (form := bytes(data[: len(PLAIN)])) not in (PLAIN, WALKED):
-            return Change(index, name, decode_plain(data))
-        values = unpack(data[len(PLAIN) :])
-        if form == WALKED:
-            table = self._fsm.rules.of[self._fsm.application._prefix].table
-            Reader(table).values(values)
-            values = {key: as_plain(table, value) for key, value in values.items()}
-        return Change(index, name, values)
+    @contextmanager
+    def _joined(self, loop: asyncio.AbstractEventLoop) -> Generator[_Readers]:
+        by_loop = self._readers
+        readers = by_loop.setdefault(loop, _Readers(self._fsm))
+        readers.count += 1
+        try:
+            yield readers
+        finally:
+            readers.count -= 1
+            if not readers.count:
+                del by_loop[loop]
 
     async def after(
-        self, index: int | None, progress: float | None = None
+        self, index: int | None, progress: float | None = None, where: Where | None = None
     ) -> AsyncGenerator[Change]:
         """Yield all changes behind a log index; see `Node.changes`."""
         if progress is not None and not progress > 0:
             raise ConfigError(f"progress is {progress}; it must be above 0")
-        fsm, ends = self._fsm, self._ends
-        await self._read_index()
-        now = asyncio.get_running_loop().time
-        due = None if progress is None else now() + progress
-        while self._ends == ends:
-            seen = fsm.waiters.changes
-            history = fsm.history  # a snapshot replaces it
-            if index is None or not history.continues_from(index):
-                index = history.index
-                yield Change(index, None)
-                continue
-            for applied in history.after(index):
-                index = applied.log_index
-                if applied.data:
-                    yield self._change(index, applied.data)
-                if self._ends != ends:
-                    return
-            if progress is not None and due is not None and now() >= due:
-                await self._read_index()
-                yield Change(index, "")
-                due = now() + progress
-            elif history.index == index and fsm.history is history:
-                with suppress(TimeoutError):
-                    async with asyncio.timeout_at(due):
-                        await fsm.waiters.wait(seen)
+        fsm, loop = self._fsm, asyncio.get_running_loop()
+        with self._joined(loop) as readers:
+            await self._read_index()
+            due = None if progress is None else loop.time() + progress
+            cursor, step = _Cursor(-1 if index is None else index, where), _BACKLOG_STEP
+            while readers.is_open():
+                last = min(cursor.index + step, fsm.history.index)
+                while readers.find(cursor, last):
+                    yield cursor.take()
+                    if not readers.is_open():
+                        return
+                step, newest = _BACKLOG_STEP, fsm.history.index
+                if not fsm.history.continues_from(cursor.index):
+                    cursor.index = newest
+                    yield Change(newest, None)
+                elif progress is not None and due is not None and loop.time() >= due:
+                    await self._read_index()
+                    yield Change(cursor.index, "")
+                    due = loop.time() + progress
+                elif cursor.index == newest:
+                    await readers.wait(cursor, due)
+                else:
+                    await asyncio.sleep(0)
+                    step += max(fsm.history.index - newest, 0)  # so that it gains at any load

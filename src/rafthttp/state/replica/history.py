@@ -136,6 +136,22 @@ class History:
             map(AppliedCommand, self._indexes[first:], self._checksums[first:], self._datas[first:])
         )
 
+    def next_after(self, index: int) -> tuple[int, bytes] | None:
+        """Return the index and the data of the command behind one, on any thread.
+
+        Returns:
+            None if there is none yet, or if the history does not continue from that command.
+        """
+        while True:
+            floor, at = self.floor, bisect_left(self._indexes, index + 1)
+            try:
+                before = self._indexes[at - 1] if at else floor
+                found = (self._indexes[at], self._datas[at]) if before == index else None
+            except IndexError:
+                found = None
+            if self.floor == floor:  # else old commands were dropped meanwhile
+                return found
+
     def checksum_at(self, index: int) -> int | None:
         """Return the checksum of a command, or None if it is not known."""
         if index == self.index:  # also directly after a restore

@@ -9,6 +9,7 @@ from __future__ import annotations
 import itertools
 import struct
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from functools import partial
 from operator import itemgetter
 from typing import Any, BinaryIO, Final, NamedTuple
@@ -23,7 +24,9 @@ from rafthttp.state.sessions.snapshot import read_up_to
 from rafthttp.state.values.checksums import Checksums
 from rafthttp.state.values.fields import FieldReader, FieldWriter
 from rafthttp.state.values.format1.unusual_values import encode_piece
-from rafthttp.state.values.packing import RefusedError, pack
+from rafthttp.state.values.large_trees import pack_in_steps
+from rafthttp.state.values.packing import RefusedError
+from rafthttp.state.values.steps import discard
 from rafthttp.state.values.table import Table
 
 _OLD_MAGIC: Final = b"\xf7RHSTA\x01"
@@ -39,7 +42,7 @@ class _Captured(NamedTuple):
 
     number: int
     pieces: list[tuple[str, Any]]
-    encoder: Callable[[], Callable[[str, Any], bytes]]
+    encoder: Callable[[], AbstractContextManager[Callable[[str, Any], bytes]]]
 
 
 class Snapshot:
@@ -67,16 +70,16 @@ class Snapshot:
         """Write the pieces (`FSMSnapshot`)."""
         sink.write(self._head)
         for number, pieces, encoder in self._captured:
-            encode = encoder()  # it reads each piece back, because the snapshot replaces the log
-            for name, piece in pieces:
-                field, data = name.encode(), encode(name, piece)
-                sink.write(_PIECE.pack(number, len(field), len(data)) + field)
-                sink.write(data)
+            with encoder() as encode:  # it reads each piece back, as the snapshot replaces the log
+                for name, piece in pieces:
+                    field, data = name.encode(), encode(name, piece)
+                    sink.write(_PIECE.pack(number, len(field), len(data)) + field)
+                    sink.write(data)
         sink.write(_END)
 
     def release(self) -> None:
         """Free the pieces (`FSMSnapshot`)."""
-        self._captured = []
+        discard(self._captured)
 
 
 def trial(rules: Rules) -> Callable[[], None]:
@@ -87,9 +90,9 @@ def trial(rules: Rules) -> Callable[[], None]:
     _, pieces, encoder = _capture(0, rules)
 
     def write() -> None:
-        encode = encoder()
-        for name, piece in pieces:
-            encode(name, piece)
+        with encoder() as encode:
+            for name, piece in pieces:
+                encode(name, piece)
 
     return write
 
@@ -105,13 +108,21 @@ def _capture(number: int, rules: Rules) -> _Captured:
             pieces += zip(itertools.repeat(name), captured)
         except Exception as error:
             raise _field_error(definition, name, error) from error
-    reader = partial(FieldReader, rules.table, writer.referred)
-    return _Captured(number, pieces, lambda: partial(_encode, definition, reader()))
+    writer.close()
+    return _Captured(number, pieces, partial(_encoder, definition, rules.table, writer.referred))
+
+
+@contextmanager
+def _encoder(
+    definition: Definition, table: Table, referred: set[int]
+) -> Iterator[Callable[[str, Any], bytes]]:
+    with closing(FieldReader(table, referred)) as reader:
+        yield partial(_encode, definition, reader)
 
 
 def _encode(definition: Definition, reader: FieldReader, name: str, piece: Any) -> bytes:
     try:
-        data = pack(piece)
+        data = pack_in_steps(piece)
         reader.read(data, partial(definition.initial_value, name))
     except Exception as error:
         raise _field_error(definition, name, error) from error
@@ -138,7 +149,7 @@ def _capture_old(number: int, rules: Rules) -> _Captured:
         fields.decode_piece(name, data)
         return data
 
-    return _Captured(number, list(fields.capture(values)), lambda: encode)
+    return _Captured(number, list(fields.capture(values)), lambda: nullcontext(encode))
 
 
 class SnapshotContents(NamedTuple):
@@ -204,6 +215,7 @@ def _read_fields(
                 raise
             except Exception as error:
                 raise _field_error(definition, name, error) from error
+    reader.close()
 
 
 def _read_pieces(source: BinaryIO) -> Iterator[tuple[int, str, bytes]]:

@@ -4,22 +4,25 @@ Commands wait while a snapshot is captured. So the capture only copies reference
 written in C, and leaves all that cannot change to `pack`, which runs while commands go on.
 
 Columns take the place of a list of trees. They are a map with the count under "#".
+
+A list may have millions of values, so each pass over one is made in `steps`.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import chain, compress, islice, repeat
-from operator import is_, itemgetter
+from operator import call, is_, itemgetter
 from sys import getrefcount
 from typing import Any, Final
 
-from rafthttp.state.values.library import Value
+from rafthttp.state.values.library import Value, put_all
 from rafthttp.state.values.packing import SCALARS, Later
 from rafthttp.state.values.reader import Reader
 from rafthttp.state.values.records import EXTRA, GIVEN, Record
+from rafthttp.state.values.steps import clear, listed, paced, spend, steps
 from rafthttp.state.values.table import Table
 from rafthttp.state.values.writer import Writer
 
@@ -29,10 +32,12 @@ ROWS_MIN: Final = 16
 _MIXED: Final = ".mixed"
 _CLASSES_MAX: Final = 16
 """Values of more classes are not sorted by class, as each class costs a pass over all of them."""
+_OBJECT_WORK: Final = 4
+"""An object outside of columns counts for so many values of a step."""
 
 
 def _references_max(items: list[Any]) -> int:
-    return max(map(getrefcount, items))
+    return max(map(max, steps(map(getrefcount, items))))
 
 
 _PROBE: Final = [object()]
@@ -51,10 +56,15 @@ class ColumnWriter(Writer):
 
     def take(self, value: Any, left: int) -> Any:
         """Return the tree of a value (`Writer.take`)."""
+        spend(_OBJECT_WORK)
         tree = super().take(value, left)
         if type(value) is list and type(tree) is dict and "#" in tree:
             return {"": ".list", "v": (), "i": tree}
         return tree
+
+    def copy(self, items: Iterable[Any]) -> list[Any]:
+        """Return the keys or the items of a container as a new list (`Writer.copy`)."""
+        return listed(items)
 
     def has_plain_keys(self, value: dict[Any, Any]) -> bool:
         """Return whether a dictionary is written as a map, which cannot have columns."""
@@ -71,23 +81,27 @@ class ColumnWriter(Writer):
         """Return the trees of several values, or columns (`Writer.many`)."""
         if len(items) < ROWS_MIN:
             return super().many(items, left)
-        kinds = set(map(type, items))
+        kinds = set(map(type, paced(items)))
         if kinds <= SCALARS:
             return items
         if all(map(self._is_leaf, kinds)):
             return {"": _MIXED, "#": len(items), "v": Later(partial(self._leaves, items))}
         if len(kinds) == 1:
-            return self._columns(items, kinds.pop(), left) or super().many(items, left)
+            columns = self._columns(items, kinds.pop(), left)
+            if columns is None:
+                return super().many(items, left)
+            clear(items)
+            return columns
         if len(kinds) > _CLASSES_MAX:
             return super().many(items, left)
-        types = list(map(type, items))
-        numbers = {kind: number for number, kind in enumerate(dict.fromkeys(types))}
-        groups = [list(compress(items, map(is_, types, repeat(kind)))) for kind in numbers]
-        items.clear()
+        types = listed(map(type, items))
+        numbers = {kind: number for number, kind in enumerate(dict.fromkeys(paced(types)))}
+        groups = [list(compress(items, map(is_, paced(types), repeat(kind)))) for kind in numbers]
+        clear(items)
         return {
             "": _MIXED,
             "#": len(types),
-            "k": bytes(map(numbers.__getitem__, types)),
+            "k": bytes(map(numbers.__getitem__, paced(types))),
             "i": [self.many(group, left) for group in groups],
         }
 
@@ -100,7 +114,10 @@ class ColumnWriter(Writer):
         return isinstance(row, Value) and row.is_leaf
 
     def _leaves(self, items: list[Any]) -> Any:
-        return Writer(self.table).many(items.copy(), 0)
+        writer, trees = Writer(self.table), list[Any]()
+        for some in steps(items):
+            trees += writer.many(some, 0)
+        return trees
 
     def _columns(self, items: list[Any], kind: type, left: int) -> dict[str, Any] | None:
         """Return the columns of values of one class, or None if they have no common form."""
@@ -110,21 +127,22 @@ class ColumnWriter(Writer):
         if record is None and issubclass(kind, tuple):
             row = self.table.row(kind)
             assert isinstance(row, Value), "a tuple has no identity"
-            rows = items if kind is tuple else list(map(row.parts, items))
-            flat = self.parts(list(chain.from_iterable(rows)), self.deeper(left))
-            return {"": row.name, "#": len(items), "n": list(map(len, rows)), "i": flat}
+            rows = items if kind is tuple else listed(map(row.parts, items))
+            flat = self.parts(_joined(rows), self.deeper(left))
+            tuples = {"": row.name, "#": len(items), "n": listed(map(len, rows)), "i": flat}
+            clear(rows)
+            return tuples
         if record is None and kind is not list and kind is not dict:
             return None
         is_numbered = self._in_tuples > 0 or _references_max(items) > _UNSHARED
-        if is_numbered and not self._are_new(items):
+        first = self.count
+        if is_numbered and not self._number_all(items):
             return None
         tree: dict[str, Any] = {"#": len(items), "o": is_numbered}
         columns = None if record is None else _attribute_columns(record, items)
         if record is not None and columns is None:
+            self._take_back(self.count - first, first)
             return None
-        if is_numbered:
-            self.numbers.update(zip(map(id, items), range(self.count, 1 << 62), strict=False))
-            self.count += len(items)
         left = self.deeper(left)
         in_tuples, self._in_tuples = self._in_tuples, 0  # these objects are written only once
         if columns is not None:
@@ -136,21 +154,53 @@ class ColumnWriter(Writer):
                 for name, column in columns.items()
             }
         else:
-            tree[""], tree["n"] = f".{kind.__name__}", list(map(len, items))
+            tree[""], tree["n"] = f".{kind.__name__}", listed(map(len, items))
             if kind is dict:
-                tree["k"] = self.many(list(chain.from_iterable(items)), left)
-            flat = list(chain.from_iterable(map(dict.values, items) if kind is dict else items))
+                tree["k"] = self.many(_joined(items), left)
+            flat = _joined(items, dict.values if kind is dict else iter)
             tree["i"] = self.many(flat, left)
         self._in_tuples = in_tuples
         return tree
 
-    def _are_new(self, items: list[Any]) -> bool:
-        ids = set(map(id, items))
-        return len(ids) == len(items) and self.numbers.keys().isdisjoint(ids)
+    def _number_all(self, items: list[Any]) -> bool:
+        """Number objects and return True, unless one has a number or stands twice in the list."""
+        numbers, first, size = self.numbers, self.count, len(self.numbers)
+        for ids in steps(map(id, items)):
+            if numbers.keys().isdisjoint(ids):
+                numbers.update(zip(ids, range(self.count, 1 << 62), strict=False))
+            self.count += len(ids)
+            if len(numbers) - size != self.count - first:
+                self._take_back(len(numbers) - size, first)
+                return False
+        return True
+
+    def _take_back(self, added: int, first: int) -> None:
+        """Forget the objects that were numbered last, and go on with the number `first`."""
+        _run(map(dict.popitem, paced(repeat(self.numbers, added))))
+        self.count = first
+
+
+def _joined(containers: list[Any], items_of: Callable[[Any], Iterable[Any]] = iter) -> list[Any]:
+    return listed(chain.from_iterable(map(items_of, paced(containers))))
 
 
 def _attribute_columns(record: Record, items: list[Any]) -> dict[str, list[Any]] | None:
     """Return a column for each attribute, or None unless all objects have just the fields."""
+    columns: dict[str, list[Any]] | None = None
+    for some in steps(items):
+        more = _short_columns(record, some)
+        if columns is None and more is not None:
+            columns = more
+        elif columns is None or more is None or list(more) != list(columns):
+            clear(*(columns or {}).values())
+            return None
+        else:
+            for name, column in more.items():
+                columns[name] += column
+    return columns
+
+
+def _short_columns(record: Record, items: list[Any]) -> dict[str, list[Any]] | None:
     columns: dict[str, list[Any]] = {}
     if record.own_dict is not None and not _add_columns(columns, record.own_dict, items):
         return None
@@ -164,7 +214,8 @@ def _attribute_columns(record: Record, items: list[Any]) -> dict[str, list[Any]]
     if columns.keys() != record.fields:
         return None
     if record.given is not None:
-        columns[GIVEN] = list(map(tuple, map(record.given.__get__, items)))
+        names = list(map(tuple, map(record.given.__get__, items)))
+        columns[GIVEN] = list(map(dict[Any, Any]().setdefault, names, names))  # few of them differ
     if record.extra is not None:
         columns[EXTRA] = list(map(record.extra.__get__, items))
     return columns
@@ -183,53 +234,103 @@ def _add_columns(columns: dict[str, list[Any]], slot: Any, items: list[Any]) -> 
 
 def _sorted_sets(column: list[tuple[str, ...]]) -> list[Any]:
     """Return the sets that differ, sorted, and then the number of each row's set."""
-    numbers = {names: number for number, names in enumerate(dict.fromkeys(column))}
-    return [list(map(sorted, numbers)), list(map(numbers.__getitem__, column))]
+    numbers = {names: number for number, names in enumerate(dict.fromkeys(paced(column)))}
+    return [list(map(sorted, numbers)), listed(map(numbers.__getitem__, column))]
 
 
 class ColumnReader(Reader):
-    """A `Reader` that knows columns."""
+    """A `Reader` that knows columns.
+
+    Attributes:
+        made: if a list, it gets each value, behind the parts of that value. To empty it from the
+            end frees the values one by one.
+    """
+
+    def __init__(self, table: Table) -> None:
+        super().__init__(table)
+        self.made: list[Any] | None = None
+
+    def build(self, tree: Any) -> Any:
+        """Return the value of a tree (`Reader.build`)."""
+        spend(_OBJECT_WORK)
+        value = Reader.build(self, tree)
+        if self.made is not None:
+            self.made.append(value)
+        return value
+
+    def extend(self, container: Any, keys: Any, items: Any) -> None:
+        """Add the values of trees to a container (`Reader.extend`)."""
+        if keys is not None:
+            super().extend(container, keys, items)
+            return
+        values = self.many(items)
+        container.extend(paced(values))
+        clear(values)
+
+    def put_now(self, container: Any, keys: list[Any], items: list[Any]) -> None:
+        """Add keys and items to a dictionary (`Reader.put_now`)."""
+        for some_keys, some in zip(steps(keys), steps(items), strict=True):
+            put_all(container, zip(some_keys, some, strict=True))
+        clear(keys, items)
 
     def many(self, trees: Any) -> list[Any]:
         """Return the values of a list of trees, or of columns (`Reader.many`)."""
-        if type(trees) is not dict:
-            return super().many(trees)
-        name, count = trees[""], trees["#"]
+        values = self._columns(trees) if type(trees) is dict else self._rows(trees)
+        if self.made is not None:
+            self.made += paced(values)
+        return values
+
+    def _rows(self, trees: Any) -> list[Any]:
+        if type(trees) is list and len(trees) >= ROWS_MIN and _are_scalars(trees):
+            return trees
+        return Reader.many(self, trees)
+
+    def _columns(self, tree: dict[str, Any]) -> list[Any]:
+        name = tree[""]
         record = self.table.records_by_name.get(name)
         if record is not None:
-            return self._records(record, trees)
+            return self._records(record, tree)
         if name == _MIXED:
-            if "v" in trees:
-                return super().many(trees["v"])
-            groups = [iter(self.many(group)) for group in trees["i"]]
-            return _counted(map(next, map(groups.__getitem__, trees["k"])), count)
+            return self._rows(tree["v"]) if "v" in tree else self._mixed(tree)
+        sizes = tree["n"]
         if name not in (".list", ".dict"):
-            build = self.table.row_named(name).build
-            return [build(*parts) for parts in _split(self.many(trees["i"]), trees["n"])]
-        made: list[Any] = [[] if name == ".list" else {} for _ in trees["n"]]
-        if trees["o"]:
-            self.objects += made
+            build, items = self.table.row_named(name).build, self.many(tree["i"])
+            tuples = [build(*parts) for parts in _split(items, sizes)]
+            clear(items)
+            return tuples
+        made: list[Any] = [[] if name == ".list" else {} for _ in paced(sizes)]
+        if tree["o"]:
+            self.objects += paced(made)
+        keys = self.many(tree["k"]) if name == ".dict" else []
+        items = self.many(tree["i"])
         if name == ".list":
-            _run(map(list.extend, made, _split(self.many(trees["i"]), trees["n"])))
-            return made
-        keys = self.many(trees["k"])
-        rows = zip(
-            made, _split(keys, trees["n"]), _split(self.many(trees["i"]), trees["n"]), strict=True
-        )
-        are_plain = SCALARS.issuperset(map(type, keys))
-        for container, own_keys, items in rows:
-            if are_plain:
-                container.update(zip(own_keys, items, strict=True))
-            else:
-                self.put(container, own_keys, items)
+            _run(map(list.extend, made, _split(items, sizes)))
+        else:
+            are_plain = _are_scalars(keys)
+            rows = zip(made, _split(keys, sizes), _split(items, sizes), strict=True)
+            for container, own_keys, own_items in rows:
+                if are_plain:
+                    container.update(zip(own_keys, own_items, strict=True))
+                else:
+                    self.put(container, list(own_keys), list(own_items))
+        clear(keys, items)
         return made
 
+    def _mixed(self, tree: dict[str, Any]) -> list[Any]:
+        groups = [self.many(group) for group in tree["i"]]
+        rests = [iter(group) for group in groups]
+        values = list(map(next, map(rests.__getitem__, paced(tree["k"]))))
+        if len(values) != tree["#"]:
+            raise ValueError("a column has the wrong length")
+        clear(*groups)
+        return values
+
     def _records(self, record: Record, tree: dict[str, Any]) -> list[Any]:
-        made = [record.new() for _ in range(tree["#"])]
+        made = listed(map(call, repeat(record.new, tree["#"])))
         if tree["o"]:
-            self.objects += made
+            self.objects += paced(made)
         columns = {
-            name: list(map(column[0].__getitem__, column[1]))
+            name: listed(map(column[0].__getitem__, column[1]))
             if name == GIVEN
             else self.many(column)
             for name, column in tree["c"].items()
@@ -238,25 +339,24 @@ class ColumnReader(Reader):
             raise ValueError("the columns differ in length")
         if columns.keys() == record.fields and record.takes_setattr:
             for name, column in columns.items():
-                _run(map(object.__setattr__, made, repeat(name), column))
-            return made
-        rows = zip(*columns.values(), strict=True) if columns else repeat(())
-        for one, row in zip(made, rows, strict=False):
-            self.fill(record, one, dict(zip(columns, row, strict=True)))
+                _run(map(object.__setattr__, paced(made), repeat(name), column))
+        else:
+            rows = zip(*columns.values(), strict=True) if columns else repeat(())
+            for one, row in zip(paced(made), rows, strict=False):
+                self.fill(record, one, dict(zip(columns, row, strict=True)))
+        clear(*columns.values())
         return made
 
 
-def _split(flat: list[Any], sizes: list[int]) -> Iterator[list[Any]]:
-    if sum(sizes) != len(flat):
-        raise ValueError("a column has the wrong length")
-    return map(list, map(islice, repeat(iter(flat)), sizes))
+def _are_scalars(values: list[Any]) -> bool:
+    return SCALARS.issuperset(map(type, paced(values)))
 
 
-def _counted(values: Iterable[Any], count: int) -> list[Any]:
-    found = list(values)
-    if len(found) != count:
+def _split(flat: list[Any], sizes: list[int]) -> Iterator[Iterator[Any]]:
+    """Return an iterator for each size. Each must be used up before the next one."""
+    if sum(paced(sizes)) != len(flat):
         raise ValueError("a column has the wrong length")
-    return found
+    return map(islice, repeat(iter(paced(flat))), paced(sizes))
 
 
 def _run(calls: Iterable[Any]) -> None:

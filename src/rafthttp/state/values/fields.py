@@ -14,8 +14,10 @@ from typing import Any, Final
 
 from rafthttp.state.values import library
 from rafthttp.state.values.columns import ColumnReader, ColumnWriter
+from rafthttp.state.values.large_trees import unpack_in_steps
 from rafthttp.state.values.library import Box, keys_and_items
-from rafthttp.state.values.packing import DEPTH_MAX, SCALARS, RefusedError, unpack
+from rafthttp.state.values.packing import DEPTH_MAX, SCALARS, RefusedError
+from rafthttp.state.values.steps import clear, discard, paced
 from rafthttp.state.values.table import Table
 
 _WHOLE: Final = 0
@@ -28,8 +30,7 @@ _ITEMS: Final = 3
 """The form of a piece with further keys (or nil) and items of a container."""
 
 _ITEMS_MAX: Final = 10_000
-"""Items of a container that are encoded at a time. msgspec holds Python's global lock for so long
-(about a millisecond), and no heartbeat is sent meanwhile."""
+"""Items of a field in one piece. A piece is in memory as a whole while it is written or read."""
 _LENGTH_MAX: Final = 1 << 20
 """Total length of the text and bytes in a piece of several items, for the same reason."""
 
@@ -46,7 +47,7 @@ class FieldWriter:
         self.referred = self._writer.referred
 
     def capture(self, value: Any, initial: Any) -> Iterator[list[Any]]:
-        """Yield the pieces of a field for `pack`, or raise `RefusedError`."""
+        """Yield the pieces of a field for `pack_in_steps`, or raise `RefusedError`."""
         writer, first = self._writer, self._writer.count
         box = library.row_of(type(value))
         if id(value) in writer.numbers:
@@ -62,6 +63,11 @@ class FieldWriter:
         writer.number(value)
         yield [first, _EMPTY, box.name, writer.settings(value, box)]
         yield from self._items(*keys_and_items(value), _ITEMS_MAX)
+
+    def close(self) -> None:
+        """Free the numbers of the objects, once all fields are captured."""
+        garbage, self._writer.numbers = [self._writer.numbers], {}
+        discard(garbage)
 
     def _is_filled_again(self, value: Any) -> bool:
         """Return whether a value is a dictionary that only the program itself can make."""
@@ -103,18 +109,21 @@ class FieldReader:
 
     def __init__(self, table: Table, referred: Collection[int] | None = None) -> None:
         self._reader = ColumnReader(table)
+        self._reader.made = None if referred is None else []
         self._referred = referred
         self._field: Any = None
 
     def read(self, data: bytes, initial: Callable[[], Any]) -> Any:
-        """Read the next piece, and return its field. A damaged piece may raise any exception.
+        """Read the next piece, and return its field, unless it is only checked.
+
+        A damaged piece may raise any exception.
 
         Args:
             data: the piece.
             initial: makes the initial value of its field.
         """
         reader = self._reader
-        first, form, *parts = unpack(data)
+        first, form, *parts = unpack_in_steps(data)
         reader.objects += [None] * (first - len(reader.objects))
         if form == _WHOLE:
             self._field = reader.build(parts[0])
@@ -131,13 +140,23 @@ class FieldReader:
             reader.objects.append(self._field)
         reader.finish()
         if self._referred is not None:
-            self._forget(first, is_part=form == _ITEMS)
+            del parts  # a plain value is its own tree
+            self._forget(first, form)
         return self._field
 
-    def _forget(self, first: int, *, is_part: bool) -> None:
+    def close(self) -> None:
+        """Free the objects that were kept for later pieces."""
+        free = clear if self._referred is None else discard
+        free(self._reader.objects)
+
+    def _forget(self, first: int, form: int) -> None:
+        """Free the values of a piece that was only checked, unless later pieces refer to them."""
         objects, referred = self._reader.objects, self._referred or ()
-        objects[first:] = [
-            one if number in referred else None for number, one in enumerate(objects[first:], first)
-        ]
-        if is_part:
+        for number in paced(range(first, len(objects))):
+            if number not in referred:
+                objects[number] = None
+        if form == _WHOLE:
+            self._field = None
+        elif form == _ITEMS:
             self._field.clear()
+        clear(self._reader.made or [])

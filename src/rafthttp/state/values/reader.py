@@ -58,12 +58,17 @@ class Reader:
 
     def finish(self) -> None:
         """Fill dictionaries whose keys are objects, which only now have all that a hash needs."""
-        for container, keys, items in self._late:
+        self._late.reverse()
+        while self._late:
+            container, keys, items = self._late.pop()
             size = len(container) + len(keys)
-            put_all(container, zip(keys, items, strict=True))
+            self.put_now(container, keys, items)
             if len(container) != size:
                 raise ValueError("two keys of a dictionary are equal")
-        self._late.clear()
+
+    def put_now(self, container: Any, keys: list[Any], items: list[Any]) -> None:
+        """Add keys and items to a dictionary. This may use the lists up."""
+        put_all(container, zip(keys, items, strict=True))
 
     def many(self, trees: Any) -> list[Any]:
         """Return the values of what `Writer.many` returned."""

@@ -87,7 +87,7 @@ class Writer:
         if record is not None:
             return self._record(value, record, left)
         if kind is list:
-            return self.many(value.copy(), left)
+            return self.many(self.copy(value), left)
         if self.has_plain_keys(value):
             tree = value.copy()
             for key, item in tree.items():
@@ -205,9 +205,13 @@ class Writer:
         keys, items = keys_and_items(value)
         tree = {"": name, "v": settings}
         if keys is not None:
-            tree["k"] = self.many(list(keys), left)
-        tree["i"] = self.many(list(items), left)
+            tree["k"] = self.many(self.copy(keys), left)
+        tree["i"] = self.many(self.copy(items), left)
         return tree
+
+    def copy(self, items: Iterable[Any]) -> list[Any]:
+        """Return the keys or the items of a container as a new list."""
+        return list(items)
 
     def _exception(self, error: Exception, left: int) -> Any:
         name, arguments, attributes = exceptions.take_apart(error)

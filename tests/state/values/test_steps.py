@@ -1,0 +1,173 @@
+"""No step of a snapshot grows with the state, and the size of the steps changes no result."""
+
+import gc
+import io
+import random
+import sys
+import weakref
+from collections import OrderedDict, defaultdict, deque
+from dataclasses import dataclass
+from decimal import Decimal
+from itertools import pairwise
+from typing import Any
+
+import pytest
+from pydantic import BaseModel
+
+from harness.portraits import assert_same
+from harness.typed_members import Members
+from harness.value_classes import Link, Store
+from harness.value_samples import MAKERS, SHAPES, made_from
+from rafthttp import StateMachine
+from rafthttp.state.values import large_trees, steps
+from rafthttp.state.values.fields import FieldReader, FieldWriter
+
+
+def set_steps(monkeypatch, values, run_bytes):
+    monkeypatch.setattr(steps, "_VALUES_MAX", values)
+    monkeypatch.setattr(steps, "_has_other_threads", lambda: True)
+    monkeypatch.setattr(large_trees, "_RUN_BYTES", run_bytes)
+
+
+def random_rows(rng):
+    """Return enough values for columns, of few classes. Some are shared or refer to the list."""
+    names = rng.sample(list(MAKERS), rng.choice([1, 1, 2, 3]))
+    names = [name for name in names if name not in SHAPES] or [rng.choice(names)]
+    count = 2 if names[0] in SHAPES else rng.choice([16, 17, 24])
+    rows = [made_from([(rng.choice(names), rng.randrange(99))])[0] for _ in range(count)]
+    wrap = rng.choice([None, None, Link, lambda one: [one], lambda one: (one, 1), lambda x: {1: x}])
+    rows = rows if wrap is None else list(map(wrap, rows))
+    return rows + rng.choice([[], [], [rows[3 % count]], [Link(rows)]])
+
+
+@pytest.mark.parametrize(
+    "seed", [*range(6), *(pytest.param(one, marks=pytest.mark.slow) for one in range(6, 24))]
+)
+def test_tiny_steps_give_the_same_snapshot_and_the_same_state(monkeypatch, seed):
+    rng, member = random.Random(seed), Members(Store).first
+    rows, state = random_rows(rng), member.state
+    state.last = Link(rng.choice([list, tuple, deque])(random_rows(rng)))
+    state.by_key = {"rows": rows, "index": OrderedDict(enumerate(rows[rng.choice([0, 9, 99]) :]))}
+    state.items = [dict(enumerate(random_rows(rng))), dict.fromkeys(map(Link, range(20)))]
+    set_steps(monkeypatch, 1 << 30, 1 << 30)
+    expected = member.snapshot().getvalue()
+    set_steps(monkeypatch, rng.choice([2, 3, 8]), rng.choice([32, 200]))
+    assert member.snapshot().getvalue() == expected
+    restored = member.restarted().state
+    assert_same(*([one.last, one.by_key, one.items] for one in (restored, state)))
+
+
+@dataclass
+class Row:
+    body: Any
+
+
+class Model(BaseModel):
+    body: Any
+
+
+class Nested(StateMachine):
+    named: Row | Model | None = None
+    field: Any = None
+
+
+def texts(count):
+    return [f"text {number}" for number in range(count)]
+
+
+def branches(count):
+    return Row(f"leaf {count}") if count < 5 else [branches(count // 5) for _ in range(5)]
+
+
+def indexed(rows):
+    return [rows, dict(enumerate(rows))]
+
+
+SIZE = 2000
+LARGE = {
+    "tenants": lambda: {n: {key: Row(key + "!") for key in texts(SIZE // 2)} for n in range(2)},
+    "a model with models": lambda: Model(body=[Model(body=one) for one in texts(SIZE)]),
+    "lists": lambda: [texts(SIZE // 20) for _ in range(20)],
+    "short deques": lambda: [deque(texts(10)) for _ in range(SIZE // 10)],
+    "a deque": lambda: Row(deque(texts(SIZE))),
+    "a defaultdict": lambda: Row(defaultdict(list, {one: [one + "!"] for one in texts(SIZE)})),
+    "tuples": lambda: Row(tuple(enumerate(texts(SIZE)))),
+    "decimals": lambda: Row(list(map(Decimal, range(SIZE)))),
+    "mixed classes": lambda: Row([one for text in texts(SIZE) for one in (text, Row(text + "!"))]),
+    "long texts": lambda: Row([one * 10 for one in texts(SIZE)]),
+    "branches": lambda: branches(SIZE * 2),
+    "shared rows": lambda: indexed(list(map(Row, texts(SIZE)))),
+}
+
+
+@pytest.mark.parametrize(
+    "name",
+    [*list(LARGE)[:3], *(pytest.param(one, marks=pytest.mark.slow) for one in list(LARGE)[3:])],
+)
+def test_no_step_makes_frees_packs_or_unpacks_much_of_a_nested_field(monkeypatch, name):
+    member = Members(Nested).first
+    member.state.field = LARGE[name]()
+    table = member.fsm.rules.of[""].table
+    pieces = list(map(large_trees.pack, FieldWriter(table).capture(member.state.field, None)))
+    reader = FieldReader(table)
+    # The objects in memory are counted at each pause.
+    blocks, sizes = [], []
+
+    def pack(tree, pack=large_trees.pack):
+        data = pack(tree)
+        sizes.append(0 if type(tree) is bytes else len(data))  # one value is only copied
+        return data
+
+    def unpack(data, unpack=large_trees.unpack):
+        tree = unpack(data)
+        sizes.append(0 if type(tree) is bytes else len(data))
+        return tree
+
+    set_steps(monkeypatch, 25, 500)
+    monkeypatch.setattr(steps, "_pause", lambda: blocks.append(sys.getallocatedblocks()))
+    monkeypatch.setattr(large_trees, "pack", pack)
+    monkeypatch.setattr(large_trees, "unpack", unpack)
+    gc.disable()
+    try:
+        steps._pause()
+        captured = member.fsm.snapshot()
+        captured.persist(io.BytesIO())
+        captured.release()
+        restored = [reader.read(data, list) for data in pieces]
+        reader.close()
+        del reader
+        steps.discard(restored)
+        steps._pause()
+    finally:
+        gc.enable()
+    assert max(blocks) - min(blocks) > SIZE
+    assert max(abs(after - before) for before, after in pairwise(blocks)) < SIZE // 3
+    assert 0 < max(sizes) <= 600
+
+
+@pytest.mark.parametrize("kind", [list, tuple, deque, dict.fromkeys, OrderedDict.fromkeys, set])
+def test_discard_frees_what_is_unshared_and_changes_nothing_else(monkeypatch, kind):
+    set_steps(monkeypatch, 2, 32)
+    kept, own = kind(map(Link, range(50))), kind(map(Link, range(50)))
+    expected, references = list(kept), list(map(weakref.ref, own))
+    garbage = [[own, Link(kept), own], kept]
+    del own
+    steps.discard(garbage)
+    assert not garbage
+    assert list(kept) == expected
+    assert not any(reference() for reference in references)
+
+
+@pytest.mark.parametrize(("threads", "expected"), [(1, 0), (2, 5)])
+def test_a_busy_thread_sleeps_in_each_millisecond_unless_it_is_alone(
+    monkeypatch, threads, expected
+):
+    sleeps, now = [], 0.0
+    monkeypatch.setattr(steps, "_paused_at", now)
+    monkeypatch.setattr(steps, "perf_counter", lambda: now)
+    monkeypatch.setattr(steps, "sleep", sleeps.append)
+    monkeypatch.setattr(steps.threading, "active_count", lambda: threads)
+    for _ in range(10):
+        now += 0.0006
+        steps.spend(steps._VALUES_MAX)
+    assert len(sleeps) == expected

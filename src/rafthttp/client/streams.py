@@ -8,6 +8,7 @@ has no streams costs a handshake every few minutes.
 from __future__ import annotations
 
 import asyncio
+import json
 import logging
 import math
 import os
@@ -23,7 +24,7 @@ from rafthttp.http.streams.handshake import ClientHandshake
 from rafthttp.raft.errors import HandshakeError, TransportError
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.transport.socket_stream import TransportStream
-from rafthttp.raft.types import ServerAddress
+from rafthttp.raft.types import ServerAddress, ServerID
 
 _log: Final = logging.getLogger("rafthttp.http")
 
@@ -99,9 +100,11 @@ class Streams:
         demand.due_at = time.monotonic() + demand.pause
 
     async def _open(self, address: ServerAddress, demand: _Demand) -> Connection:
+        member = await self._member_at(address)
+
         async def upgrade(handshake: type[ClientHandshake]) -> TransportStream:
             return await self._http.upgrade(
-                address, handshake, CLIENT_QUERY, _HANDSHAKE_SECONDS, None
+                address, handshake, CLIENT_QUERY, _HANDSHAKE_SECONDS, member
             )
 
         if not demand.needs_websocket:
@@ -116,6 +119,19 @@ class Streams:
         demand.needs_websocket = True
         descriptor, tls = await _take_over(await upgrade(WebSocketHandshake))
         return Connection(descriptor, tls, Framing(is_client=True))
+
+    async def _member_at(self, address: ServerAddress) -> ServerID | None:
+        """Return the id for which to sign a handshake, unless it would go through a stranger.
+
+        Somebody at a dead member's address could pass it on to another member, and keep the stream.
+        """
+        introduction = await self._http.introduce(address, _HANDSHAKE_SECONDS)
+        if not introduction:
+            return None
+        member = json.loads(introduction)
+        if address != member["address"] and address in member["members"]:
+            raise NoCallStreamError(f"{address} leads to the member at {member['address']}")
+        return ServerID(member["id"])
 
 
 class _Ending:

@@ -13,7 +13,7 @@ with 503. The member may end a stream between two calls: it sends `NOT_DONE` and
 then opens a new stream.
 
 A stranger at a member's address could pass a handshake on to another member, and keep the stream.
-So without TLS, a client should sign one only for the address in the member's signed `Introduction`.
+So a client signs none for a member that answers at another member's address (`client/streams.py`).
 
 `node/forwarding/streams.py` sends the calls, and `http/incoming/calls.py` answers them.
 """

@@ -4,6 +4,7 @@ import asyncio
 import os
 import socket
 import sys
+import time
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -14,13 +15,13 @@ from fastapi import FastAPI
 
 from harness.servers.in_process import address_of, loopback_listener, served
 from harness.waiting import TIMEOUT_SECONDS
-from rafthttp import Node, StateMachine, command
+from rafthttp import Node, StateMachine, command, query
 
 pytestmark = pytest.mark.slow
 
 PATCH = "from gevent import monkey; monkey.patch_all()\n"
 STATE = """
-from rafthttp import Client, LockLostError, StateMachine, command
+from rafthttp import Client, LockLostError, StateMachine, command, query
 
 class Counter(StateMachine):
     value: int
@@ -29,6 +30,9 @@ class Counter(StateMachine):
     def add(self) -> int:
         self.value += 1
         return self.value
+
+    @query
+    def slow(self) -> int: ...
 
 client = Client(timeout=30)
 """
@@ -53,6 +57,15 @@ def wait():
 
 workers = [gevent.spawn(work, one) for one in [client, other] * 10]
 assert len({one.get() for one in workers}) == 20
+
+while not any(map(len, other._background().sender._pools.values())):  # until it has a stream
+    other.call(Counter.add)
+ticker = gevent.spawn(gevent.sleep, 0.01)
+with pytest.raises(gevent.Timeout), gevent.Timeout(0.05):
+    other.call(Counter.slow)
+assert ticker.dead
+adding = [gevent.spawn(other.call, Counter.add) for _ in range(50)]
+assert len({one.get() for one in adding} - {-1}) == 50
 
 with client.lock("a", ttl=60):
     with pytest.raises((RaftError, RuntimeError), match="lock a"):
@@ -109,6 +122,11 @@ class Counter(StateMachine):
     def add(self) -> int:
         self.value += 1
         return self.value
+
+    @query
+    def slow(self) -> int:
+        time.sleep(0.3)
+        return -1
 
 
 @asynccontextmanager

@@ -6,12 +6,13 @@ import time
 import pytest
 
 from harness.waiting import until
-from rafthttp import Node, StateMachine, command
+from rafthttp import Node, StateMachine, command, query
+from rafthttp.client import sender as sender_module
 from rafthttp.client.invocation import Invocation
 from rafthttp.client.order import LOCAL, NoMemberError
 from rafthttp.client.sender import Sender
 from rafthttp.client.settings import ClientSettings
-from rafthttp.node.operations.client_format import Open
+from rafthttp.node.operations.client_format import Invoke, Look, Open
 from rafthttp.raft.errors import ForwardError, Outcome, SessionExpiredError
 
 OWN, SECOND, THIRD = "127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"
@@ -24,6 +25,10 @@ class Empty(StateMachine):
     def add(self) -> None:
         self.count += 1
 
+    @query
+    def get(self) -> int:
+        return self.count
+
 
 class Members:
     """A client whose members answer with their address, unless they have an error."""
@@ -32,13 +37,17 @@ class Members:
         node = Node(Empty, address=OWN, members=[OWN, SECOND, THIRD])
         self.sender = Sender(ClientSettings.of(node, None, None, "/raft", None, 60))
         self.sender._request = self._request
-        self.errors, self.asked = {}, []
+        self.errors, self.asked, self.cut_off = {}, [], ()
 
     async def _request(self, address, request, _):
-        if isinstance(request, Open):
+        if isinstance(request, Open | Invoke):
             self.asked.append(address)
         if address == LOCAL:
             self.sender.own_host._has_member = self.errors.get(LOCAL) is not NoMemberError
+        if address in self.cut_off and not (
+            isinstance(request, Look) or getattr(request, "is_stale", False)
+        ):
+            raise ForwardError("no leader")
         if error := self.errors.get(address):
             raise error("no")
         return address
@@ -46,6 +55,11 @@ class Members:
     async def call(self):
         self.asked.clear()
         await self.sender.send(Open(), 60)
+        return self.asked
+
+    async def call_stale(self):
+        self.asked.clear()
+        await self.sender.send(Invocation(Empty.get, (), {}, None, is_stale=True), 60)
         return self.asked
 
 
@@ -66,6 +80,32 @@ async def test_a_silent_member_delays_one_call_and_is_used_again_when_it_answers
     members.errors = {}
     await until(lambda: not members.sender.tasks.tasks)
     assert await members.call() == [LOCAL]
+
+
+async def test_a_stale_query_goes_to_the_own_member_while_that_is_cut_off_but_not_silent():
+    members = Members()
+    members.cut_off = [LOCAL]
+    assert await members.call() == [LOCAL, SECOND]
+    assert await members.call_stale() == [LOCAL]
+    assert await members.call() == [SECOND]
+    members.errors = {LOCAL: ForwardError}
+    assert await members.call_stale() == [LOCAL, SECOND]
+    assert await members.call_stale() == [SECOND]
+    members.errors = {}
+    await until(lambda: len(members.sender.tasks.tasks) == 1)
+    assert await members.call_stale() == [LOCAL]
+    await members.sender.close()
+
+
+async def test_stale_queries_return_to_an_own_member_without_a_local_socket(monkeypatch):
+    monkeypatch.setattr(sender_module, "_RETURN_SECONDS", 0)
+    members = Members()
+    members.errors = {LOCAL: NoMemberError, OWN: NoMemberError}
+    assert await members.call_stale() == [LOCAL, OWN, SECOND]
+    assert await members.call_stale() == [LOCAL, SECOND]
+    del members.errors[OWN]
+    await until(lambda: not members.sender.tasks.tasks)
+    assert await members.call_stale() == [LOCAL, OWN]
 
 
 @pytest.mark.parametrize("is_in_memory", [True, False])

@@ -11,9 +11,10 @@ from harness.servers.in_process import address_of, loopback_listener
 from harness.servers.table import SERVERS, TlsFiles
 from harness.streaming_clients import Tally, calling
 from harness.waiting import until
-from rafthttp import AsyncClient, Client, Node
+from rafthttp import AsyncClient, Client, CommandError, Config, EntryTooLargeError, Node, Outcome
 from rafthttp.client import pool, streams
 from rafthttp.http import Listener, TLSFiles, dial_tcp
+from rafthttp.node.forwarding import format as answers
 
 ADDRESS = "127.0.0.1:1"
 """A lone member never dials its own address."""
@@ -80,6 +81,27 @@ async def test_calls_of_any_size_go_over_a_stream(name, kind, has_tls, files):
         assert caller.handed_over == 0
         node.handler.client_streams.stop()
         await until(lambda: not len(caller.pool(f"127.0.0.1:{port}")), "the client closes its end")
+
+
+async def test_arguments_and_results_that_are_too_large_are_named(monkeypatch):
+    monkeypatch.setattr(answers, "ANSWER_SIZE_BYTES_MAX", 1000)
+    async with (
+        Node(Tally, address=ADDRESS, config=Config(entry_size_bytes_max=1 << 16)) as node,
+        Listener(node.handler, "127.0.0.1", 0) as listener,
+        AsyncClient([f"127.0.0.1:{listener.port}"]) as client,
+    ):
+        for size in (3 << 20, 1 << 17):
+            with pytest.raises(
+                EntryTooLargeError, match=r"arguments of Tally.add\(\) are too large"
+            ) as caught:
+                await client.call_once("key", Tally.add, bytes(size))
+            assert caught.value.outcome is Outcome.DEFINITE
+            assert node.handler.client_streams.count == 1  # a large call has waited for it
+        with pytest.raises(CommandError, match=r"^the result of Tally.echo\(\) is too large"):
+            await client.call(Tally.echo, b"a", 2000)
+        with pytest.raises(CommandError, match="was applied, but its result is too large"):
+            await client.call(Tally.add_and_return, 2000)
+        assert node.state.value == 1
 
 
 async def test_a_script_with_one_command_opens_no_stream():

@@ -8,6 +8,7 @@ import json
 import pytest
 
 from harness.release_clusters import KeyValueCluster, TypedCluster
+from harness.releases import LAST_WITH_LARGE_SAMPLES, RELEASES, build
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
@@ -49,3 +50,16 @@ def test_the_commands_of_each_version_work_with_members_of_the_other(release, to
             assert "n1 is healthy" in cluster.command_line(client, member, "status", "--timeout=60")
             cluster.command_line(client, member, "backup", backup)
             assert "correct" in cluster.command_line(server, member, "inspect", backup)
+
+
+@pytest.mark.parametrize(
+    "commit", [*RELEASES, LAST_WITH_LARGE_SAMPLES], ids=lambda commit: commit[:7]
+)
+def test_a_member_without_streams_for_clients_costs_one_handshake(commit, today, tmp_path):
+    with TypedCluster(tmp_path, 1) as cluster:
+        cluster.start(build(commit))
+        (member,) = cluster.members
+        warnings = len(cluster.log_lines("WARNING"))
+        output = today.run(cluster.environment(today, member), "busy_client")
+        assert output.count("no call stream to") == 1
+        assert len(cluster.log_lines("WARNING")) <= warnings + 2  # uvicorn's, of that upgrade

@@ -74,6 +74,7 @@ async def on_a_member() -> str:
 
 def with_a_client(client: Client) -> str:
     assert_type(client.call(Seats.of, "ada"), list[int])
+    assert_type(client.call_stale(Seats.of, "ada"), list[int])
     assert_type(client.call_once("key", Seats.book, 1, by="ada"), int)
     client.call(Seats.book, "1", by="ada")  # mistake: the type of an argument
     client.call_once("key", Seats.book, 1)  # mistake: a missing argument
@@ -82,6 +83,7 @@ def with_a_client(client: Client) -> str:
 
 async def with_an_async_client(client: AsyncClient) -> int:
     assert_type(await client.call(Seats.of, "ada"), list[int])
+    assert_type(await client.call_stale(Seats.of, "ada"), list[int])
     assert_type(await client.call_once("key", Seats.book, 1, by="ada"), int)
     await client.call(Seats.book, "1", by="ada")  # mistake: the type of an argument
     await client.call_once("key", Seats.book, 1)  # mistake: a missing argument

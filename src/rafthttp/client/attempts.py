@@ -45,6 +45,10 @@ class UnknownRequestError(ForwardError):
     """A member cannot read a request, perhaps because it runs an earlier release."""
 
 
+class ProxyLimitError(ForwardError):
+    """A proxy or web server in front of a member finds a request too large; that is not signed."""
+
+
 class FailedAttempt(NamedTuple):
     """An attempt that the caller has made itself.
 
@@ -80,7 +84,7 @@ def answer_in(address: ServerAddress, code: int, body: bytes) -> Any:
     if code != 200:
         refusal = refusal_of(address, code, body)
         if code == 413:
-            raise EntryTooLargeError(str(refusal))
+            raise EntryTooLargeError(f"{refusal}; see Config.entry_size_bytes_max")
         if code == 400:
             raise UnknownRequestError(str(refusal), outcome=Outcome.DEFINITE)
         raise refusal if code in REFUSALS else ForwardError(str(refusal), outcome=Outcome.UNKNOWN)
@@ -101,7 +105,7 @@ class Failures:
     """The failed attempts of one request.
 
     Attributes:
-        refusal: of a member whose release does not fit; another member may run a newer one.
+        refusal: of a member whose release does not fit, or of its proxy. Other members may differ.
         has_found: whether a member of this round may exist: not every connection was refused.
         found_at: the last time that this was so.
     """
@@ -114,7 +118,7 @@ class Failures:
         self.outcome = Outcome.DEFINITE
         self.reasons: dict[ServerAddress, str] = {}
         self.texts = self.reasons.values()
-        self.refusal: VersionError | None = None
+        self.refusal: RaftError | None = None
         self.has_found = False
         self.found_at = now
 
@@ -126,6 +130,8 @@ class Failures:
             raise_final(error, self.outcome)
         if isinstance(error, VersionError):
             self.refusal = error
+        elif isinstance(error, ProxyLimitError):
+            self.refusal = EntryTooLargeError(str(error), outcome=self.outcome)
         if not isinstance(error, NoMemberError):
             self.has_found, self.found_at = True, now
         if address not in self.reasons or now < deadline:  # else it was cut short

@@ -15,7 +15,7 @@ from rafthttp.client.attempts import REFUSALS, FailedAttempt, answer_in, body_of
 from rafthttp.client.background import Background, closed_during_call, result_of
 from rafthttp.client.connection import Frame
 from rafthttp.client.invocation import Invocation
-from rafthttp.raft.errors import Outcome, RaftError, ShutdownError
+from rafthttp.raft.errors import CommandError, EntryTooLargeError, Outcome, RaftError, ShutdownError
 from rafthttp.raft.types import ServerAddress
 
 
@@ -36,6 +36,8 @@ def send(background: Background, call: Invocation) -> bytes:
             except RaftError as error:
                 failed = FailedAttempt(address, error, states_lost)
         return result_of(_hand_over(background, call, deadline, failed))
+    except (EntryTooLargeError, CommandError) as error:
+        raise call.explain(error) from None
     finally:
         session.end(number)
 
@@ -59,6 +61,8 @@ async def send_on_loop(background: Background, call: Invocation) -> bytes:
             except RaftError as error:
                 failed = FailedAttempt(address, error, states_lost)
         return await asyncio.wrap_future(_hand_over(background, call, deadline, failed))
+    except (EntryTooLargeError, CommandError) as error:
+        raise call.explain(error) from None
     finally:
         session.end(number)
 

@@ -12,7 +12,13 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from rafthttp.node.operations.client_format import Call, Invoke
-from rafthttp.raft.errors import ConfigError, VersionError, describe_error
+from rafthttp.raft.errors import (
+    CommandError,
+    ConfigError,
+    EntryTooLargeError,
+    VersionError,
+    describe_error,
+)
 from rafthttp.state.encoding import results
 from rafthttp.state.encoding.callers import caller_id, describe_caller
 from rafthttp.state.encoding.definition import KIND, OWNER, Definition
@@ -111,6 +117,20 @@ class Invocation:
             with suppress(Exception):  # the member refuses them, and says why
                 self._method.report_changes(values, old.decode(ENCODER.encode(encoded)), False)
         return Call(self._method.function.__name__, encoded, self.request_id)
+
+    def explain(self, error: EntryTooLargeError | CommandError) -> Exception:
+        """Return the error for arguments or a result too large to send, with the method's name."""
+        label = self._method.label
+        if isinstance(error, EntryTooLargeError):
+            text = f"the arguments of {label} are too large ({len(self._arguments)} bytes): {error}"
+            return EntryTooLargeError(text, outcome=error.outcome, leader=error.leader)
+        _, is_unsendable, why = str(error).partition(" cannot be sent to another process: ")
+        if not is_unsendable:
+            return CommandError(f"{label}: {error}")
+        whose = (
+            f"the result of {label}" if self.is_query else f"{label} was applied, but its result"
+        )
+        return CommandError(f"{whose} is too large to send: {why}")
 
     def result(self, answer: bytes) -> Any:
         """Return the result in an answer, or raise its exception."""

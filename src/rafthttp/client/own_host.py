@@ -59,6 +59,7 @@ class OwnHost:
         pool: keeps the connections to the local socket.
 
     Attributes:
+        address: of the member, if the settings have one.
         on_state_lost: called when a member has ended that had its state only in memory.
         states_lost: how often that has happened.
 
@@ -71,7 +72,7 @@ class OwnHost:
         self.states_lost = 0
         self._node = node
         self._name = name
-        self._address = node._host.settings().address
+        self.address = node._host.settings().address
         self._socket = LocalSocket(name, pool, self._connect, self._note_memory)
         self._has_member = False
         """Whether the last attempt has found one."""
@@ -102,9 +103,9 @@ class OwnHost:
     def shared_address(self) -> ServerAddress | None:
         """The member's address, if a call that waits may keep this process from accepting there."""
         host = self._node._host
-        if not (self._address and host.is_wsgi_worker) or host.private_place is not None:
+        if not (self.address and host.is_wsgi_worker) or host.private_place is not None:
             return None
-        return ServerAddress(self._address)
+        return ServerAddress(self.address)
 
     @property
     def is_absent(self) -> bool:
@@ -115,7 +116,7 @@ class OwnHost:
         """Return whether to ask an address by HTTP. A worker would wait for itself at its own."""
         if self._node._host.private_place is not None:  # a test reaches no real member
             return False
-        return address != self._address or not (self._has_member or self._is_worker)
+        return address != self.address or not (self._has_member or self._is_worker)
 
     async def call(self, body: bytes, seconds: float) -> Frame:
         """Send a request once; see `LocalSocket.call`."""

@@ -11,12 +11,15 @@ import random
 import re
 import socket
 import time
+from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from rafthttp.client.attempts import (
     REFUSALS,
     FailedAttempt,
     Failures,
+    ProxyLimitError,
     UnknownRequestError,
     answer_in,
     body_of,
@@ -74,6 +77,16 @@ doubles whenever all members were tried, so that a slow request gets through."""
 _ATTEMPT_SECONDS_MIN: Final = 0.05
 """With less time left there is no further attempt, which could only make the outcome unknown."""
 
+_REQUEST_SIZE_BYTES_MAX: Final = 1_000_000
+"""A larger call waits for a stream. Proxies limit the body of a request, nginx to 1 MiB, and a
+member cuts off a request that is far too large, which leaves its outcome unknown."""
+
+_RETURN_SECONDS: Final = 1.0
+"""Between two requests that find out whether the member at this host's address is back."""
+
+_LOCAL_READ: Final = Look("", 0, is_current=False)
+"""A request that needs no leader."""
+
 _PAUSE_SECONDS: Final = 0.1
 """The average pause after all members were tried: about as long as a fast failover takes."""
 
@@ -123,7 +136,7 @@ class Sender:
         if self.own_host is not None and not self._has_others:
             # A repetition would only make the same member work again.
             self.first_attempt_seconds = min(self.timeout, SECONDS_MAX)
-        self._watches: dict[Order, asyncio.Task[None]] = {}
+        self._watches: dict[tuple[Order, ServerAddress], asyncio.Task[None]] = {}
         self.session = SharedSession()
         self._opening = asyncio.Lock()
 
@@ -246,8 +259,7 @@ class Sender:
             failures.note(address, error, loop.time(), deadline)
             if starvation is not None:
                 starvation.suspect()
-            if address == LOCAL and not isinstance(error, NoMemberError | VersionError):
-                self._avoid_local(order)
+            self._avoid_own(order, address, error)
 
         if failed is not None:
             note(failed.address, failed.error)
@@ -280,17 +292,32 @@ class Sender:
         # No worker waits for a renewal.
         return self._order, None if isinstance(request, Renew | RenewAll) else self._starvation
 
-    def _avoid_local(self, order: Order) -> None:
-        """Ask this host's member last, until it could answer again."""
-        if self._has_others:
+    def _avoid_own(self, order: Order, address: ServerAddress, error: RaftError) -> None:
+        """If this host's member has failed, ask it last until it could answer again."""
+        if self.own_host is None or not self._has_others or isinstance(error, VersionError):
+            return
+        if address == LOCAL and not isinstance(error, NoMemberError):
             order.avoids_local = True
-            if order not in self._watches or self._watches[order].done():
-                watch = self._watch_local(order)
-                self._watches[order] = self.tasks.start("waits for this host's member", watch)
+            watch = partial(self._watch_local, order)
+        elif address == self.own_host.address and order is self._stale_order:
+            watch = partial(self._watch_address, order, address)
+        else:
+            return
+        if (known := self._watches.get((order, address))) is None or known.done():
+            task = self.tasks.start("waits for this host's member", watch())
+            self._watches[order, address] = task
+
+    async def _watch_address(self, order: Order, address: ServerAddress) -> None:
+        """Return to this host's member, which has no local socket, once it answers."""
+        while True:
+            await asyncio.sleep(_RETURN_SECONDS)
+            with suppress(RaftError):
+                with suppress(UnknownRequestError):
+                    await self._request(address, _LOCAL_READ, _ATTEMPT_SECONDS)
+                return order.prefer(address)
 
     async def _watch_local(self, order: Order) -> None:
-        # Both only read, and only the first needs a leader.
-        probe = Wait([], 0) if order is self._order else Look("", 0, is_current=False)
+        probe = Wait([], 0) if order is self._order else _LOCAL_READ  # `Wait` only reads, too
         try:
             while order.avoids_local:
                 try:
@@ -338,7 +365,11 @@ class Sender:
 
     async def _stream_or_put(self, address: ServerAddress, body: bytes, seconds: float) -> Frame:
         pool, deadline = self._pools[address], time.monotonic() + seconds
-        if (connection := pool.take()) is not None:
+        connection = pool.take()
+        if connection is None and len(body) > _REQUEST_SIZE_BYTES_MAX and self._streams is not None:
+            connection = await self._streams.open_now(address, pool, seconds / 2)
+            seconds = deadline - time.monotonic()
+        if connection is not None:
             answer = await pool.call_on_loop(connection, body, seconds)
             seconds = deadline - time.monotonic()
             if answer[0] not in REFUSALS or seconds < _ATTEMPT_SECONDS_MIN:
@@ -372,6 +403,9 @@ class Sender:
                     " `rafthttp secret --client`, and set RAFTHTTP_CLIENT_KEY_FILE"
                 )
             outcome = Outcome.DEFINITE if error.never_sent else Outcome.UNKNOWN
+            if error.status == 413:
+                text += ". Raise the limit for bodies in the proxy or web server at that address"
+                raise ProxyLimitError(text, outcome=outcome) from error
             kind = NoMemberError if _was_refused(error) else ForwardError
             raise kind(text, outcome=outcome) from error
         if OUTCOME_HEADER in response.headers and response.status not in (200, 400, 413):

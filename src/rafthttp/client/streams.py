@@ -1,8 +1,8 @@
 """`Streams`: opens call streams to the members of other hosts, beside the calls.
 
-No call waits for a handshake. A call that finds no idle stream is a signed request, and a series of
-such requests opens another stream. So a script with one call opens none, and a member or proxy that
-has no streams costs a handshake every few minutes.
+Only a large call waits for a handshake. Any other that finds no idle stream is a signed request,
+and a series of such requests opens another stream. So a script with one call opens none, and a
+member or proxy that has no streams costs a handshake every few minutes.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class _Demand:
     requests: int = 0
     requested_at: float = -math.inf
     due_at: float = -math.inf
-    """Infinite during a handshake."""
+    opening: asyncio.Task[None] | None = None
     pause: float = 0.0
     needs_websocket: bool = False
 
@@ -75,10 +75,26 @@ class Streams:
         demand, now = self._demands.setdefault(address, _Demand()), time.monotonic()
         is_series = now - demand.requested_at < IDLE_SECONDS_MAX
         demand.requests, demand.requested_at = (demand.requests + 1 if is_series else 1), now
-        is_due = now >= max(demand.due_at, pool.refused_at + _PAUSE_SECONDS)
-        if is_due and demand.requests >= REQUESTS_MIN and len(pool) < CONNECTIONS_MAX:
-            demand.due_at = math.inf
-            self._tasks.start("opens a call stream", self._add(address, demand, pool))
+        if demand.requests >= REQUESTS_MIN:
+            self._begin(address, demand, pool)
+
+    async def open_now(
+        self, address: ServerAddress, pool: Pool, seconds: float
+    ) -> Connection | None:
+        """Take a new stream, unless it takes longer, or the member has none."""
+        demand = self._demands.setdefault(address, _Demand())
+        self._begin(address, demand, pool)
+        if demand.opening is not None:
+            await asyncio.wait([demand.opening], timeout=seconds)
+        return pool.take()
+
+    def _begin(self, address: ServerAddress, demand: _Demand, pool: Pool) -> None:
+        is_due = time.monotonic() >= max(demand.due_at, pool.refused_at + _PAUSE_SECONDS)
+        is_idle = demand.opening is None or demand.opening.done()
+        if is_due and is_idle and len(pool) < CONNECTIONS_MAX:
+            demand.opening = self._tasks.start(
+                "opens a call stream", self._add(address, demand, pool)
+            )
 
     async def _add(self, address: ServerAddress, demand: _Demand, pool: Pool) -> None:
         least = _PAUSE_SECONDS

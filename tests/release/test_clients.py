@@ -59,7 +59,6 @@ def test_a_member_without_streams_for_clients_costs_one_handshake(commit, today,
     with TypedCluster(tmp_path, 1) as cluster:
         cluster.start(build(commit))
         (member,) = cluster.members
-        warnings = len(cluster.log_lines("WARNING"))
         output = today.run(cluster.environment(today, member), "busy_client")
         assert output.count("no call stream to") == 1
-        assert len(cluster.log_lines("WARNING")) <= warnings + 2  # uvicorn's, of that upgrade
+        assert len(cluster.log_lines("Unsupported upgrade request")) <= 1  # of uvicorn

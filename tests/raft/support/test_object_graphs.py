@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from rafthttp.raft.support import object_graphs
+from rafthttp.raft.support import steps
 from rafthttp.raft.support.object_graphs import discard, is_large
 
 
@@ -58,14 +58,15 @@ def test_the_search_ends_early():
 
 @pytest.mark.parametrize("shape", SHAPES.values(), ids=SHAPES)
 def test_no_single_step_frees_many_objects(shape, monkeypatch):
-    monkeypatch.setattr(object_graphs, "_STEP_ITEMS", 10)
+    monkeypatch.setattr(steps, "_VALUES_MAX", 10)
+    monkeypatch.setattr(steps, "_has_other_threads", lambda: True)
     alive = weakref.WeakSet()
     roots = [shape(alive.add(one) or one for one in items(300))]
-    counts, take = [300], object_graphs._take_unshared
+    counts, take = [300], steps._take_unshared
     monkeypatch.setattr(
-        object_graphs, "_take_unshared", lambda pending: counts.append(len(alive)) or take(pending)
+        steps, "_take_unshared", lambda pending: counts.append(len(alive)) or take(pending)
     )
-    object_graphs._free(roots)
+    steps.free(roots)
     assert not alive
     assert max(map(int.__sub__, counts, [*counts[1:], 0])) <= 10
 

@@ -4,28 +4,18 @@ from __future__ import annotations
 
 import gc
 import threading
-from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
-from sys import getrefcount, getsizeof
-from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType, NoneType
+from sys import getsizeof
+from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
 from typing import Any, Final
+
+from rafthttp.raft.support.steps import SCALARS, free
 
 _LARGE_SIZE_BYTES: Final = 1 << 20
 """About 2,000 pydantic models, or a dictionary with 30,000 numbers."""
 
-_SCALARS: Final = frozenset({NoneType, bool, int, float, str, bytes})
 _PROGRAM: Final = (type, ModuleType, FunctionType, BuiltinFunctionType, MethodType)
-_STEP_ITEMS: Final = 1000
-_POP: Final[dict[type, Callable[[Any], object]]] = {
-    list: list.pop,
-    set: set.pop,
-    deque: deque.pop,
-    dict: dict.popitem,
-    defaultdict: dict.popitem,
-    Counter: dict.popitem,
-    OrderedDict: OrderedDict.popitem,
-}
 
 
 def is_large(roots: Iterable[object]) -> bool:
@@ -38,7 +28,7 @@ def is_large(roots: Iterable[object]) -> bool:
     seen: set[int] = set()
     while pending:
         one = pending.pop()
-        if type(one) in _SCALARS or id(one) in seen or issubclass(type(one), _PROGRAM):
+        if type(one) in SCALARS or id(one) in seen or issubclass(type(one), _PROGRAM):
             continue
         seen.add(id(one))
         left -= getsizeof(one, 0)
@@ -56,27 +46,4 @@ def discard(roots: list[Any]) -> None:
     """
     if is_large(roots):
         with suppress(RuntimeError):  # no thread can be started, so the caller frees them
-            threading.Thread(target=_free, args=(roots,), name="rafthttp-free", daemon=True).start()
-
-
-def _free(pending: list[Any]) -> None:
-    while pending:
-        step = _take_unshared(pending)
-        while step:
-            one = step.pop()
-            pop = _POP.get(type(one))
-            if pop is not None and len(one) > _STEP_ITEMS:
-                pending.append(one)
-                pending += [pop(one) for _ in range(_STEP_ITEMS)]
-            else:
-                pending += gc.get_referents(one)  # its parts outlive it, until their own step
-            del one
-
-
-def _take_unshared(pending: list[Any]) -> list[Any]:
-    """Remove the last objects of a list, and return those to which nothing else refers."""
-    taken = {id(one): one for one in pending[-_STEP_ITEMS:] if type(one) not in _SCALARS}
-    del pending[-_STEP_ITEMS:]
-    taken[0] = object()
-    *counts, unshared = map(getrefcount, taken.values())
-    return [one for one, count in zip(taken.values(), counts, strict=False) if count == unshared]
+            threading.Thread(target=free, args=(roots,), name="rafthttp-free", daemon=True).start()

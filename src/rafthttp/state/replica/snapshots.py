@@ -15,6 +15,7 @@ from operator import itemgetter
 from typing import Any, BinaryIO, Final, NamedTuple
 
 from rafthttp.raft.errors import ReplicaFailedError, describe_error
+from rafthttp.raft.support.steps import free
 from rafthttp.state.encoding.definition import Definition
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.active_rules import ActiveRules
@@ -26,7 +27,6 @@ from rafthttp.state.values.fields import FieldReader, FieldWriter
 from rafthttp.state.values.format1.unusual_values import encode_piece
 from rafthttp.state.values.large_trees import pack_in_steps
 from rafthttp.state.values.packing import RefusedError
-from rafthttp.state.values.steps import discard
 from rafthttp.state.values.table import Table
 
 _OLD_MAGIC: Final = b"\xf7RHSTA\x01"
@@ -79,7 +79,7 @@ class Snapshot:
 
     def release(self) -> None:
         """Free the pieces (`FSMSnapshot`)."""
-        discard(self._captured)
+        free(self._captured)
 
 
 def trial(rules: Rules) -> Callable[[], None]:

@@ -18,11 +18,11 @@ from operator import call, is_, itemgetter
 from sys import getrefcount
 from typing import Any, Final
 
+from rafthttp.raft.support.steps import clear, listed, paced, spend, steps
 from rafthttp.state.values.library import Value, put_all
 from rafthttp.state.values.packing import SCALARS, Later
 from rafthttp.state.values.reader import Reader
 from rafthttp.state.values.records import EXTRA, GIVEN, Record
-from rafthttp.state.values.steps import clear, listed, paced, spend, steps
 from rafthttp.state.values.table import Table
 from rafthttp.state.values.writer import Writer
 

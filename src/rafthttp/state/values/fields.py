@@ -12,12 +12,12 @@ from itertools import islice
 from operator import length_hint
 from typing import Any, Final
 
+from rafthttp.raft.support.steps import clear, free, paced
 from rafthttp.state.values import library
 from rafthttp.state.values.columns import ColumnReader, ColumnWriter
 from rafthttp.state.values.large_trees import unpack_in_steps
 from rafthttp.state.values.library import Box, keys_and_items
 from rafthttp.state.values.packing import DEPTH_MAX, SCALARS, RefusedError
-from rafthttp.state.values.steps import clear, discard, paced
 from rafthttp.state.values.table import Table
 
 _WHOLE: Final = 0
@@ -67,7 +67,7 @@ class FieldWriter:
     def close(self) -> None:
         """Free the numbers of the objects, once all fields are captured."""
         garbage, self._writer.numbers = [self._writer.numbers], {}
-        discard(garbage)
+        free(garbage)
 
     def _is_filled_again(self, value: Any) -> bool:
         """Return whether a value is a dictionary that only the program itself can make."""
@@ -146,8 +146,10 @@ class FieldReader:
 
     def close(self) -> None:
         """Free the objects that were kept for later pieces."""
-        free = clear if self._referred is None else discard
-        free(self._reader.objects)
+        if self._referred is None:
+            clear(self._reader.objects)
+        else:
+            free(self._reader.objects)
 
     def _forget(self, first: int, form: int) -> None:
         """Free the values of a piece that was only checked, unless later pieces refer to them."""

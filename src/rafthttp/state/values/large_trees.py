@@ -13,8 +13,8 @@ from typing import Any, Final
 
 import msgpack
 
+from rafthttp.raft.support.steps import free, spend
 from rafthttp.state.values.packing import SCALARS, Later, pack, unpack
-from rafthttp.state.values.steps import discard, spend
 
 _RUN_BYTES: Final = 32 << 10
 """The size of a run. Only a single text can be larger."""
@@ -54,7 +54,7 @@ def pack_in_steps(tree: Any) -> bytes:
     parts: list[bytes] = []
     _pack_items([tree], parts)
     data = b"".join(parts)  # it releases the global lock while it copies much
-    discard(parts)
+    free(parts)
     return data
 
 
@@ -72,7 +72,7 @@ def _pack_items(items: Any, parts: list[bytes]) -> None:
         elif type(run[0]) is Later:
             made = [run[0].make()]
             _pack_items(made, parts)
-            discard(made)
+            free(made)
         elif type(run[0]) is dict:  # only attributes and a few keys are written as a map
             parts.append(_head(len(run[0]), is_map=True))
             _pack_items(list(chain.from_iterable(run[0].items())), parts)

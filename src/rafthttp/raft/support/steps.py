@@ -18,9 +18,8 @@ from itertools import chain, compress, islice, repeat
 from operator import eq
 from sys import getrefcount
 from time import perf_counter, sleep
+from types import NoneType
 from typing import Any, Final, TypeVar
-
-from rafthttp.state.values.packing import SCALARS
 
 _T = TypeVar("_T")
 
@@ -30,9 +29,11 @@ _RUN_SECONDS: Final = 0.001
 _SLEEP_SECONDS: Final = 20e-6
 """Long enough for the kernel to wake a thread that waits for the lock."""
 
+SCALARS: Final = frozenset({NoneType, bool, int, float, str, bytes})
+"""The classes whose objects hold no others."""
 _CONTAINERS: Final = (list, dict, deque, set, tuple)
 _ITEMS_PER_VALUE: Final = 8
-"""A step of `discard` opens containers with at most so many items for each value of a step."""
+"""A step of `free` opens containers with at most so many items for each value of a step."""
 
 # All threads share these, as they share the lock. A race only moves a pause.
 _spent = 0
@@ -96,7 +97,7 @@ def clear(*lists: list[Any]) -> None:
             del items[-_VALUES_MAX:]
 
 
-def discard(garbage: list[Any]) -> None:
+def free(garbage: list[Any]) -> None:
     """Empty a list, and free what only this list holds, however it is nested.
 
     An object that something else refers to stays as it is. Cycles are left to the collector.

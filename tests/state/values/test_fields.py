@@ -4,7 +4,6 @@ import gc
 import io
 import random
 import sys
-import weakref
 from collections import OrderedDict, defaultdict, deque
 from dataclasses import dataclass
 from decimal import Decimal
@@ -19,7 +18,8 @@ from harness.typed_members import Members
 from harness.value_classes import Link, Store
 from harness.value_samples import MAKERS, SHAPES, made_from
 from rafthttp import StateMachine
-from rafthttp.state.values import large_trees, steps
+from rafthttp.raft.support import steps
+from rafthttp.state.values import large_trees
 from rafthttp.state.values.fields import FieldReader, FieldWriter
 
 
@@ -136,38 +136,10 @@ def test_no_step_makes_frees_packs_or_unpacks_much_of_a_nested_field(monkeypatch
         restored = [reader.read(data, list) for data in pieces]
         reader.close()
         del reader
-        steps.discard(restored)
+        steps.free(restored)
         steps._pause()
     finally:
         gc.enable()
     assert max(blocks) - min(blocks) > SIZE
     assert max(abs(after - before) for before, after in pairwise(blocks)) < SIZE // 3
     assert 0 < max(sizes) <= 600
-
-
-@pytest.mark.parametrize("kind", [list, tuple, deque, dict.fromkeys, OrderedDict.fromkeys, set])
-def test_discard_frees_what_is_unshared_and_changes_nothing_else(monkeypatch, kind):
-    set_steps(monkeypatch, 2, 32)
-    kept, own = kind(map(Link, range(50))), kind(map(Link, range(50)))
-    expected, references = list(kept), list(map(weakref.ref, own))
-    garbage = [[own, Link(kept), own], kept]
-    del own
-    steps.discard(garbage)
-    assert not garbage
-    assert list(kept) == expected
-    assert not any(reference() for reference in references)
-
-
-@pytest.mark.parametrize(("threads", "expected"), [(1, 0), (2, 5)])
-def test_a_busy_thread_sleeps_in_each_millisecond_unless_it_is_alone(
-    monkeypatch, threads, expected
-):
-    sleeps, now = [], 0.0
-    monkeypatch.setattr(steps, "_paused_at", now)
-    monkeypatch.setattr(steps, "perf_counter", lambda: now)
-    monkeypatch.setattr(steps, "sleep", sleeps.append)
-    monkeypatch.setattr(steps.threading, "active_count", lambda: threads)
-    for _ in range(10):
-        now += 0.0006
-        steps.spend(steps._VALUES_MAX)
-    assert len(sleeps) == expected

@@ -210,3 +210,21 @@ os._exit(0)
             return True
 
     wait_until(has_ended, "the child has ended")
+
+
+@pytest.mark.slow
+def test_an_audit_hook_never_runs_in_the_middle_of_a_fork():
+    program = """
+import io, os, sys
+from rafthttp.state.replica.child_process import ChildError, ChildProcess
+parent = os.getpid()
+sys.addaudithook(lambda event, _: "ctypes.call" in event and os.getpid() != parent and os._exit(1))
+try:
+    child = ChildProcess(lambda _: "forked")
+except ChildError as error:
+    print(error)
+else:
+    print(child.copy_to(io.BytesIO()))
+"""
+    printed = subprocess.check_output([sys.executable, "-c", program], text=True)
+    assert ("an audit hook" if sys.version_info >= (3, 14) else "forked") in printed

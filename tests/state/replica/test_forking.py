@@ -17,7 +17,7 @@ from harness.waiting import until
 from rafthttp import Node, StateMachine, command
 from rafthttp.raft.errors import ConfigError, ShutdownError, SnapshotError
 from rafthttp.raft.support import object_graphs
-from rafthttp.state.replica import child_process, forking
+from rafthttp.state.replica import child_process, forking, memory
 from rafthttp.state.sessions.fsm import SessionFSM
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks")
@@ -177,6 +177,15 @@ async def test_another_system_captures_in_this_process(tmp_path, monkeypatch, ca
         await node.raft.snapshot()
         assert caplog.text.count("that needs Linux") == 1
         assert await bookings_after_restart(node, tmp_path) == COUNT
+
+
+async def test_a_child_without_enough_memory_leaves_the_snapshot_to_this_process(
+    tmp_path, monkeypatch, caplog
+):
+    monkeypatch.setattr(memory, "_free_bytes", lambda: [1 << 20])
+    async with large_node(tmp_path) as node:
+        await node.raft.snapshot()
+    assert caplog.text.count("and 1 MiB are free") == 1
 
 
 async def test_a_stop_ends_a_silent_child(tmp_path, children, monkeypatch, caplog):

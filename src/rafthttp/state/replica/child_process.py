@@ -62,7 +62,7 @@ class ChildProcess:
     def __init__(self, function: Callable[[BinaryIO], str]) -> None:
         try:
             self._pid, self._pipe = _start(function)
-        except (OSError, AttributeError) as error:  # an embedded Python may hide its functions
+        except Exception as error:  # also of an audit hook, or if Python hides its C functions
             raise ChildError(f"no process could be forked ({error})") from error
         self._end = weakref.finalize(self, _end, self._pid, self._pipe)
         self._poll = select.poll()
@@ -169,7 +169,18 @@ def _c_api() -> ctypes.PyDLL:
     current.restype = main.restype = ctypes.c_void_p
     if current() != main():
         raise OSError("this is a subinterpreter")
+    sys.audit("os.fork")
+    if sys.version_info >= (3, 14) and _has_audit_hooks(c_api):
+        raise OSError("an audit hook would run in the middle of the fork")
     return c_api
+
+
+def _has_audit_hooks(c_api: ctypes.PyDLL) -> bool:
+    """Return whether Python has any audit hook: only then does it build an event's arguments."""
+    built: list[object] = []
+    build = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.c_void_p)(built.append)
+    c_api.PySys_Audit(b"rafthttp.fork", b"(O&)", build, None)
+    return bool(built)
 
 
 def _isolation(c_api: ctypes.PyDLL, pipe: int) -> Iterator[object]:

@@ -16,6 +16,7 @@ from rafthttp.raft.support.inputs import parse_switch
 from rafthttp.raft.support.object_graphs import is_large
 from rafthttp.state.replica.child_process import ChildError, ChildProcess
 from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.replica.memory import check_room_for_copy
 from rafthttp.state.sessions.fsm import SessionFSM
 from rafthttp.state.values.packing import RefusedError
 
@@ -103,6 +104,7 @@ def _is_allowed() -> bool:
 
 def _write(take: Callable[[], FSMSnapshot], sink: BinaryIO) -> str:
     """Write a snapshot in the child, and return why a field cannot be kept, or an empty text."""
+    check_room_for_copy()
     try:
         take().persist(sink)
     except TypeError as error:

@@ -140,8 +140,11 @@ def _end(pid: int, pipe: int) -> None:
 
 def _start(function: Callable[[BinaryIO], str]) -> tuple[int, int]:
     """Return the id of a new child, and the pipe from it."""
-    c_api, parent = _c_api(), os.getpid()
-    reading, writing = os.pipe()
+    # Commands wait for this function. The calls of `os` would give up the global lock, and a busy
+    # event loop can keep that for long.
+    c_api, parent, ends = _c_api(), os.getpid(), (ctypes.c_int * 2)()
+    _checked(c_api.pipe2(ends, os.O_CLOEXEC))
+    reading, writing = ends
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
     try:
         c_api.fcntl(writing, _F_SETPIPE_SZ, _PIPE_SIZE_BYTES)
@@ -155,7 +158,7 @@ def _start(function: Callable[[BinaryIO], str]) -> tuple[int, int]:
         if os.getpid() != parent:
             os._exit(1)
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
-        os.close(writing)
+        c_api.close(writing)
     return pid, reading
 
 
@@ -188,10 +191,7 @@ def _isolation(c_api: ctypes.PyDLL, pipe: int) -> Iterator[object]:
 
     A descriptor that allows no operation takes each place, as objects still have these numbers.
     """
-    table = Path("/proc/self/status").read_bytes().partition(b"FDSize:")[2].split(maxsplit=1)
-    if not table:
-        raise OSError("/proc/self/status lacks FDSize")
-    end = 2 * int(table[0])  # another thread may double the table before the fork
+    end = 2 * _descriptor_slots(c_api)  # another thread may double the table before the fork
     numbers, again = tee(chain(range(pipe), range(pipe + 1, end)))
     are_open = map((-1).__ne__, map(c_api.fcntl, again, repeat(_F_GETFD)))
     dead_end = map(c_api.open, [os.devnull.encode()], [_O_PATH])
@@ -199,6 +199,15 @@ def _isolation(c_api: ctypes.PyDLL, pipe: int) -> Iterator[object]:
         map(c_api.prctl, [_PR_SET_PDEATHSIG], [ctypes.c_ulong(signal.SIGKILL)]),
         map(c_api.dup2, cycle(dead_end), compress(numbers, are_open)),
     )
+
+
+def _descriptor_slots(c_api: ctypes.PyDLL) -> int:
+    """Return the size of this process's table of descriptors."""
+    status = ctypes.create_string_buffer(4096)
+    file = _checked(c_api.open(b"/proc/self/status", os.O_RDONLY | os.O_CLOEXEC))
+    c_api.read(file, status, ctypes.c_size_t(len(status)))
+    c_api.close(file)
+    return int(status.value.partition(b"FDSize:")[2].partition(b"\n")[0])
 
 
 def _fork(c_api: ctypes.PyDLL, first_in_child: Iterator[object]) -> int:
@@ -215,10 +224,13 @@ def _fork(c_api: ctypes.PyDLL, first_in_child: Iterator[object]) -> int:
     in_child = chain(first_in_child, _lazily(python.PyOS_AfterFork_Child))
     in_parent = _lazily(gc.enable if gc.isenabled() else gc.disable, python.PyOS_AfterFork_Parent)
     deque(chain(before, chain.from_iterable(map({0: in_child}.get, forked, [in_parent]))), 0)
-    pid: int = next(result)
-    if pid < 0:
+    return _checked(next(result))
+
+
+def _checked(result: int) -> int:
+    if result < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-    return pid
+    return result
 
 
 def _lazily(*functions: Callable[[], Any]) -> Iterator[Any]:

@@ -1,6 +1,8 @@
 """A cluster changes to format 2 by itself, but only if that can keep its state."""
 
 import logging
+import os
+import sys
 from datetime import UTC, datetime, timedelta, timezone
 from typing import Any
 
@@ -11,6 +13,7 @@ from harness.typed_members import Members
 from harness.waiting import until
 from rafthttp import Node, StateMachine, command
 from rafthttp.node import format_change
+from rafthttp.state.replica import forking
 from rafthttp.state.replica.fsm import TypedFSM
 
 MIDNIGHT = datetime(2026, 1, 2, tzinfo=timezone(timedelta(hours=2)))
@@ -49,6 +52,27 @@ async def test_the_first_call_after_an_upgrade_is_exact_and_a_snapshot_follows(t
         assert (await node.call(Notes.note, MIDNIGHT)).day == 2
         await until(lambda: node.raft.stats()["last_snapshot_index"], "a snapshot")
     assert caplog.text.count("the cluster has changed to format 2") == 1
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks")
+@pytest.mark.parametrize("is_killed", [False, True])
+async def test_a_forked_process_checks_a_large_state(tmp_path, caplog, monkeypatch, is_killed):
+    parent, trial, own_checks = os.getpid(), format_change.trial, []
+
+    def check(rules):
+        if is_killed and os.getpid() != parent:
+            os._exit(0)
+        own_checks.append(rules)
+        return trial(rules)
+
+    monkeypatch.setattr(format_change, "trial", check)
+    monkeypatch.setattr(forking, "is_large", lambda _: True)
+    members = Members(Notes, format_number=1)
+    members.call(Notes.tag)
+    await write_old_log(tmp_path, members)
+    async with Node(Notes, data_dir=tmp_path):
+        await until(lambda: "cannot keep the field notes of Notes" in caplog.text, "a warning")
+    assert len(own_checks) == is_killed
 
 
 async def test_a_failed_snapshot_after_the_change_is_logged(tmp_path, caplog, monkeypatch):

@@ -15,8 +15,11 @@ import pytest
 
 from harness.waiting import until
 from rafthttp import Node, StateMachine, command
+from rafthttp.raft import MemorySnapshotStore
 from rafthttp.raft.errors import ConfigError, ShutdownError, SnapshotError
+from rafthttp.raft.runtime.snapshots.copying import Target, TransferProgress, write_copy
 from rafthttp.raft.support import object_graphs
+from rafthttp.raft.types import Configuration
 from rafthttp.state.replica import child_process, forking, memory
 from rafthttp.state.sessions.fsm import SessionFSM
 
@@ -186,6 +189,17 @@ async def test_a_child_without_enough_memory_leaves_the_snapshot_to_this_process
     async with large_node(tmp_path) as node:
         await node.raft.snapshot()
     assert caplog.text.count("and 1 MiB are free") == 1
+
+
+async def test_the_copy_before_an_install_is_repeated_after_a_killed_child(
+    tmp_path, children, monkeypatch
+):
+    before_capture_in_child(monkeypatch, lambda sink: (sink.write(bytes(1 << 20)), os._exit(0)))
+    async with large_node(tmp_path) as node:
+        fsm, copy = node._given.fsm, Target(MemorySnapshotStore(), 1, 1, Configuration(), 1)
+        write_copy(fsm.snapshot, copy, TransferProgress(1))
+        assert copy.read_back().read() == written(SessionFSM.snapshot(fsm))
+    assert len(children) == 1
 
 
 async def test_a_stop_ends_a_silent_child(tmp_path, children, monkeypatch, caplog):

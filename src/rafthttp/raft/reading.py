@@ -44,21 +44,25 @@ class Reads:
         self._forwarded = None if forward_read is None else FollowerReads(forward_read)
         self._stored_index = driver.core.last_index
         self._confirmed_index: Index = 0
-        self._has_caught_up = False
+        self._read_at: Index = 0
+        """What was applied at the latest read. After a failed restore, it is applied again."""
 
     def allows_stale_read(self) -> bool:
         """Return whether the state machine has a whole state of the cluster, perhaps an old one.
 
         It must have caught up once since the start: with a read index, or with the log that was
-        stored and the point at which this server joined.
+        stored and the point at which this server joined. It must not be behind an earlier read.
         """
         core, applier = self._driver.core, self._driver.applier
         if self._calls.is_closed or applier.ended or not core.is_read_at(self._confirmed_index):
             return False
-        if not self._has_caught_up:
-            joined_index = max(core.readmitted_index, core.configuration_index, 1)
-            self._has_caught_up = applier.applied >= max(self._stored_index, joined_index)
-        return self._has_caught_up
+        needed = self._read_at or max(
+            self._stored_index, core.readmitted_index, core.committed_configuration_index, 1
+        )
+        if applier.applied < needed:
+            return False
+        self._read_at = applier.applied
+        return True
 
     async def read_index(self, deadline: float | None) -> Index:
         """Wait until a read of the local state machine is linearizable, and return its index."""
@@ -82,7 +86,7 @@ class Reads:
                     wait, deadline, f"entry {index} was not applied here within the timeout"
                 )
             if core.is_read_at(index):
-                self._confirmed_index, self._has_caught_up = index, True
+                self._confirmed_index, self._read_at = index, self._driver.applier.applied
                 return index
             # A snapshot replaced the state. If that happened after the leader was asked, a new read
             # index covers it. Otherwise the state is a backup that the leader does not have, and

@@ -3,7 +3,7 @@
 import asyncio
 import shutil
 import threading
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 
 import msgspec
@@ -27,7 +27,7 @@ from rafthttp.http.headers import Headers
 from rafthttp.node.forwarding.format import decode_answers
 from rafthttp.node.operations import clients
 from rafthttp.node.operations.client_format import Invoke
-from rafthttp.raft.runtime.commands.applier import Applier
+from rafthttp.raft.raft import Raft, reads_of
 from rafthttp.state.encoding import results
 from rafthttp.state.encoding.callers import Caller, caller_id, describe_caller
 from rafthttp.state.encoding.methods import PLAIN
@@ -129,29 +129,45 @@ async def test_a_member_that_has_not_caught_up_answers_no_stale_query(
 ) -> None:
     async with TypedNodes(tmp_path, Counter) as nodes:
         number = (nodes.leader + 1) % 3
-        for _ in range(5):
-            await nodes.running[number].call(Counter.add)
+        await nodes.running[number].call(Counter.add, 2)
+        index = await nodes.running[number].read_index()
+        await nodes.running[number].call(Counter.add, 3)
         await nodes.running[number].read()
         data_dir = nodes.running[number]._runner.settings.data_dir
         await nodes.stop(number)
         if has_lost_its_disk:
             shutil.rmtree(data_dir)
-        leader = nodes.running[nodes.leader].raft
-        others = [node.raft._driver.applier for node in nodes.running.values()]
-        limit, advance = leader.applied_index - 2, Applier.advance
-        monkeypatch.setattr(
-            Applier,
-            "advance",
-            lambda self, to: advance(self, to if self in others else min(to, limit)),
-        )
+        start = Raft.start
+
+        async def start_without_applying(*args, **kwargs):
+            raft = await start(*args, **kwargs)
+            await raft._driver.applier.hold()
+            return raft
+
+        monkeypatch.setattr(Raft, "start", start_without_applying)
         node = await nodes.start(number)
-        await until(lambda: node.state.value and node.is_member and not node.joining)
-        assert node.state.value < 5
-        with pytest.raises(TimedOutError):
-            await ask(node, "total", seconds=0.1, is_stale=True)
-        monkeypatch.undo()
-        await nodes.running[nodes.leader].call(Counter.add, 0)
+        applier = node.raft._driver.applier
+        await until(lambda: node.is_member and not node.joining and node.raft.commit_index > index)
+        applier._target = index
+        applier.release()
+        await until(lambda: applier.applied >= index)
+        await applier.hold()
+        with suppress(TimedOutError):  # it has the whole state only if a commit came just then
+            assert await ask(node, "total", seconds=0.1, is_stale=True) == Total(5)
+        applier.release()
+        applier.advance(node.raft.commit_index)
         assert await ask(node, "total", is_stale=True) == Total(5)
+
+
+async def test_no_stale_query_runs_while_the_state_is_behind_an_earlier_answer() -> None:
+    """That is so after a failed restore, which goes back to the last snapshot."""
+    async with lone_node() as node:
+        assert await ask(node, "total", is_stale=True) == Total(0)
+        reads, applier = reads_of(node.raft), node.raft._driver.applier
+        applier.applied -= 1
+        is_allowed = reads.allows_stale_read()
+        applier.applied += 1
+        assert (is_allowed, reads.allows_stale_read()) == (False, True)
 
 
 async def test_a_member_that_has_left_refuses_a_stale_query(tmp_path) -> None:

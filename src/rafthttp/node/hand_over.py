@@ -13,6 +13,7 @@ from contextlib import closing, suppress
 from typing import Final
 
 from rafthttp.http.incoming.calls import CallServer
+from rafthttp.http.servers.descriptors.backlog import Backlog
 from rafthttp.http.servers.descriptors.guard import DescriptorGuard
 from rafthttp.http.servers.descriptors.listening_socket import Listening
 from rafthttp.http.streams.call_frames import SETTLE_SECONDS
@@ -46,6 +47,7 @@ async def hand_over_when_web_server_stops(
     port: Callable[[], int | None],
     seconds: float,
     end_streams: Callable[[], None],
+    backlog: Backlog,
     *,
     hands_over: bool = True,
 ) -> None:
@@ -66,6 +68,7 @@ async def hand_over_when_web_server_stops(
             any listening socket of this process counts.
         seconds: for one attempt to hand over. It is repeated as long as this server leads.
         end_streams: ends the responses that the web server would wait for.
+        backlog: learns when connections arrive.
         hands_over: if false, a leader leads on until it is shut down.
     """
     listening = Listening()
@@ -83,7 +86,7 @@ async def hand_over_when_web_server_stops(
     while True:
         # An OSError means that no descriptor is free, or that the socket has just been closed.
         with suppress(OSError):
-            await _guard_while_open(listening, port)
+            await _guard_while_open(listening, port, backlog)
         if is_listening(if_unknown=True):
             await asyncio.sleep(_CHECK_SECONDS)
             continue
@@ -115,12 +118,14 @@ async def settle_and_hand_over(raft: Raft, call_streams: CallServer, seconds: fl
     return await raft.hand_over(timeout=seconds)
 
 
-async def _guard_while_open(listening: Listening, port: Callable[[], int | None]) -> None:
+async def _guard_while_open(
+    listening: Listening, port: Callable[[], int | None], backlog: Backlog
+) -> None:
     """Keep descriptors free until the socket that was found last, if any, is closed."""
     descriptor = listening.descriptor
     if descriptor < 0:
         return
-    with closing(DescriptorGuard(descriptor)) as guard:
+    with closing(DescriptorGuard(descriptor, backlog)) as guard:
         while listening.find(port()) and listening.descriptor == descriptor:
             guard.check()
             await asyncio.sleep(_CHECK_SECONDS)

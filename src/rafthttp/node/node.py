@@ -333,6 +333,7 @@ class Node(Generic[M]):
                 Lifespan(self, runner, self._first_request),
                 self._first_request,
                 has_trust=lambda: bool(runner.settings.trust),
+                backlog=lambda: None if runner.running is None else runner.running.backlog,
             ),
         )
         return mounted

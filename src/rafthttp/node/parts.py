@@ -9,13 +9,14 @@ import asyncio
 import logging
 from collections.abc import Callable
 from contextlib import AsyncExitStack
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Final
 
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.layer import Layer
 from rafthttp.http.membership import handle_change_requests
+from rafthttp.http.servers.descriptors.backlog import Backlog
 from rafthttp.node.agreement import Agreement
 from rafthttp.node.coordination import Coordination
 from rafthttp.node.forwarding.requests import LeaderClient, Requests
@@ -68,6 +69,7 @@ class NodeParts:
     """Compares the members' copies of a `StateMachine`; None with an `FSM`."""
     hands_over: bool
     """Whether a leader transfers leadership when its web server stops."""
+    backlog: Backlog = field(default_factory=Backlog)
 
     @property
     def is_member(self) -> bool:
@@ -183,6 +185,7 @@ class NodeParts:
             lambda: self.handler.port or advertised_port,
             HAND_OVER_SECONDS,
             self._end_open_responses,
+            self.backlog,
             hands_over=self.hands_over,
         )
 

@@ -76,10 +76,32 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("filterwarnings", "ignore:It looks like `register_random` was passed")
 
 
-def pytest_collection_finish() -> None:
-    """Make `gc.collect()` after a test fast: it passes over all that exists before the tests."""
+def _freeze() -> None:
+    """Make `gc.collect()` after a test fast: it passes over all that exists now."""
     gc.collect()
     gc.freeze()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Import the tests without the garbage collector, which would find almost nothing."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.enable()
+
+
+def pytest_collection_finish() -> None:
+    _freeze()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> Generator[None]:
+    """Freeze what the tests of a file have left: imported modules, caches and reports."""
+    yield
+    if nextitem is not None and nextitem.path != item.path:
+        _freeze()
 
 
 @pytest.hookimpl(wrapper=True)

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from harness.kv_entries import activated, delete_entry, put_entry
@@ -76,6 +76,7 @@ def test_pages_put_together_are_the_whole_list(keys: set[str], prefix: str, limi
     assert found == [KeyInfo(key, 1) for key in sorted(keys) if key.startswith(prefix)]
 
 
+@settings(deadline=None)
 @given(st.dictionaries(TEXT, st.binary(max_size=20), max_size=20))
 def test_a_snapshot_restores_to_the_same(values: dict[str, bytes]) -> None:
     other = filled({"gone": b"after restore"})

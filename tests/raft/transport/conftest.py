@@ -179,12 +179,17 @@ class RawEnd:
 
     def __init__(self, stream: Stream) -> None:
         self.stream = stream
-        self.data = b""
+        self._chunks: list[bytes] = []
         self.is_closed = False
         stream.start(self)
 
     def data_received(self, data: bytes) -> None:
-        self.data += data
+        self._chunks.append(bytes(data))
+
+    @property
+    def data(self) -> bytes:
+        self._chunks = [b"".join(self._chunks)]
+        return self._chunks[0]
 
     def closed(self, error: Exception | None) -> None:
         del error

@@ -174,6 +174,7 @@ async def test_a_peer_that_reads_no_answers_gets_no_more(raw_client: Make, kind:
         assert seen < count
         end.stream.resume_reading()
         await until(lambda: len(node.server.requests) == count)
+        await until(lambda: len(end.data) > count * len(node.server.error))
         await until(lambda: len(_answers(end.data, [1] * count)) == count)
 
 

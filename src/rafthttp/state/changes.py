@@ -103,7 +103,7 @@ class _Cursor:
     def offer(self, index: int, call: _Call) -> bool:
         """Pass a command if the reader wants it or fails on it, and return whether it does."""
         try:
-            if not call.matches(self.where):
+            if index <= self.index or not call.matches(self.where):
                 return False
             self.found = Change(index, call.name, call.arguments())
         except Exception as error:  # noqa: BLE001 - `take` raises it, for this reader alone
@@ -165,9 +165,10 @@ class _Readers:
         while cursor.found is None and cursor.index < last:
             if (following := self._next_call(cursor.index)) is None:
                 break
-            cursor.index, call = following
+            index, call = following
             if call is not None:
-                cursor.offer(cursor.index, call)
+                cursor.offer(index, call)
+            cursor.index = index
         return cursor.found is not None
 
     async def wait(self, cursor: _Cursor, due: float | None) -> None:

@@ -6,7 +6,8 @@ import weakref
 from collections import OrderedDict, deque
 from dataclasses import dataclass, field
 from datetime import datetime
-from itertools import pairwise
+from itertools import count, pairwise
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -373,13 +374,14 @@ def test_a_large_dictionary_is_read_from_its_nearer_end():
         assert len(steps) == 10
 
 
-def test_entries_that_end_by_the_clock_miss_nothing():
+def test_entries_that_end_by_the_clock_miss_nothing(monkeypatch):
+    monkeypatch.setattr(comparison, "time", SimpleNamespace(perf_counter=count().__next__))
     members = Members(Store)
     members.first.state.content = list(range(300))
     rules, positions = members.first.fsm.rules, []
     divider = StateDivider(rules)
-    while parts := divider.next_parts(rules, 0):
-        assert sum(stop - start for _, start, stop, *_ in parts) < 100
+    while parts := divider.next_parts(rules, 20):
+        assert sum(stop - start for _, start, stop, *_ in parts) <= 20
         positions += [at for one in parts if one[0] == 0 and one[3:] for at in range(*one[1:3])]
     assert sorted(positions) == list(range(300))
 

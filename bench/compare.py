@@ -35,6 +35,7 @@ FIGURES = (
     "locks_and_jobs",
     "workers",
     "snapshot",
+    "large_state",
     "failover",
     "stalls",
     "idle",

@@ -27,6 +27,7 @@ def set_steps(monkeypatch, values, run_bytes):
     monkeypatch.setattr(steps, "_VALUES_MAX", values)
     monkeypatch.setattr(steps, "_has_other_threads", lambda: True)
     monkeypatch.setattr(large_trees, "_RUN_BYTES", run_bytes)
+    monkeypatch.setattr(large_trees, "_JOINED_BYTES_MAX", run_bytes * 4)
 
 
 def random_rows(rng):

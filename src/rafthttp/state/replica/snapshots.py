@@ -21,11 +21,11 @@ from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.active_rules import ActiveRules
 from rafthttp.state.replica.history import History
 from rafthttp.state.replica.rules import Rules
-from rafthttp.state.sessions.snapshot import read_up_to
+from rafthttp.state.sessions.snapshot import read_parts, read_up_to
 from rafthttp.state.values.checksums import Checksums
 from rafthttp.state.values.fields import FieldReader, FieldWriter
 from rafthttp.state.values.format1.unusual_values import encode_piece
-from rafthttp.state.values.large_trees import pack_in_steps
+from rafthttp.state.values.large_trees import Data, joined, pack_in_steps
 from rafthttp.state.values.packing import RefusedError
 from rafthttp.state.values.table import Table
 
@@ -42,7 +42,7 @@ class _Captured(NamedTuple):
 
     number: int
     pieces: list[tuple[str, Any]]
-    encoder: Callable[[], AbstractContextManager[Callable[[str, Any], bytes]]]
+    encoder: Callable[[], AbstractContextManager[Callable[[str, Any], Data]]]
 
 
 class Snapshot:
@@ -115,12 +115,12 @@ def _capture(number: int, rules: Rules) -> _Captured:
 @contextmanager
 def _encoder(
     definition: Definition, table: Table, referred: set[int]
-) -> Iterator[Callable[[str, Any], bytes]]:
+) -> Iterator[Callable[[str, Any], Data]]:
     with closing(FieldReader(table, referred)) as reader:
         yield partial(_encode, definition, reader)
 
 
-def _encode(definition: Definition, reader: FieldReader, name: str, piece: Any) -> bytes:
+def _encode(definition: Definition, reader: FieldReader, name: str, piece: Any) -> Data:
     try:
         data = pack_in_steps(piece)
         reader.read(data, partial(definition.initial_value, name))
@@ -186,7 +186,8 @@ def read_snapshot(source: BinaryIO, machines: Sequence[StateMachine]) -> Snapsho
             if magic == _MAGIC:
                 _read_fields(definition, tables[number], pieces, values[number])
             else:
-                definition.old_fields.decode(pieces, values[number])
+                old_pieces = ((name, bytes(data)) for name, data in pieces)
+                definition.old_fields.decode(old_pieces, values[number])
         except (LookupError, TypeError, AttributeError) as error:
             raise ValueError(f"the snapshot cannot be read: {error}") from error
         if number == len(machines) - 1:
@@ -202,7 +203,7 @@ def read_snapshot(source: BinaryIO, machines: Sequence[StateMachine]) -> Snapsho
 def _read_fields(
     definition: Definition,
     table: Table,
-    pieces: Iterator[tuple[str, bytes]],
+    pieces: Iterator[tuple[str, Data]],
     values: dict[str, Any],
 ) -> None:
     """Replace initial values by those in a snapshot, which may have fewer or more fields."""
@@ -218,13 +219,13 @@ def _read_fields(
     reader.close()
 
 
-def _read_pieces(source: BinaryIO) -> Iterator[tuple[int, str, bytes]]:
+def _read_pieces(source: BinaryIO) -> Iterator[tuple[int, str, Data]]:
     while (head := read_up_to(source, _PIECE.size)) != _END:
         if len(head) < _PIECE.size:
             raise ValueError("the snapshot is incomplete")
         number, name_size, data_size = _PIECE.unpack(head)
         name = read_up_to(source, name_size)
-        data = read_up_to(source, data_size)
+        data = joined(read_parts(source, data_size))
         if len(name) < name_size or len(data) < data_size:
             raise ValueError("the snapshot is incomplete")
         yield number, name.decode(), data

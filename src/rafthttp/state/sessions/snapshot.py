@@ -9,6 +9,7 @@ from __future__ import annotations
 import io
 import struct
 import zlib
+from collections.abc import Iterator
 from contextlib import suppress
 from itertools import chain
 from typing import Any, BinaryIO, Final
@@ -192,12 +193,15 @@ class _TableReader:
 
 def read_up_to(source: BinaryIO, size: int) -> bytes:
     """Read exactly `size` bytes, or fewer at the end."""
-    parts: list[bytes] = []
+    return b"".join(read_parts(source, size))
+
+
+def read_parts(source: BinaryIO, size: int) -> Iterator[bytes]:
+    """Yield the same bytes as `read_up_to`, in parts."""
     # In steps of 1 MiB, because `read` allocates all that a damaged length claims.
     while size > 0 and (part := source.read(min(size, 1 << 20))):
-        parts.append(part)
+        yield part
         size -= len(part)
-    return b"".join(parts)
 
 
 class _Rest(io.RawIOBase):

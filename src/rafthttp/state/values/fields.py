@@ -15,7 +15,7 @@ from typing import Any, Final
 from rafthttp.raft.support.steps import clear, free, paced
 from rafthttp.state.values import library
 from rafthttp.state.values.columns import ColumnReader, ColumnWriter
-from rafthttp.state.values.large_trees import unpack_in_steps
+from rafthttp.state.values.large_trees import Data, unpack_in_steps
 from rafthttp.state.values.library import Box, keys_and_items
 from rafthttp.state.values.packing import DEPTH_MAX, SCALARS, RefusedError
 from rafthttp.state.values.table import Table
@@ -113,7 +113,7 @@ class FieldReader:
         self._referred = referred
         self._field: Any = None
 
-    def read(self, data: bytes, initial: Callable[[], Any]) -> Any:
+    def read(self, data: Data, initial: Callable[[], Any]) -> Any:
         """Read the next piece, and return its field, unless it is only checked.
 
         A damaged piece may raise any exception.

@@ -6,16 +6,20 @@ run of small items at a time, and only the containers around these runs are hand
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import mmap
+from collections.abc import Iterable, Iterator
 from itertools import chain, compress
 from operator import length_hint
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 import msgpack
 
 from rafthttp.raft.support.steps import free, spend
 from rafthttp.state.values.packing import SCALARS, Later, pack, unpack
 
+Data: TypeAlias = bytes | memoryview
+
+_JOINED_BYTES_MAX: Final = 4 << 20
 _RUN_BYTES: Final = 32 << 10
 """The size of a run. Only a single text can be larger."""
 _VALUE_BYTES: Final = 8
@@ -49,38 +53,66 @@ _LENGTH_BYTES: Final = {
 _EXTENSIONS: Final = (0xC7, 0xC8, 0xC9)
 
 
-def pack_in_steps(tree: Any) -> bytes:
-    """Return the same as `pack`."""
-    parts: list[bytes] = []
-    _pack_items([tree], parts)
-    data = b"".join(parts)  # it releases the global lock while it copies much
-    free(parts)
-    return data
+def joined(parts: Iterable[bytes]) -> Data:
+    """Return the bytes of all parts.
+
+    Python holds its global lock while it frees much memory, unless that is an `mmap`.
+    """
+    blocks: list[Data] = []
+    rest: list[Data] = []
+    size = 0
+    for part in parts:
+        rest.append(part)
+        size += len(part)
+        if size > _JOINED_BYTES_MAX:
+            blocks.append(_mapped(rest))
+            size = 0
+    if not blocks:
+        return b"".join(rest)
+    blocks += rest
+    return _mapped(blocks)
 
 
-def _pack_items(items: Any, parts: list[bytes]) -> None:
-    """Add the bytes of each item of a list or a tuple."""
+def _mapped(parts: list[Data]) -> memoryview:
+    """Move the bytes out of a list."""
+    end = sum(map(len, parts))
+    data = mmap.mmap(-1, end, mmap.MAP_PRIVATE)
+    while parts:
+        part = parts.pop()
+        data[end - len(part) : end] = part
+        end -= len(part)
+        spend(len(part) // _VALUE_BYTES)
+    return memoryview(data)
+
+
+def pack_in_steps(tree: Any) -> Data:
+    """Return the same bytes as `pack`."""
+    return joined(_packed([tree]))
+
+
+def _packed(items: Any) -> Iterator[bytes]:
+    """Yield the bytes of the items of a list or a tuple."""
     at, count = 0, max(_RUN_BYTES // _VALUE_BYTES // 4, 1)
     while at < len(items):
         run = items[at : at + count]
         size = _estimate(run)
         count = _next_count(len(run), size)
         if size is not None:
-            parts.append(pack(run)[len(_head(len(run))) :])
+            yield pack(run)[len(_head(len(run))) :]
         elif len(run) > 1:
             continue
         elif type(run[0]) is Later:
             made = [run[0].make()]
-            _pack_items(made, parts)
+            yield from _packed(made)
             free(made)
         elif type(run[0]) is dict:  # only attributes and a few keys are written as a map
-            parts.append(_head(len(run[0]), is_map=True))
-            _pack_items(list(chain.from_iterable(run[0].items())), parts)
+            yield _head(len(run[0]), is_map=True)
+            yield from _packed(list(chain.from_iterable(run[0].items())))
         elif type(run[0]) in _CONTAINERS:
-            parts.append(_head(len(run[0])))
-            _pack_items(run[0], parts)
+            yield _head(len(run[0]))
+            yield from _packed(run[0])
         else:
-            parts.append(pack(run[0]))
+            yield pack(run[0])
         at += len(run)
 
 
@@ -121,7 +153,7 @@ def _head(length: int, *, is_map: bool = False) -> bytes:
     return bytes([first]) + length.to_bytes(_LENGTH_BYTES[first])
 
 
-def unpack_in_steps(data: bytes) -> Any:
+def unpack_in_steps(data: Data) -> Any:
     """Return the same as `unpack`. Damaged data may raise any exception."""
     if len(data) <= _RUN_BYTES:
         return unpack(data)
@@ -135,7 +167,7 @@ def unpack_in_steps(data: bytes) -> Any:
 class _Source:
     """Bytes of msgpack, and the position of the next value in them."""
 
-    def __init__(self, data: bytes) -> None:
+    def __init__(self, data: Data) -> None:
         self._data = memoryview(data)
         self.at = 0
 

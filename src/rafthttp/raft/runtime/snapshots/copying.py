@@ -75,7 +75,7 @@ class _TargetWriter(io.RawIOBase):
         return True
 
     def write(self, data: object, /) -> int:
-        piece = bytes(cast("memoryview", data))
+        piece = bytes(cast("memoryview", data)[:_BUFFER_BYTES])  # a long copy blocks the loop
         if not self.discards:
             self._progress.passed(len(piece))
             self._target.write(piece)

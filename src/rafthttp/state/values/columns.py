@@ -11,7 +11,7 @@ A list may have millions of values, so each pass over one is made in `steps`.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import partial
 from itertools import chain, compress, islice, repeat
 from operator import call, is_, itemgetter
@@ -32,8 +32,8 @@ ROWS_MIN: Final = 16
 _MIXED: Final = ".mixed"
 _CLASSES_MAX: Final = 16
 """Values of more classes are not sorted by class, as each class costs a pass over all of them."""
-_OBJECT_WORK: Final = 4
-"""An object outside of columns counts for so many values of a step."""
+_ROWS_WORK: Final = 4 * ROWS_MIN
+"""`ROWS_MIN` objects outside of columns count for so many values of a step."""
 
 
 def _references_max(items: list[Any]) -> int:
@@ -51,24 +51,27 @@ class ColumnWriter(Writer):
 
     def __init__(self, table: Table) -> None:
         super().__init__(table)
+        self._taken = 0
         self._in_tuples = 0
         """A tuple is written once for each place that has it, so its items may be met again."""
 
     def take(self, value: Any, left: int) -> Any:
         """Return the tree of a value (`Writer.take`)."""
-        spend(_OBJECT_WORK)
-        tree = super().take(value, left)
+        self._taken += 1
+        if not self._taken % ROWS_MIN:
+            spend(_ROWS_WORK)
+        tree = Writer.take(self, value, left)
         if type(value) is list and type(tree) is dict and "#" in tree:
             return {"": ".list", "v": (), "i": tree}
         return tree
 
-    def copy(self, items: Iterable[Any]) -> list[Any]:
+    def copy(self, items: Collection[Any]) -> list[Any]:
         """Return the keys or the items of a container as a new list (`Writer.copy`)."""
-        return listed(items)
+        return list(items) if len(items) < ROWS_MIN else listed(items)
 
     def has_plain_keys(self, value: dict[Any, Any]) -> bool:
         """Return whether a dictionary is written as a map, which cannot have columns."""
-        return len(value) < ROWS_MIN and super().has_plain_keys(value)
+        return len(value) < ROWS_MIN and Writer.has_plain_keys(self, value)
 
     def parts(self, parts: list[Any], left: int) -> Any:
         """Return the trees of the parts of a tuple (`Writer.parts`)."""
@@ -80,7 +83,7 @@ class ColumnWriter(Writer):
     def many(self, items: list[Any], left: int) -> Any:
         """Return the trees of several values, or columns (`Writer.many`)."""
         if len(items) < ROWS_MIN:
-            return super().many(items, left)
+            return Writer.many(self, items, left)
         kinds = set(map(type, paced(items)))
         if kinds <= SCALARS:
             return items
@@ -114,7 +117,8 @@ class ColumnWriter(Writer):
         return isinstance(row, Value) and row.is_leaf
 
     def _leaves(self, items: list[Any]) -> Any:
-        writer, trees = Writer(self.table), list[Any]()
+        writer = Writer(self.table)
+        trees: list[Any] = []
         for some in steps(items):
             trees += writer.many(some, 0)
         return trees
@@ -215,7 +219,8 @@ def _short_columns(record: Record, items: list[Any]) -> dict[str, list[Any]] | N
         return None
     if record.given is not None:
         names = list(map(tuple, map(record.given.__get__, items)))
-        columns[GIVEN] = list(map(dict[Any, Any]().setdefault, names, names))  # few of them differ
+        distinct = dict(zip(names, names, strict=True))
+        columns[GIVEN] = list(map(distinct.__getitem__, names))  # the other tuples are freed
     if record.extra is not None:
         columns[EXTRA] = list(map(record.extra.__get__, items))
     return columns
@@ -249,10 +254,13 @@ class ColumnReader(Reader):
     def __init__(self, table: Table) -> None:
         super().__init__(table)
         self.made: list[Any] | None = None
+        self._built = 0
 
     def build(self, tree: Any) -> Any:
         """Return the value of a tree (`Reader.build`)."""
-        spend(_OBJECT_WORK)
+        self._built += 1
+        if not self._built % ROWS_MIN:
+            spend(_ROWS_WORK)
         value = Reader.build(self, tree)
         if self.made is not None:
             self.made.append(value)
@@ -275,13 +283,15 @@ class ColumnReader(Reader):
 
     def many(self, trees: Any) -> list[Any]:
         """Return the values of a list of trees, or of columns (`Reader.many`)."""
+        if type(trees) is list and len(trees) < ROWS_MIN:
+            return Reader.many(self, trees)
         values = self._columns(trees) if type(trees) is dict else self._rows(trees)
         if self.made is not None:
             self.made += paced(values)
         return values
 
     def _rows(self, trees: Any) -> list[Any]:
-        if type(trees) is list and len(trees) >= ROWS_MIN and _are_scalars(trees):
+        if type(trees) is list and _are_scalars(trees):
             return trees
         return Reader.many(self, trees)
 

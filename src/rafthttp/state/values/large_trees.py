@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import mmap
 from collections.abc import Iterable, Iterator
-from itertools import chain, compress
+from datetime import datetime
+from gc import get_referents
+from itertools import chain
 from operator import length_hint
 from typing import Any, Final, TypeAlias
 
@@ -26,7 +28,7 @@ _VALUE_BYTES: Final = 8
 """What a value counts for before it is packed, apart from its text."""
 
 _CONTAINERS: Final = frozenset({list, tuple, dict})
-_TEXTS: Final = frozenset({str, bytes})
+_PLAIN: Final = SCALARS | _CONTAINERS | {datetime}
 
 _SHORT_MAP: Final = 0x80
 _SHORT_ARRAY: Final = 0x90
@@ -87,7 +89,7 @@ def _mapped(parts: list[Data]) -> memoryview:
 
 def pack_in_steps(tree: Any) -> Data:
     """Return the same bytes as `pack`."""
-    return joined(_packed([tree]))
+    return joined(_packed([tree])) if _estimate([tree]) is None else pack(tree)
 
 
 def _packed(items: Any) -> Iterator[bytes]:
@@ -96,6 +98,7 @@ def _packed(items: Any) -> Iterator[bytes]:
     while at < len(items):
         run = items[at : at + count]
         size = _estimate(run)
+        spend((size or _RUN_BYTES) // _VALUE_BYTES)
         count = _next_count(len(run), size)
         if size is not None:
             yield pack(run)[len(_head(len(run))) :]
@@ -118,23 +121,14 @@ def _packed(items: Any) -> Iterator[bytes]:
 
 def _estimate(trees: Any) -> int | None:
     """Return about how many bytes some trees take, or None if that may be more than a run."""
-    size = len(trees) * _VALUE_BYTES
-    while True:
-        spend(len(trees))
-        kinds = set(map(type, trees))
-        if Later in kinds:
+    size = 0
+    while trees:
+        # The length of a container counts, too, so that a large one is not opened.
+        size += len(trees) * _VALUE_BYTES + sum(map(length_hint, trees))
+        if size > _RUN_BYTES or not _PLAIN.issuperset(map(type, trees)):
             return None
-        if not _TEXTS.isdisjoint(kinds):
-            size += sum(map(length_hint, trees))
-        inner: list[Any] = []
-        if not kinds <= SCALARS:
-            inner = list(compress(trees, map(_CONTAINERS.__contains__, map(type, trees))))
-            size += sum(map(len, inner)) * _VALUE_BYTES
-        if size > _RUN_BYTES:
-            return None
-        if not inner:
-            return size
-        trees = list(chain(*inner, *[one.values() for one in inner if type(one) is dict]))
+        trees = get_referents(*trees)
+    return size
 
 
 def _next_count(count: int, size: int | None) -> int:

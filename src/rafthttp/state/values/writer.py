@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from datetime import UTC, datetime
 from enum import Enum, Flag
 from functools import cache
@@ -209,7 +209,7 @@ class Writer:
         tree["i"] = self.many(self.copy(items), left)
         return tree
 
-    def copy(self, items: Iterable[Any]) -> list[Any]:
+    def copy(self, items: Collection[Any]) -> list[Any]:
         """Return the keys or the items of a container as a new list."""
         return list(items)
 

@@ -13,9 +13,11 @@ from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
 from typing import Any, Final, TypeAlias
 
+from rafthttp.http.headers import Headers
 from rafthttp.http.incoming.asgi import STOP_SECONDS
 from rafthttp.http.incoming.budgets import CallBudget
-from rafthttp.http.messages import NOTHING_DONE, ForwardResponse
+from rafthttp.http.messages import NOTHING_DONE, ForwardRequest, ForwardResponse
+from rafthttp.http.security.access import Principal
 from rafthttp.http.streams.call_frames import (
     NAME_SIZE_BYTES,
     NOT_DONE,
@@ -52,6 +54,31 @@ Answer: TypeAlias = Callable[[str, bytes], Awaitable[ForwardResponse]]
 """Answers an operation and its body. It is called outside any task, as soon as the call has
 arrived. If it returns a future that is done, the answer is sent in the same event-loop iteration.
 If it raises `RequestRefusedError`, nothing was done, and the stream ends with that reason."""
+
+_Forward: TypeAlias = Callable[[ForwardRequest], Awaitable[ForwardResponse]]
+
+
+def answer_by(
+    forward: Callable[[], _Forward | None],
+    headers: Headers,
+    principal: Principal,
+    client: str | None = None,
+) -> Answer:
+    """Return what passes on the calls of a stream.
+
+    Args:
+        forward: Returns the function that answers calls, which may be replaced at any time.
+        headers: Of the handshake.
+        principal: Who opened the stream.
+        client: None for a member.
+    """
+
+    def answer(op: str, body: bytes) -> Awaitable[ForwardResponse]:
+        if (function := forward()) is None:
+            raise RequestRefusedError(503, "the member is stopping")
+        return function(ForwardRequest(op, headers, body, principal, client))
+
+    return answer
 
 
 class CallServer:

@@ -31,7 +31,7 @@ from rafthttp.http.incoming.admission import (
     cluster_id_of,
 )
 from rafthttp.http.incoming.budgets import CallBudget, drain
-from rafthttp.http.incoming.calls import Answer, CallServer
+from rafthttp.http.incoming.calls import Answer, CallServer, answer_by
 from rafthttp.http.incoming.queue import ClosableQueue, QueueClosedError
 from rafthttp.http.membership import ChangeKind, ChangeRequest, refusal_of
 from rafthttp.http.messages import (
@@ -430,10 +430,7 @@ class Handler:
         if self.call_streams.is_full:
             raise self._busy("too many call streams are open")
         stream = self._open(request, accept, CONFIRMATION)
-
-        def answer(op: str, body: bytes) -> Awaitable[ForwardResponse]:
-            return self._pass_on(ForwardRequest(op, headers, body, principal))
-
+        answer = answer_by(lambda: self.forward, headers, principal)
         self.call_streams.serve(stream, answer, self.timeout)
 
     def _serve_client(self, request: Request, principal: Principal) -> None:
@@ -454,6 +451,7 @@ class Handler:
         client = None if signature is None else signature.server_id
         peer, loop = _peer_info(Purpose.FORWARD, handshake), asyncio.get_running_loop()
         allowed_until = loop.time() + self.timeout
+        pass_on = answer_by(lambda: self.forward, headers, principal, client)
 
         async def authorize_first(op: str, body: bytes) -> ForwardResponse:
             nonlocal allowed_until
@@ -461,20 +459,16 @@ class Handler:
             if now >= allowed_until:
                 sender = await self._ask_authorize(peer, now + self.timeout)
             allowed_until = now
-            return await self._pass_on(ForwardRequest(op, headers, body, sender, client))
+            return await answer_by(lambda: self.forward, headers, sender, client)(op, body)
 
         def answer(op: str, body: bytes) -> Awaitable[ForwardResponse]:
             if identity and signature and not identity.is_current(signature.key):
                 raise RequestRefusedError(401, "the secrets have changed: open a new stream")
             if self._authorize is not allow_everybody:
                 return authorize_first(op, body)
-            return self._pass_on(ForwardRequest(op, headers, body, principal, client))
+            return pass_on(op, body)
 
         return answer
-
-    def _pass_on(self, request: ForwardRequest) -> Awaitable[ForwardResponse]:
-        assert self.forward is not None, "without it, no call stream is accepted"
-        return self.forward(request)
 
     async def _change(self, purpose: Purpose, request: Request, fields: dict[str, str]) -> Response:
         """Wait until `handle_change_requests` has made a membership change."""

@@ -8,20 +8,17 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
-from collections.abc import Awaitable
-from functools import partial
 
 from rafthttp.http.headers import Headers
 from rafthttp.http.incoming.budgets import CallBudget
-from rafthttp.http.incoming.calls import STREAMS_MAX, CallServer
-from rafthttp.http.messages import ForwardRequest, ForwardResponse
+from rafthttp.http.incoming.calls import STREAMS_MAX, CallServer, answer_by
+from rafthttp.http.incoming.handler import ForwardHandler
 from rafthttp.http.security.access import Principal
 from rafthttp.http.streams.call_frames import CLIENT_OPERATIONS
 from rafthttp.node.assembly import FORWARD_EXTRA_BYTES
 from rafthttp.node.member_process.served import ServedNode
 from rafthttp.node.workers.client_frames import ClientHello, welcome
 from rafthttp.node.workers.messages import receive_frame
-from rafthttp.raft.errors import RequestRefusedError
 from rafthttp.raft.transport.socket_stream import TransportStream
 
 
@@ -45,17 +42,13 @@ class LocalClients:
             TransportStream, socket.socket(fileno=sock.detach())
         )
         stream.write(welcome(b"" if self._node._runner.keeps_data else self._memory))
-        answer = partial(self._answer, Headers(()), Principal(hello.name))
+        answer = answer_by(self._forward, Headers(()), Principal(hello.name), hello.name)
         self._calls.serve(stream, answer, self._node.timeout)
 
     async def close(self) -> None:
         """End all connections, each once its call is answered."""
         await self._calls.close()
 
-    def _answer(
-        self, headers: Headers, client: Principal, op: str, body: bytes
-    ) -> Awaitable[ForwardResponse]:
+    def _forward(self) -> ForwardHandler | None:
         handler = self._node.handler
-        if handler is None or handler.forward is None:
-            raise RequestRefusedError(503, "the member is stopping")
-        return handler.forward(ForwardRequest(op, headers, body, client, client.name))
+        return None if handler is None else handler.forward

@@ -1,6 +1,7 @@
 """`Client(node)` in the node's own process, and without any member."""
 
 import asyncio
+import socket
 import subprocess
 import sys
 import time
@@ -10,9 +11,12 @@ from types import SimpleNamespace
 import pytest
 
 from harness.servers.ports import free_ports
+from harness.streaming_clients import Tally, calling
 from harness.waiting import until
 from rafthttp import AsyncClient, Client, Node, StateMachine, command, query
 from rafthttp.client import own_host, sender
+from rafthttp.client.connection import Connection
+from rafthttp.client.order import LOCAL
 from rafthttp.http import Listener
 from rafthttp.node.workers.starting import Starting
 from rafthttp.raft.errors import ConfigError, Outcome, ShutdownError, TimedOutError
@@ -47,6 +51,15 @@ async def test_threads_and_coroutines_reach_a_node_of_their_process_without_a_po
             with pytest.raises(TimedOutError, match="client-"):
                 async with node.lock("one", timeout=0):
                     pass
+
+
+async def test_a_node_of_this_process_hides_a_member_to_which_a_connection_is_left():
+    ours, theirs = socket.socketpair()
+    with theirs:
+        async with Node(Tally) as node, calling(AsyncClient(node)) as caller:
+            caller.pool(LOCAL).give_back(Connection(ours.detach()))
+            assert await caller.call_stale(Tally.get) == 0
+        assert theirs.recv(100) == b""
 
 
 async def test_a_blocking_call_on_the_loop_of_its_node_is_refused():

@@ -108,6 +108,11 @@ class OwnHost:
         return ServerAddress(self.address)
 
     @property
+    def runs_here(self) -> bool:
+        """Whether the node runs in this process. A test's node then hides the real member."""
+        return self._running_here() is not None
+
+    @property
     def is_absent(self) -> bool:
         """Whether an attempt has just found no member on this host."""
         return not self._has_member and time.monotonic() < self._absent_until

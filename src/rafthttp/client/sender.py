@@ -187,6 +187,8 @@ class Sender:
 
     def route(self, call: Invocation) -> tuple[ServerAddress, Pool, Connection] | None:
         """Take an idle stream to the member that gets a call first. Any thread may call this."""
+        if self.own_host is not None and self.own_host.runs_here:
+            return None
         if not call.is_stale and self._starvation is not None and self._starvation.is_refusing:
             return None
         address = (self._stale_order if call.is_stale else self._order).first()

@@ -144,3 +144,14 @@ def test_no_step_makes_frees_packs_or_unpacks_much_of_a_nested_field(monkeypatch
     assert max(blocks) - min(blocks) > SIZE
     assert max(abs(after - before) for before, after in pairwise(blocks)) < SIZE // 3
     assert 0 < max(sizes) <= 600
+
+
+def test_checking_a_large_piece_starts_no_collections():
+    table = Members(Nested).first.fsm.rules.of[""].table
+    writer = FieldWriter(table)
+    (piece,) = writer.capture(Row([Row([one]) for one in texts(10_000)]), None)
+    data, reader = large_trees.pack(piece), FieldReader(table, writer.referred)
+    before = sum(one["collections"] for one in gc.get_stats())
+    reader.read(data, list)
+    # One may be due before it, and one after it.
+    assert sum(one["collections"] for one in gc.get_stats()) - before <= 2

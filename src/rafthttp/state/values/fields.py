@@ -12,6 +12,7 @@ from itertools import islice
 from operator import length_hint
 from typing import Any, Final
 
+from rafthttp.raft.support.collector import without_collections
 from rafthttp.raft.support.steps import clear, free, paced
 from rafthttp.state.values import library
 from rafthttp.state.values.columns import ColumnReader, ColumnWriter
@@ -33,6 +34,8 @@ _ITEMS_MAX: Final = 10_000
 """Items of a field in one piece. A piece is in memory as a whole while it is written or read."""
 _LENGTH_MAX: Final = 1 << 20
 """Total length of the text and bytes in a piece of several items, for the same reason."""
+_SMALL_BYTES_MAX: Final = 32 << 10
+"""A smaller piece has too few objects to be worth a change of the garbage collector's settings."""
 
 
 class FieldWriter:
@@ -122,6 +125,12 @@ class FieldReader:
             data: the piece.
             initial: makes the initial value of its field.
         """
+        if self._referred is None or len(data) < _SMALL_BYTES_MAX:
+            return self._read(data, initial)
+        with without_collections():
+            return self._read(data, initial)
+
+    def _read(self, data: Data, initial: Callable[[], Any]) -> Any:
         reader = self._reader
         first, form, *parts = unpack_in_steps(data)
         reader.objects += [None] * (first - len(reader.objects))

@@ -10,7 +10,6 @@ import sys
 from collections.abc import Generator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from http import HTTPStatus
 from types import FrameType
 from typing import Final
 
@@ -38,7 +37,7 @@ def without_routine_requests(path: str) -> Generator[None]:
     def is_logged(record: logging.LogRecord) -> bool:
         match record.args:
             # The target begins with uvicorn's `--root-path`.
-            case (_, method, str(target), _, HTTPStatus.OK) if any(
+            case (_, method, str(target), _, 200) if path in target and any(
                 method == own and target.endswith(ending) for own, ending in routine
             ):
                 return _log.isEnabledFor(logging.DEBUG)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -15,6 +16,7 @@ from harness.servers.websocket_servers import dialer, local, served
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.layer import Layer
 from rafthttp.http.outgoing.dial import dial_tcp
+from rafthttp.http.streams import carriers
 from rafthttp.http.streams.carriers import CarrierMemory
 from rafthttp.http.streams.websocket_stream import WebSocketStream
 from rafthttp.raft.errors import ConfigError, HandshakeError, PeerUnreachableError
@@ -122,6 +124,18 @@ async def test_other_refusals_do_not_change_the_carrier() -> None:
         cause = caught.value.__cause__
         assert isinstance(cause, HandshakeError)
         assert cause.status == 503
+
+
+def test_the_carrier_memory_forgets_a_refusal_although_websocket_goes_on_working(monkeypatch):
+    memory, clock = CarrierMemory(), SimpleNamespace(monotonic=lambda: now)
+    monkeypatch.setattr(carriers, "time", clock)
+    for now in (0, 0.9 * carriers.REMEMBERED_SECONDS):  # noqa: B007 - the clock reads it
+        memory.remember("a")
+        assert "a" in memory
+    now = carriers.REMEMBERED_SECONDS
+    assert "a" not in memory
+    memory.remember("a")
+    assert "a" in memory
 
 
 def test_the_carrier_memory_drops_the_address_not_used_for_longest() -> None:

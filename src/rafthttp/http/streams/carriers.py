@@ -6,6 +6,7 @@ server last reached over WebSocket. It does no I/O.
 
 from __future__ import annotations
 
+import time
 from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final, TypeAlias
@@ -29,6 +30,9 @@ CARRIERS: Final = ("auto", "raw", "websocket")
 
 ADDRESSES_MAX: Final = 1024
 """Addresses that `CarrierMemory` keeps: far more than a cluster has members."""
+
+REMEMBERED_SECONDS: Final = 10.0
+"""Then a dial tries the raw upgrade again: the member may have been updated meanwhile."""
 
 OwnStream: TypeAlias = TransportStream | WebSocketStream
 """A stream whose socket this package reads and writes, and not a web server."""
@@ -76,21 +80,23 @@ def check_stream_request(request: Request, ping_seconds: float) -> AcceptUpgrade
 
 
 class CarrierMemory:
-    """The addresses that refused the raw upgrade and were then reached over WebSocket."""
+    """The addresses that lately refused the raw upgrade and were then reached over WebSocket."""
 
     def __init__(self, addresses_max: int = ADDRESSES_MAX) -> None:
-        self._addresses: OrderedDict[str, None] = OrderedDict()
+        self._addresses: OrderedDict[str, float] = OrderedDict()
+        """With the time until which each is remembered."""
         self._addresses_max = addresses_max
 
     def __contains__(self, address: str) -> bool:
-        return address in self._addresses
+        return address in self._addresses and time.monotonic() < self._addresses[address]
 
     def __len__(self) -> int:
         return len(self._addresses)
 
     def remember(self, address: str) -> None:
         """Note that WebSocket worked. The address that was not used for longest is dropped."""
-        self._addresses[address] = None
+        if address not in self:
+            self._addresses[address] = time.monotonic() + REMEMBERED_SECONDS
         self._addresses.move_to_end(address)
         if len(self._addresses) > self._addresses_max:
             self._addresses.popitem(last=False)

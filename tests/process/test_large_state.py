@@ -146,10 +146,12 @@ async def test_snapshots_comparisons_and_a_returning_member_disturb_nothing(tmp_
             for name in members:
                 start(name)
             leader = [await report(name) for name in members][-1]["leader"]
-            follower, returning = (name for name in members if name != leader)
             for first in range(0, ITEMS, FILL_ITEMS):
                 await post(leader, "put", first=first, count=FILL_ITEMS)
-            before = await report(leader)
+            # While the state grows, the garbage collector's full runs may change the leader.
+            before = [await report(name) for name in members][-1]
+            leader = before["leader"]
+            follower, returning = (name for name in members if name != leader)
 
             is_over = False
             async with asyncio.TaskGroup() as callers:

@@ -68,7 +68,7 @@ Authorize: TypeAlias = Callable[[PeerInfo], Awaitable[Principal | Refusal]]
 """Decides about a request, within the handler's timeout. An exception refuses the request."""
 
 HeadersFactory: TypeAlias = Callable[[], Awaitable[Mapping[str, str]]]
-"""Returns headers to add to a request. Called for each request, so that tokens can be renewed."""
+"""Returns headers to add to a request. Called for each request or stream, so tokens can change."""
 
 FORWARDING_HEADERS: Final = ("Forwarded", "X-Real-IP", "Via")
 """These headers, and those that start with `X-Forwarded-`, show that the socket peer is a proxy."""

@@ -19,7 +19,7 @@ def thresholds():
 def test_the_thresholds_return_after_an_error_in_nested_blocks(thresholds):
     def fail():
         with without_collections(), without_collections():
-            assert gc.get_threshold() == (0, *thresholds[1:])
+            assert gc.get_threshold()[0] > 1_000_000
             raise KeyError
 
     with pytest.raises(KeyError):

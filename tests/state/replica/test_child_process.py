@@ -119,6 +119,20 @@ def test_a_database_of_another_thread_keeps_its_files(tmp_path, mode):
         assert sorted(tmp_path.iterdir()) == files != [tmp_path / "db"]
 
 
+C_HOOK = """
+import ctypes, sys
+from rafthttp.state.replica.child_process import ChildProcess
+libc = ctypes.CDLL(None)
+register = getattr(libc, "__register_atfork", None) or libc.pthread_atfork
+assert register(libc.abort, None, None, None) == 0
+print(ChildProcess(lambda _: "forked").copy_to(sys.stdout.buffer))
+"""
+
+
+def test_no_hook_of_a_c_library_runs_in_the_parent():
+    assert subprocess.check_output([sys.executable, "-c", C_HOOK]) == b"forked\n"
+
+
 def test_no_signal_handler_runs_in_the_child():
     def signal_itself(_):
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
@@ -175,7 +189,7 @@ def test_a_forgotten_child_is_killed_and_reaped():
 
 def test_a_refused_fork_names_the_reason(monkeypatch):
     c_api = child_process._c_api()
-    c_api.fork = lambda: c_api.close(-1)
+    c_api._Fork = lambda: c_api.close(-1)
     monkeypatch.setattr(child_process, "_c_api", lambda: c_api)
     with pytest.raises(ChildError, match=os.strerror(errno.EBADF)):
         ChildProcess(sleep_forever)

@@ -12,6 +12,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
 
+_RAISED: Final = 10_000_019
+"""Not 0: an application that saves this threshold and restores it later must still collect."""
+
 _thresholds: Final[list[int]] = []
 """The application's first threshold, while it is replaced."""
 
@@ -22,9 +25,9 @@ def without_collections() -> Iterator[None]:
 
     It changes a threshold, because other code saves and restores the state of `gc.disable`.
     """
-    if threshold := gc.get_threshold()[0]:
+    if 0 < (threshold := gc.get_threshold()[0]) < _RAISED:
         _thresholds[:] = [threshold]
-        gc.set_threshold(0)
+        gc.set_threshold(_RAISED)
     try:
         yield
     finally:
@@ -34,7 +37,7 @@ def without_collections() -> Iterator[None]:
 def _resume() -> None:
     with suppress(IndexError):  # nothing is replaced
         threshold = _thresholds.pop()
-        if not gc.get_threshold()[0]:  # or else the application has set another meanwhile
+        if gc.get_threshold()[0] == _RAISED:  # or else the application has set another meanwhile
             gc.set_threshold(threshold)
 
 

@@ -172,6 +172,10 @@ def _c_api() -> ctypes.PyDLL:
     current.restype = main.restype = ctypes.c_void_p
     if current() != main():
         raise OSError("this is a subinterpreter")
+    # `fork` would run the hooks of C libraries in the parent, with the global lock held. That of
+    # numpy's OpenBLAS never returns if another thread multiplies matrices.
+    if not hasattr(c_api, "_Fork"):
+        raise OSError("that needs glibc 2.34 or musl 1.2.3")
     sys.audit("os.fork")
     if sys.version_info >= (3, 14) and _has_audit_hooks(c_api):
         raise OSError("an audit hook would run in the middle of the fork")
@@ -220,7 +224,7 @@ def _fork(c_api: ctypes.PyDLL, first_in_child: Iterator[object]) -> int:
     # child lacks. So lazy iterators, which are written in C, make the calls and choose the branch.
     python = ctypes.pythonapi
     before = _lazily(python.PyOS_BeforeFork, gc.disable)
-    forked, result = tee(_lazily(c_api.fork))
+    forked, result = tee(_lazily(c_api._Fork))
     in_child = chain(first_in_child, _lazily(python.PyOS_AfterFork_Child))
     in_parent = _lazily(gc.enable if gc.isenabled() else gc.disable, python.PyOS_AfterFork_Parent)
     deque(chain(before, chain.from_iterable(map({0: in_child}.get, forked, [in_parent]))), 0)

@@ -205,7 +205,7 @@ class _Source:
 
 def _first_value_size(data: bytes) -> int | None:
     """Return where the first value ends, or None if it is cut off. msgspec cannot find that out."""
-    unpacker = msgpack.Unpacker(read_size=len(data))
+    unpacker = msgpack.Unpacker(read_size=len(data), max_buffer_size=0)
     unpacker.feed(data)
     try:
         unpacker.skip()

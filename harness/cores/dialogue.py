@@ -10,6 +10,7 @@ empty line. The commands of a block without that line run without output. `#` be
     start [a ...]                                  without names: all servers
     sleep 50ms [a ...]                             let time pass, and call `tick` when it is due
     pause 2s a [b ...]                             like sleep, but these servers stand still
+    collected 1s a [b ...]                         their last garbage collection took so long
     timeout a [b ...]          wait until a's deadline; the others are not ticked, b stands still
     deliver [a->b] [kind] [n]   drop [a->b] [kind] [n]     the first n matching messages, or all
     copy a->b [kind]                               deliver the first, and keep a copy to deliver
@@ -185,6 +186,11 @@ class Dialogue:
         for name in args[1:]:
             self._member(name).live.on_paused(pause_ns, self.net.now_ns)
             self.net.tick(ServerID(name))
+
+    def _do_collected(self, args: list[str], _: dict[str, str]) -> None:
+        for name in args[1:]:
+            self._member(name).live.on_collected(_nanoseconds(args[0]))
+            self.net.settle(self._member(name))
 
     def _do_timeout(self, args: list[str], _: dict[str, str]) -> None:
         core = self._member(args[0]).live

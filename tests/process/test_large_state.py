@@ -76,10 +76,10 @@ async def snapshot():
     return (await node.raft.snapshot()).index
 
 @app.post("/lock")
-async def lock():
+async def lock(ttl: int):
     has_lock = asyncio.Event()
     async def hold():
-        async with node.lock(node.id, ttl=2):
+        async with node.lock(f"{node.id}/{ttl}", ttl=ttl):
             has_lock.set()
             await asyncio.Future()
     holders.append(asyncio.create_task(hold()))
@@ -145,18 +145,20 @@ async def test_snapshots_comparisons_and_a_returning_member_disturb_nothing(tmp_
         async with httpx.AsyncClient(timeout=120, trust_env=False) as http:
             for name in members:
                 start(name)
-            leader = [await report(name) for name in members][-1]["leader"]
+            empty = [await report(name) for name in members][-1]
+            leader = empty["leader"]
+            follower, returning = (name for name in members if name != leader)
+            # A renewal may wait for the leader's full collection, and then for the followers'.
+            await post(leader, "lock", ttl=10)
+            await post(follower, "lock", ttl=10)
             for first in range(0, ITEMS, FILL_ITEMS):
                 await post(leader, "put", first=first, count=FILL_ITEMS)
-            # While the state grows, the garbage collector's full runs may change the leader.
             before = [await report(name) for name in members][-1]
-            leader = before["leader"]
-            follower, returning = (name for name in members if name != leader)
 
             is_over = False
             async with asyncio.TaskGroup() as callers:
                 for name in (leader, follower):
-                    await post(name, "lock")
+                    await post(name, "lock", ttl=2)
                     for _ in range(4):
                         callers.create_task(load(name))
                 await snapshots(*members)
@@ -174,7 +176,7 @@ async def test_snapshots_comparisons_and_a_returning_member_disturb_nothing(tmp_
     print(f"{len(durations)} calls, the longest {max(durations):.2f} s", before, reports)
     assert "Receiving the snapshot" in (tmp_path / f"{returning}.log").read_text()
     for name, after in reports.items():
-        assert (after["term"], after["leader"]) == (before["term"], before["leader"])
-        assert after["locks"] == (name != returning)
+        assert (after["term"], after["leader"]) == (empty["term"], leader)
+        assert after["locks"] == (0 if name == returning else 2)
         assert (after["items"], after["visits"]) == (ITEMS, before["visits"] + len(durations))
         assert " ERROR " not in (tmp_path / f"{name}.log").read_text()

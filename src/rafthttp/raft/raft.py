@@ -34,6 +34,7 @@ from rafthttp.raft.runtime.lifecycle import bootstrap_live, readmit, restore_and
 from rafthttp.raft.runtime.reporting.metrics import Metrics
 from rafthttp.raft.status import LatestConfiguration, PeerProgress
 from rafthttp.raft.storage.protocols import LogStore, SnapshotMeta, SnapshotStore
+from rafthttp.raft.support.collector import CollectionTimer
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.support.refusals import refusable
 from rafthttp.raft.support.tasks import start_task
@@ -139,6 +140,7 @@ class Raft:
         config.validate()
         check_advertised(transport.local_address)
         check_fsm(fsm)
+        collections = CollectionTimer()  # after the restore, the next one may be hours away
         state = await restore_and_load(config, fsm, log_store, snapshot_store)
         if not serving and state.last_index:
             beyond_log = LogPosition(state.hard_state.term, state.last_index + 1)
@@ -154,6 +156,7 @@ class Raft:
             snapshot_store,
             transport,
             state,
+            collections=collections,
             on_failed=on_failed,
             rng=rng,
             wall_ns=wall_ns,

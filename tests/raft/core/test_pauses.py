@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from rafthttp.raft.core.pauses import Pauses
+from rafthttp.raft.core.pauses import Pauses, patience_ns
 
 SECOND = 1_000_000_000
 
@@ -27,3 +27,9 @@ def test_after_running_for_a_while_a_pause_is_left_out_again() -> None:
     assert pauses.excuse(10 * SECOND, 10 * SECOND) == 10 * SECOND
     assert pauses.excuse(5 * SECOND, 16 * SECOND) == 3 * SECOND
     assert pauses.excuse(5 * SECOND, 100 * SECOND) == 5 * SECOND
+
+
+def test_a_timeout_grows_only_if_four_collections_do_not_fit_and_only_up_to_a_limit() -> None:
+    ms = SECOND // 1000
+    found = [patience_ns(500 * ms, took * ms, SECOND) // ms for took in (0, 125, 300, 1250, 9000)]
+    assert found == [500, 500, 1200, 5000, 5000]

@@ -1,12 +1,14 @@
-"""The application gets its own settings of the garbage collector back."""
+"""The application gets its own settings of the garbage collector back, and full runs are timed."""
 
 import gc
 import subprocess
 import sys
+import time
+from itertools import count
 
 import pytest
 
-from rafthttp.raft.support.collector import without_collections
+from rafthttp.raft.support.collector import CollectionTimer, without_collections
 
 
 @pytest.fixture
@@ -51,3 +53,28 @@ with without_collections():
 
 def test_a_process_that_is_forked_meanwhile_collects_again():
     assert subprocess.check_output([sys.executable, "-c", FORK]) == b"1234"
+
+
+def test_only_the_last_full_collection_counts_and_only_if_it_was_long(monkeypatch):
+    timer = CollectionTimer()
+    callback = gc.callbacks[-1]
+
+    def after(generation, seconds):
+        with without_collections(), monkeypatch.context() as patch:
+            patch.setattr(time, "thread_time", count(7, seconds).__next__)
+            for phase in ("start", "stop"):
+                callback(phase, {"generation": generation})
+            return timer.last_ns / 1e9
+
+    runs = [(2, 0.5), (0, 0.25), (1, 2), (2, 0.25), (2, 0.09)]
+    assert [after(*run) for run in runs] == [0.5, 0.5, 0.5, 0.25, 0]
+    timer.close()
+
+
+def test_a_timer_that_is_closed_or_dropped_leaves_no_callback():
+    before = set(gc.callbacks)
+    closed, dropped = CollectionTimer(), CollectionTimer()
+    assert len(set(gc.callbacks) - before) == 2
+    closed.close()
+    del dropped
+    assert set(gc.callbacks) <= before

@@ -134,7 +134,7 @@ class Consensus:
             config = server.config
             if leadership.has_lost_quorum():
                 role.become_follower(
-                    server.term, None, RoleCause.QUORUM_SILENT, None, config.leader_lease_timeout_ns
+                    server.term, None, RoleCause.QUORUM_SILENT, None, leadership.patience_ns()
                 )
             elif server.disk_is_late(config.disk_timeout_ns) and not leadership.may_escape_disk():
                 role.resign(leadership, RoleCause.DISK_SLOW, config.disk_timeout_ns)
@@ -142,7 +142,7 @@ class Consensus:
                 leadership.tick()
             return
         role.failover.tick(server)
-        if now_ns >= role.waiting_since_ns + role.timeout_ns:
+        if now_ns >= role.timer_end_ns():
             role.time_out(RoleCause.NO_LEADER)
 
     def on_paused(self, pause_ns: int, now_ns: int) -> None:
@@ -158,6 +158,13 @@ class Consensus:
         role.waiting_since_ns = min(role.waiting_since_ns + excused_ns, now_ns)
         if role.leadership is not None:
             role.leadership.excuse(excused_ns)
+
+    def on_collected(self, collection_ns: int) -> None:
+        """Expect the others to stand still as long as this process's last full garbage collection.
+
+        Call this before `on_paused`. With 0, the configured timeouts hold (see `pauses`).
+        """
+        self._server.collection_ns = collection_ns
 
     def reconfigure(self, config: CoreConfig, now_ns: int) -> None:
         """Use other settings from now on. The election timer gets a new random time."""

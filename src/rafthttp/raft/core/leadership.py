@@ -336,6 +336,10 @@ class Leadership:
 
     # -- check-quorum
 
+    def patience_ns(self) -> int:
+        """Return how long a quorum may be silent: the lease timeout, or longer (see `pauses`)."""
+        return self._server.patience_ns(self._server.config.leader_lease_timeout_ns)
+
     def _lease_end_ns(self) -> int | None:
         """Return when this leader steps down if it hears no quorum; None if it needs no voter."""
         server, peers = self._server, self.peers
@@ -343,10 +347,10 @@ class Leadership:
         needed = server.members.quorum - (1 if server.members.is_voter else 0)
         if needed <= 0:
             return None
-        return quorum_contact_ns(others, needed) + server.config.leader_lease_timeout_ns
+        return quorum_contact_ns(others, needed) + self.patience_ns()
 
     def has_lost_quorum(self) -> bool:
-        """Return whether no quorum was heard for the lease timeout.
+        """Return whether no quorum was heard for `patience_ns`.
 
         This is check-quorum, hashicorp/raft's LeaderLeaseTimeout (S15).
         """
@@ -375,7 +379,7 @@ class Leadership:
         a dead peer would seem to respond at each pause.
         """
         now = self._server.now_ns
-        since = now - self._server.config.leader_lease_timeout_ns
+        since = now - self.patience_ns()
         for progress in self.peers.values():
             if progress.contact_ns + time_ns >= since:
                 progress.contact_ns = min(progress.contact_ns + time_ns, now)

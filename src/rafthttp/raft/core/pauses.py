@@ -1,4 +1,4 @@
-"""Which part of this process's own pauses its timers leave out.
+"""How the timers allow for pauses: those of this process, and those that it expects of the others.
 
 A process stands still if it is stopped, if its virtual machine is moved, or if its event loop is
 blocked. When it continues, all its timers are overdue. But this says nothing about the other
@@ -11,6 +11,10 @@ still.
 
 The time that is left out is limited. Otherwise a leader that hears no other server and is paused
 again and again would lead forever, and such a follower would never campaign.
+
+The others stand still, too, when they collect garbage. They hold the same state, so that takes them
+about as long as it took this process (`Consensus.on_collected`). Check-quorum and a follower's wait
+for its leader are long enough for that (`patience_ns`).
 """
 
 from __future__ import annotations
@@ -20,6 +24,17 @@ from typing import Final
 # At most three times as long as the server ran: one that runs for less than a quarter of the time
 # is of no use as a leader.
 _EXCUSED_PER_RUN: Final = 3
+# The next collection has a quarter more objects, and may get only half of a processor. The rest is
+# for the work before and after it.
+_PATIENCE_PER_COLLECTION: Final = 4
+# A server that hangs must be noticed, however large the state is.
+_PATIENCE_HEARTBEAT_TIMEOUTS_MAX: Final = 5
+
+
+def patience_ns(timeout_ns: int, collection_ns: int, heartbeat_timeout_ns: int) -> int:
+    """Return `timeout_ns`, or a longer time if another server's garbage collection needs it."""
+    most_ns = _PATIENCE_HEARTBEAT_TIMEOUTS_MAX * heartbeat_timeout_ns
+    return max(timeout_ns, min(_PATIENCE_PER_COLLECTION * collection_ns, most_ns))
 
 
 class Pauses:

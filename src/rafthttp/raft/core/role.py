@@ -202,11 +202,20 @@ class RoleChanges:
         if self.timeout_ns > 2 * GRACE_NS and self.failover.take_retry():
             self.restart_timer(GRACE_NS)
 
+    def timer_end_ns(self) -> int:
+        """When the election timer expires. Only a known leader gets time to collect garbage."""
+        server = self.server
+        end_ns = self.waiting_since_ns + self.timeout_ns
+        if server.leader is None:
+            return end_ns
+        usual_ns = server.config.heartbeat_timeout_ns
+        return end_ns + server.patience_ns(usual_ns) - usual_ns
+
     def deadline_ns(self) -> int:
         """When `Consensus.tick` is needed next."""
         if self.leadership is not None:
             return self.leadership.deadline_ns()
-        deadline = self.waiting_since_ns + self.timeout_ns
+        deadline = self.timer_end_ns()
         probe = self.failover.probe_ns
         return deadline if probe is None or probe > deadline else probe
 

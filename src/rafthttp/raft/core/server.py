@@ -10,6 +10,7 @@ import random
 from rafthttp.raft.core.durability import Durability
 from rafthttp.raft.core.membership import ConfigurationHistory
 from rafthttp.raft.core.messages import AppendEntriesReply, InstallSnapshotReply, RpcId, VoteReply
+from rafthttp.raft.core.pauses import patience_ns
 from rafthttp.raft.core.ready import CoreConfig, InitialState, Ready
 from rafthttp.raft.core.termruns import SizeWindow, TermRuns
 from rafthttp.raft.types import Configuration, Index, LogPosition, ServerID, State, Term
@@ -24,6 +25,7 @@ class ServerState:
     """
 
     __slots__ = (
+        "collection_ns",
         "commit_index",
         "config",
         "disk",
@@ -57,6 +59,8 @@ class ServerState:
         self.local_id = config.local_id
         self.rng = rng
         self.now_ns = now_ns
+        self.collection_ns = 0
+        """How long the last full garbage collection of this process took."""
         self.term, self.voted_for = initial.hard_state
         base = initial.log_base or (initial.snapshot_index, initial.snapshot_term)
         assert base[0] <= initial.snapshot_index, "no gap after the snapshot"
@@ -206,6 +210,12 @@ class ServerState:
         """Send a TimeoutNow with this `Ready`. From now on, this server holds no lease."""
         self.out.timeout_now = target
         self.unanswered_timeout_nows += 1
+
+    def patience_ns(self, timeout_ns: int) -> int:
+        """Return how long another server may be silent: at least `timeout_ns` (see `pauses`)."""
+        if not self.collection_ns:
+            return timeout_ns
+        return patience_ns(timeout_ns, self.collection_ns, self.config.heartbeat_timeout_ns)
 
     def random_timeout_ns(self, timeout_ns: int) -> int:
         """Return a random time from once to twice the timeout."""

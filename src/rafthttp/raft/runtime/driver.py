@@ -49,6 +49,7 @@ from rafthttp.raft.runtime.snapshots.send import SnapshotSender
 from rafthttp.raft.runtime.snapshots.take import Snapshots
 from rafthttp.raft.runtime.watchers import Watchers
 from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
+from rafthttp.raft.support.collector import CollectionTimer
 from rafthttp.raft.transport.protocols import Transport
 from rafthttp.raft.types import (
     Configuration,
@@ -77,6 +78,7 @@ class Driver:
     """Owns the core and everything around it. `Raft` is its public interface.
 
     Args:
+        collections: times the garbage collector; `close` closes it.
         on_failed: called once if the server cannot go on.
         wall_ns: the clock for `Log.appended_at_ns`, in nanoseconds since the Unix epoch.
     """
@@ -90,6 +92,7 @@ class Driver:
         transport: Transport,
         state: InitialState,
         *,
+        collections: CollectionTimer,
         on_failed: Callable[[Exception], None],
         rng: random.Random | None = None,
         wall_ns: Callable[[], int] = time.time_ns,
@@ -100,6 +103,7 @@ class Driver:
         self.thread_id = threading.get_ident()  # on which the event loop ran lately
         self._wall_ns = wall_ns
         self._on_failed = on_failed
+        self._collections = collections
         self.core = Consensus(
             core_config(config), state, rng or random.SystemRandom(), self.now_ns()
         )
@@ -288,6 +292,7 @@ class Driver:
         try:
             self._reads.begin_turn()
             now = self.now_ns()
+            self.core.on_collected(self._collections.last_ns)
             paused_ns = self.loop_watch.look(now)
             if paused_ns:
                 self.core.on_paused(paused_ns, now)
@@ -462,6 +467,7 @@ class Driver:
         self.closed = True
         self.notifier.end(self.core.term)
         self._alarm.cancel()
+        self._collections.close()
         if self._turn_handle is not None:
             self._turn_handle.cancel()
         stopped = ShutdownError("this server was shut down")

@@ -1,22 +1,67 @@
-"""Keep the garbage collector from running while a thread makes many objects and frees them again.
+"""Time the garbage collector's full collections, and avoid needless ones.
 
-Such objects would start full collections, each of which stops the process for longer than a leader
-may be silent. Once they are freed they count for nothing, so no collection has to be made up for.
+With a large state, each stops the process for longer than a leader may be silent. A thread that
+makes many objects and frees them again would start some. Once the objects are freed they count for
+nothing, so no collection has to be made up for.
 """
 
 from __future__ import annotations
 
 import gc
 import os
-from collections.abc import Iterator
+import time
+import weakref
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
 
 _RAISED: Final = 10_000_019
 """Not 0: an application that saves this threshold and restores it later must still collect."""
 
+_FULL: Final = 2
+"""The generation of a full collection."""
+
+_ORDINARY_SECONDS: Final = 0.1
+"""A process without a large state collects within this time."""
+
 _thresholds: Final[list[int]] = []
 """The application's first threshold, while it is replaced."""
+
+
+class CollectionTimer:
+    """Times full collections, until it is closed or dropped. It changes no setting.
+
+    It reads the processor time of the collecting thread, so a stopped process adds nothing.
+
+    Attributes:
+        last_ns: how long the last one took; 0 if that was no longer than in an ordinary process.
+    """
+
+    def __init__(self) -> None:
+        self.last_ns = 0
+        reference = weakref.ref(self)
+        began: list[float] = []
+
+        def on_collection(phase: str, details: dict[str, int]) -> None:
+            if details["generation"] != _FULL:
+                return
+            if phase == "start":
+                began[:] = [time.thread_time()]
+            elif began and (timer := reference()) is not None:
+                seconds = time.thread_time() - began.pop()
+                timer.last_ns = round(seconds * 1e9) if seconds > _ORDINARY_SECONDS else 0
+
+        gc.callbacks.append(on_collection)
+        self._remove = weakref.finalize(self, _remove_callback, on_collection)
+
+    def close(self) -> None:
+        """Stop timing."""
+        self._remove()
+
+
+def _remove_callback(callback: Callable[[str, dict[str, int]], None]) -> None:
+    with suppress(ValueError):  # the application has cleared the list
+        gc.callbacks.remove(callback)
 
 
 @contextmanager

@@ -17,6 +17,7 @@ from rafthttp import (
     command,
 )
 from rafthttp.node import agreement
+from rafthttp.state.builtin.state import ClusterState
 
 
 class Seats(StateMachine):
@@ -126,6 +127,34 @@ async def test_a_difference_in_an_old_item_is_reported_after_any_members_snapsho
         await other.raft.snapshot()
         await until(lambda: (health := leader.health()) and health.differing, "a report")
         assert list(leader.health().differing) == [odd.id]
+
+
+async def test_a_large_idle_state_is_compared_once_and_again_after_a_command(monkeypatch):
+    rounds, sweeps = [], []
+    ask_all = agreement.Agreement._ask_all
+
+    async def counted_round(self):
+        await ask_all(self)
+        rounds.append(self)
+
+    async def long_sweep(self, _):
+        await node.call(ClusterState.compare, [])
+        await node.raft.snapshot()  # so many entries make one due
+        sweeps.append(self)
+        return 4 * agreement._SWEEP_ENTRIES
+
+    monkeypatch.setattr(agreement, "_PAUSE_SECONDS", 0.005)
+    monkeypatch.setattr(agreement, "_SWEEP_PAUSE_FACTOR", 0)
+    monkeypatch.setattr(agreement.Agreement, "_ask_all", counted_round)
+    monkeypatch.setattr(agreement.Agreement, "_sweep", long_sweep)
+    async with Node(Seats) as node:
+        for count in (1, 2):
+            await node.call(Seats.book, str(count))
+            await node.raft.snapshot()
+            await until(lambda count=count: len(sweeps) >= count, "a comparison")
+            rounds.clear()
+            await until(lambda: len(rounds) >= 10, "further rounds")
+            assert len(sweeps) == count
 
 
 @pytest.mark.slow

@@ -163,6 +163,16 @@ async def test_the_error_of_one_filter_ends_only_its_reader_and_that_of_the_copy
             await task
 
 
+async def test_a_filter_that_must_be_awaited_is_refused(copy):
+    async def never(*_):
+        return False
+
+    (task,) = await copy.waiting([copy.reader(where=never)])
+    copy.call(Files.put, 0)
+    with pytest.raises(TypeError, match="plain def"):
+        await task
+
+
 @pytest.mark.parametrize("seed", range(5))
 @pytest.mark.parametrize("has_thread", [False, True])
 async def test_each_reader_gets_what_it_wants_once_and_in_order(copy, seed, has_thread):

@@ -75,8 +75,10 @@ _SWEEP_ENTRY_SECONDS: Final = 0.0005
 """How long a copy reads for one entry of the comparison. A command behind the entry waits."""
 _IDLE_SWEEPS_MAX: Final = 4
 """Comparisons without a command between them. Their entries could cause snapshots without end."""
+_SWEEP_ENTRIES: Final = 500
+"""A comparison counts once more for so many entries, so that a large idle state is read once."""
 _SWEEP_PAUSE_FACTOR: Final = 4
-"""After each part of the state, the comparison pauses so many times as long as it took."""
+"""After each part of the state, and after the whole, it pauses so many times as long as it took."""
 
 
 class StateReport(NamedTuple):
@@ -255,23 +257,27 @@ class Agreement:
             )
 
     async def _sweep_when_due(self) -> None:
+        loop = asyncio.get_running_loop()
         while True:
             await self._is_sweep_due.wait()
             swept, self._swept = self._swept, self._fsm.history.index
-            self._is_sweep_due.clear()
             self._idle_sweeps += 1
-            divider = StateDivider(self._fsm.rules)
+            divider, began = StateDivider(self._fsm.rules), loop.time()
             try:
-                await self._sweep(divider)
+                entries = await self._sweep(divider)
+                self._idle_sweeps += entries // _SWEEP_ENTRIES
+                pause = _SWEEP_PAUSE_FACTOR * (loop.time() - began)
             except RaftError as error:  # the next leader begins again
-                self._swept = swept
+                self._swept, pause = swept, 0
                 _log.debug("%s: could not compare the whole state: %s", self._raft.id, error)
             while divider.release():  # noqa: ASYNC110 - it works, and waits for nothing
                 await asyncio.sleep(0)
+            await asyncio.sleep(pause)
+            self._is_sweep_due.clear()  # the next round of questions decides again
 
-    async def _sweep(self, divider: StateDivider) -> None:
-        """Let all copies add their whole state to their checksums."""
-        fsm = self._fsm
+    async def _sweep(self, divider: StateDivider) -> int:
+        """Let all copies add their whole state to their checksums; return the number of entries."""
+        fsm, entries = self._fsm, 0
         while fsm.rules.is_format_2:
             began = time.perf_counter()
             parts = divider.next_parts(fsm.rules, _SWEEP_ENTRY_SECONDS)
@@ -281,8 +287,10 @@ class Agreement:
             pause = _SWEEP_PAUSE_FACTOR * 2 * (time.perf_counter() - began)
             _, entry = fsm.encode(ClusterState.compare, (parts,), {})
             await self._raft.apply(plain(entry), timeout=_SWEEP_SECONDS)
+            entries += 1
             await asyncio.sleep(pause)
         self._index = fsm.history.index
+        return entries
 
     async def _ask(self, member: Server, index: Index) -> StateReport | None:
         """Return what a member reports, or None if it does not answer."""

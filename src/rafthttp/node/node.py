@@ -553,7 +553,7 @@ class Node(Generic[M]):
                 is not too old, the changes go on behind it. The last 10,000 are kept, or 16 MiB.
             progress: every so many seconds, confirm that this member reaches a quorum, and yield a
                 change with an empty command. Its `index` also covers commands that are left out.
-            where: gets the name and the arguments of each command, and returns whether to yield it.
+            where: gets `command` and `arguments` of each `Change`, and returns whether to yield it.
                 The iterator is not woken for the others. It may be called in another task.
 
         Raises:

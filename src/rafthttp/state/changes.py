@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Mapping
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Generator, Mapping
 from contextlib import contextmanager
 from contextvars import Context
 from dataclasses import dataclass, field
@@ -43,7 +43,9 @@ class Change:
         index: of its log entry. Pass it to `Node.changes` to go on from here.
         command: the name of the method; or None if earlier changes are not known. Then begin with
             the present state. Empty if the change only reports progress.
-        arguments: of the method, by name, as plain values: a dataclass is a dictionary.
+        arguments: of the method, by name, as plain values: a dataclass is a dictionary, a UUID,
+            decimal or date is text, and an enum is its value. Commands from before a release lack
+            the arguments that it has added.
     """
 
     index: int
@@ -74,7 +76,12 @@ class _Call:
 
     def matches(self, where: Where | None) -> bool:
         """Return whether a reader wants this command."""
-        return where is None or bool(where(self.name, self._view or self.arguments()))
+        wanted = where is None or where(self.name, self._view or self.arguments())
+        if type(wanted) is not bool and isinstance(wanted, Awaitable):  # it would count as true
+            if isinstance(wanted, Coroutine):
+                wanted.close()
+            raise TypeError("the where= of changes() must return at once: make it a plain def")
+        return bool(wanted)
 
 
 def _copy(container: Any, copies: dict[int, Any]) -> Any:

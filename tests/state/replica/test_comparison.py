@@ -400,3 +400,45 @@ def test_the_leader_lets_go_of_the_objects_in_small_steps():
         counts.append(len(alive))
     assert not alive
     assert max(before - after for before, after in pairwise(counts)) < counts[0] / 2
+
+
+@dataclass(unsafe_hash=True)
+class Key:
+    number: int
+
+
+@pytest.mark.parametrize("grows", [False, True])
+def test_no_entry_hashes_the_keys_in_the_middle_of_an_ordered_dict(monkeypatch, grows):
+    monkeypatch.setattr(comparison, "_ORDERED_REACH", 20)
+    members, hashed = Members(Store), []
+    content = OrderedDict((Key(at), [*range(30)]) for at in range(1000))
+    members.first.state.content = content
+    rules = members.first.fsm.rules
+    divider = StateDivider(rules)
+    monkeypatch.setattr(Key, "__hash__", lambda key: hashed.append(key) or hash((key.number,)))
+    while parts := divider.next_parts(rules):
+        checksum_of(rules, parts)
+        assert not [key for key in hashed if 21 <= key.number < len(content) - 21]
+        if grows:
+            content.update((Key(len(content)), 0) for _ in range(5))
+        hashed.clear()
+
+
+@pytest.mark.parametrize("make", [lambda number: number, lambda number: [number] * 30])
+def test_a_large_ordered_dict_is_compared_at_both_ends(monkeypatch, make):
+    monkeypatch.setattr(comparison, "_ORDERED_REACH", 20)
+    for changed in (None, 0, 19, 20, 79, 80, 99):
+        members = Members(Store, Store)
+        for member, place in zip(members.members, (None, changed), strict=True):
+            member.state.content = OrderedDict((Key(at), make(at == place)) for at in range(100))
+            member.fsm.history.next_sample_ns = 1 << 63
+        assert sweep(members)[0] is (changed in (None, 20, 79))
+
+
+def test_a_key_whose_hash_has_changed_is_no_difference():
+    members = Members(Store, Store)
+    for member, first in zip(members.members, (-5, 0), strict=True):
+        member.state.content = {Key(at): at for at in (first, *range(1, 50))}
+        key = next(iter(member.state.content))
+        member.state.content[key], key.number = 0, 0
+    assert sweep(members)[0]

@@ -12,6 +12,9 @@ A copy reads each item as a tree, up to a fixed number of values. An object that
 cut off: it counts only by its label and length. So the checksum and the work depend on the values
 alone, and never on which objects are shared. Only the leader's `StateDivider` uses the ids of
 objects: it names a further part for each object that was cut off and was not read elsewhere.
+
+Python reaches a position in an `OrderedDict` only by hashing each key on the way. So the leader
+leaves out the middle of a large one.
 """
 
 from __future__ import annotations
@@ -19,8 +22,9 @@ from __future__ import annotations
 import math
 import sys
 import time
-from collections import defaultdict, deque
-from collections.abc import Collection, Sequence
+from collections import OrderedDict, defaultdict, deque
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import suppress
 from itertools import islice
 from typing import Any, Final, TypeAlias
 
@@ -48,6 +52,9 @@ _TEXT_PIECE: Final = 256
 """Longer text is a sequence of pieces of this length."""
 _WINDOW_MIN: Final = 2048
 """A copy takes at least so many items from a dictionary after it has skipped to a position."""
+_ORDERED_REACH = 10_000
+"""The leader names only so many items at each end of an `OrderedDict`. Tests lower it."""
+_ORDERED_KEYS: Final = type(OrderedDict[Any, Any]().keys())
 _SKIP_SHARE: Final = 4
 """An entry skips at most so many times as long as it reads, so the comparison stays linear."""
 _STEP_OBJECTS: Final = 1000
@@ -101,6 +108,28 @@ def _open(table: Table, value: Any) -> Opened:
     return opened(table, value)
 
 
+class _OrderedKeys:
+    """The keys of an `OrderedDict` by position, each hashed at most once."""
+
+    def __init__(self, keys: Any) -> None:
+        self._size = len(keys)
+        self._ends: list[tuple[Iterator[Any], list[Any]]] = [(iter(keys), []), (reversed(keys), [])]
+
+    def at(self, position: int) -> Any:
+        """Return a key, which is read from the nearer end."""
+        distance = min(position, self._size - 1 - position)
+        rest, taken = self._ends[distance != position]
+        taken += islice(rest, max(distance + 1 - len(taken), 0))
+        return taken[distance]
+
+
+class _TooFarError(Exception):
+    """The leader must not name a position in the container with this path."""
+
+    def __init__(self, path: _Path) -> None:
+        self.path = path
+
+
 class _Container:
     """A value on the path of a part.
 
@@ -115,7 +144,11 @@ class _Container:
         self.size = len(self.items)
         self.inner: dict[int, _Container] = {}
         self.window = range(0)
-        self._is_library_dict = isinstance(value, dict) and row_of(type(value)) is not None
+        is_ordered = isinstance(value, OrderedDict) and isinstance(self.keys, _ORDERED_KEYS)
+        self._ordered = _OrderedKeys(self.keys) if is_ordered else None
+        self._has_lookup = is_ordered or (
+            isinstance(value, dict) and row_of(type(value)) is not None
+        )
         self._value = value
         self._keys: list[Any] = []
         self._items: list[Any] = []
@@ -123,14 +156,23 @@ class _Container:
     def skip_to(self, window: range) -> None:
         """Move the window."""
         self.window, self._items = window, []
-        self._keys = [] if self.keys is None else _slice(self.keys, window)
+        self._keys = [] if self.keys is None or self._ordered else _slice(self.keys, window)
+
+    def is_too_far(self, position: int) -> bool:
+        """Return whether it would block the event loop to skip to a position."""
+        return self._ordered is not None and _ORDERED_REACH <= position < self.size - _ORDERED_REACH
 
     def pair(self, position: int) -> tuple[Any, Any]:
         """Return the key, or None, and the item at a position in the window."""
         at = position - self.window.start
-        key = self._keys[at] if self._keys else None
-        if self._is_library_dict and type(key) in SCALARS:  # saves skipping the items, too
-            return key, dict.__getitem__(self._value, key)
+        if self._ordered:
+            key = self._ordered.at(position)
+        else:
+            key = self._keys[at] if self._keys else None
+        if self._has_lookup:  # saves skipping the items, too
+            with suppress(Exception):  # a command may have changed the key, and so its hash
+                if (item := dict.get(self._value, key, self)) is not self:
+                    return key, item
         self._items = self._items or _slice(self.items, self.window)
         return key, self._items[at]
 
@@ -176,7 +218,11 @@ class _PartReader:
             self._machines.append(_Container(one.compared, (number,), None, (None, None, fields)))
 
     def follow(self, number: int, path: Sequence[int], stop: int) -> _Container:
-        """Return the value at the end of a path, ready to read the items before `stop`."""
+        """Return the value at the end of a path, ready to read the items before `stop`.
+
+        Raises:
+            _TooFarError: only on the leader.
+        """
         container = self._machines[number]
         table = container.table
         self.work += 1 + len(path)
@@ -206,6 +252,8 @@ class _PartReader:
         """Return the key and the item at a position, or None for each that does not exist."""
         if not 0 <= position < container.size:
             return None, None
+        if self._covered is not None and container.is_too_far(position):
+            raise _TooFarError(container.path)
         if position not in container.window:
             if container.keys is None and not isinstance(container.items, deque):
                 sequence: Any = container.items
@@ -326,7 +374,15 @@ class StateDivider:
                 if skipped > _STEP_OBJECTS:
                     return parts or [[number, 0, 0]]
                 continue
-            container = reader.follow(number, path, stop)
+            try:
+                container = reader.follow(number, path, stop)
+            except _TooFarError as error:
+                waiting.popleft()
+                if error.path == (number, *path):  # otherwise the object has moved out of reach
+                    waiting.appendleft((None, error.path, _ORDERED_REACH))
+                if parts or reader.work >= WORK_MAX:
+                    return parts or [[number, 0, 0]]
+                continue
             if reader.work >= reader.work_max:
                 break
             if not parts:
@@ -334,7 +390,7 @@ class StateDivider:
                 end = now + max(seconds, (now - began) / _SKIP_SHARE)
             waiting.popleft()
             start = stop = min(stop, container.size)
-            while start and reader.work < reader.work_max:
+            while start and reader.work < reader.work_max and not container.is_too_far(start - 1):
                 start -= 1
                 reader.read(container, start)
                 if time.perf_counter() >= end:

@@ -4,6 +4,7 @@ import errno
 import gc
 import io
 import os
+import re
 import signal
 import socket
 import sqlite3
@@ -152,11 +153,32 @@ def test_the_child_may_be_reaped_by_the_system():
         signal.signal(signal.SIGCHLD, before)
 
 
+def test_the_child_dumps_no_core():
+    with closing(ChildProcess(lambda _: Path("/proc/self/limits").read_text())) as child:
+        assert re.search(r"Max core file size +0 +0 ", child.copy_to(io.BytesIO()))
+
+
+def test_the_end_of_a_child_that_the_system_has_reaped_is_unknown():
+    before = signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+    try:
+        child = ChildProcess(lambda _: os._exit(3))
+        with closing(child), pytest.raises(ChildError, match="was killed, perhaps"):
+            child.copy_to(io.BytesIO())
+    finally:
+        signal.signal(signal.SIGCHLD, before)
+
+
+def abort():
+    signal.signal(signal.SIGABRT, signal.SIG_DFL)  # pytest's handler would print a traceback
+    os.abort()
+
+
 @pytest.mark.parametrize(
     ("end", "text"),
     [
-        (lambda: os.kill(os.getpid(), signal.SIGKILL), "was killed"),
-        (lambda: os._exit(0), "was killed"),
+        (lambda: os.kill(os.getpid(), signal.SIGKILL), "by SIGKILL, perhaps for lack of memory"),
+        (abort, "was killed by SIGABRT$"),
+        (lambda: os._exit(3), "exited early with status 3$"),
         (lambda: sys.exit(0), "failed with SystemExit"),
         (lambda: bytes(1 << 60), "failed with MemoryError"),
         (lambda: sleep_forever(None), "did nothing for"),

@@ -6,7 +6,7 @@ import os
 import signal
 import sys
 import threading
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -17,6 +17,7 @@ from harness.waiting import until
 from rafthttp import Node, StateMachine, command
 from rafthttp.raft import MemorySnapshotStore
 from rafthttp.raft.errors import ConfigError, ShutdownError, SnapshotError
+from rafthttp.raft.fsm import CaptureLostError
 from rafthttp.raft.runtime.snapshots.copying import Target, TransferProgress, write_copy
 from rafthttp.raft.support import object_graphs
 from rafthttp.raft.types import Configuration
@@ -219,3 +220,22 @@ async def test_a_malformed_switch_is_refused_at_the_start(tmp_path, monkeypatch)
     node = Node(Seats, data_dir=tmp_path)
     with pytest.raises(ConfigError, match="RAFTHTTP_SNAPSHOT_FORK"):
         await node.start()
+
+
+def test_forks_become_rare_while_each_child_stalls(monkeypatch):
+    class Child:
+        def __init__(self, _):
+            forked.append(number)
+
+        def copy_to(self, _):
+            if number != 10:
+                raise child_process.StalledChildError
+            return ""
+
+    monkeypatch.setattr(forking, "ChildProcess", Child)
+    forker, forked = forking.Forker(), []
+    for number in range(15):  # noqa: B007 - `Child` reads it
+        if snapshot := forker.capture(lambda: None, [bytes(100_000)]):
+            with suppress(CaptureLostError):
+                snapshot.persist(io.BytesIO())
+    assert forked == [0, 2, 5, 10, 11, 13]

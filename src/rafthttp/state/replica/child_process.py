@@ -1,7 +1,8 @@
 """`ChildProcess`: runs a function in a fork of this process, and passes on what it writes (ADR 19).
 
 The child has no usable descriptor but its pipe, gets no signal but SIGKILL, collects no garbage,
-and ends without any cleanup. It may wait forever for a lock that another thread held at the fork.
+dumps no core, and ends without any cleanup. It may wait forever for a lock that another thread held
+at the fork.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import select
 import signal
 import struct
 import sys
+import time
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterator
@@ -34,6 +36,7 @@ _RETURNED: Final = 1
 _RAISED: Final = 2
 
 _PIPE_SIZE_BYTES: Final = 1 << 20
+_EXIT_POLL_SECONDS: Final = 0.01
 _POLL_MILLISECONDS: Final = 50
 _IDLE_POLLS_MAX: Final = 100
 """After so many polls in which the child has neither written nor run, it counts as deadlocked."""
@@ -42,11 +45,16 @@ _IDLE_POLLS_MAX: Final = 100
 _PR_SET_PDEATHSIG: Final = 1
 _F_SETPIPE_SZ: Final = 1031
 _F_GETFD: Final = 1
+_RLIMIT_CORE: Final = 4
 _O_PATH: Final = 0o10000000
 
 
 class ChildError(Exception):
     """The child could not be started, or did not finish. The text says why."""
+
+
+class StalledChildError(ChildError):
+    """The child did nothing for seconds."""
 
 
 class ChildProcess:
@@ -98,9 +106,7 @@ class ChildProcess:
             self._wait(sink)
             parts.append(os.read(self._pipe, size))
             if not parts[-1]:
-                raise ChildError(
-                    f"the forked process {self._pid} was killed, perhaps for lack of memory"
-                )
+                raise ChildError(f"the forked process {self._pid} {_how_ended(self._pid)}")
             size -= len(parts[-1])
         return b"".join(parts)
 
@@ -113,11 +119,28 @@ class ChildProcess:
             idle_polls = 0 if is_running or ticks != seen_ticks else idle_polls + 1
             seen_ticks = ticks
             if idle_polls >= _IDLE_POLLS_MAX:
-                raise ChildError(
+                raise StalledChildError(
                     f"the forked process {self._pid} did nothing for"
                     f" {idle_polls * _POLL_MILLISECONDS / 1000:g} s, perhaps because it needs a"
                     " lock that another thread held"
                 )
+
+
+def _how_ended(pid: int) -> str:
+    """Describe the end of a child that has closed its pipe, and leave it to `_end` to reap it."""
+    with suppress(ChildProcessError):  # the application may reap all children itself
+        for _ in range(_IDLE_POLLS_MAX):
+            status = os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+            if status is None:
+                time.sleep(_EXIT_POLL_SECONDS)
+            elif status.si_code == os.CLD_EXITED:
+                return f"exited early with status {status.si_status}"
+            elif status.si_status == signal.SIGKILL:
+                return "was killed by SIGKILL, perhaps for lack of memory"
+            else:
+                names = {one.value: one.name for one in signal.Signals}
+                return f"was killed by {names.get(status.si_status, f'signal {status.si_status}')}"
+    return "was killed, perhaps for lack of memory"
 
 
 def _activity(pid: int) -> tuple[bool, int]:
@@ -191,7 +214,7 @@ def _has_audit_hooks(c_api: ctypes.PyDLL) -> bool:
 
 
 def _isolation(c_api: ctypes.PyDLL, pipe: int) -> Iterator[object]:
-    """Return lazy C calls that tie a child's life to its parent, and close all but its pipe.
+    """Return lazy C calls that tie a child to its parent, forbid a core, and keep only its pipe.
 
     A descriptor that allows no operation takes each place, as objects still have these numbers.
     """
@@ -201,6 +224,7 @@ def _isolation(c_api: ctypes.PyDLL, pipe: int) -> Iterator[object]:
     dead_end = map(c_api.open, [os.devnull.encode()], [_O_PATH])
     return chain(
         map(c_api.prctl, [_PR_SET_PDEATHSIG], [ctypes.c_ulong(signal.SIGKILL)]),
+        map(c_api.setrlimit, [_RLIMIT_CORE], [(ctypes.c_uint64 * 2)()]),
         map(c_api.dup2, cycle(dead_end), compress(numbers, are_open)),
     )
 

@@ -14,7 +14,7 @@ from typing import Any, BinaryIO, Final
 from rafthttp.raft.fsm import CaptureLostError, FSMSnapshot
 from rafthttp.raft.support.inputs import parse_switch
 from rafthttp.raft.support.object_graphs import is_large
-from rafthttp.state.replica.child_process import ChildError, ChildProcess
+from rafthttp.state.replica.child_process import ChildError, ChildProcess, StalledChildError
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.memory import check_room_for_copy
 from rafthttp.state.sessions.fsm import SessionFSM
@@ -23,6 +23,9 @@ from rafthttp.state.values.packing import RefusedError
 _log = logging.getLogger("rafthttp.raft.snapshots")
 
 _VARIABLE: Final = "RAFTHTTP_SNAPSHOT_FORK"
+
+_STAYS_MAX: Final = 32
+"""While every child stalls, one of so many captures tries a fork."""
 
 
 class ForkingFSM(SessionFSM):
@@ -53,44 +56,53 @@ class Forker:
     """Decides for each snapshot whether a forked process takes it."""
 
     def __init__(self) -> None:
-        self._has_lost_capture = False
+        self._stays = 0
+        """So many of the next captures do not fork."""
+        self._stays_after_stall = 1
 
     def capture(self, take: Callable[[], FSMSnapshot], roots: Iterable[object]) -> FSMSnapshot:
         """Return a snapshot of the present state. Call `persist` before this thread ends.
 
-        If `persist` raises `CaptureLostError`, the next call does not fork.
+        If `persist` raises `CaptureLostError`, the next call does not fork. A stalled child costs
+        seconds, so each further one in a row doubles the number of calls that do not fork.
 
         Args:
             take: captures the state in the process that calls it.
             roots: the objects of the state.
         """
-        must_stay, self._has_lost_capture = self._has_lost_capture, False
+        must_stay, self._stays = self._stays > 0, max(self._stays - 1, 0)
         if must_stay or not _is_allowed() or not is_large(roots):
             return take()
         try:
-            return _ForkedSnapshot(ChildProcess(partial(_write, take)), self._note_loss)
+            return _ForkedSnapshot(ChildProcess(partial(_write, take)), self._note_end)
         except ChildError as error:
             _warn(error)
         return take()
 
-    def _note_loss(self, error: ChildError) -> None:
-        self._has_lost_capture = True
-        _warn(error)
+    def _note_end(self, error: ChildError | None) -> None:
+        if isinstance(error, StalledChildError):
+            self._stays = self._stays_after_stall
+            self._stays_after_stall = min(2 * self._stays, _STAYS_MAX)
+        else:
+            self._stays, self._stays_after_stall = int(error is not None), 1
+        if error is not None:
+            _warn(error)
 
 
 class _ForkedSnapshot:
     """An `FSMSnapshot` whose bytes come from a child."""
 
-    def __init__(self, child: ChildProcess, on_loss: Callable[[ChildError], None]) -> None:
+    def __init__(self, child: ChildProcess, on_end: Callable[[ChildError | None], None]) -> None:
         self._child = child
-        self._on_loss = on_loss
+        self._on_end = on_end
 
     def persist(self, sink: BinaryIO) -> None:
         try:
             refusal = self._child.copy_to(sink)
         except ChildError as error:
-            self._on_loss(error)
+            self._on_end(error)
             raise CaptureLostError(str(error)) from error
+        self._on_end(None)
         if refusal:
             raise TypeError(refusal)
 

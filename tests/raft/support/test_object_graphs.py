@@ -8,8 +8,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from rafthttp.raft.support import steps
-from rafthttp.raft.support.object_graphs import discard, is_large
+from harness.value_classes import Link
+from rafthttp.raft.support import object_graphs, steps
+from rafthttp.raft.support.object_graphs import discard, free, is_large
 
 
 class Item:
@@ -38,8 +39,8 @@ def test_the_size_decides_in_any_shape(shape):
     assert is_large([shape(items(30_000))])
 
 
-def test_cycles_long_texts_and_the_program_are_not_large():
-    cycle = [Item, sys, items, bytes(2 << 20)]
+def test_cycles_many_shorter_texts_and_the_program_are_not_large():
+    cycle = [Item, sys, items, *(bytes(100_000) for _ in range(30))]
     cycle.append(cycle)
     assert not is_large([cycle])
 
@@ -58,15 +59,15 @@ def test_the_search_ends_early():
 
 @pytest.mark.parametrize("shape", SHAPES.values(), ids=SHAPES)
 def test_no_single_step_frees_many_objects(shape, monkeypatch):
-    monkeypatch.setattr(steps, "_VALUES_MAX", 10)
-    monkeypatch.setattr(steps, "_has_other_threads", lambda: True)
+    monkeypatch.setattr(steps, "VALUES_MAX", 10)
+    monkeypatch.setattr(steps, "has_other_threads", lambda: True)
     alive = weakref.WeakSet()
     roots = [shape(alive.add(one) or one for one in items(300))]
-    counts, take = [300], steps._take_unshared
+    counts, take = [300], object_graphs._take_unshared
     monkeypatch.setattr(
-        steps, "_take_unshared", lambda pending: counts.append(len(alive)) or take(pending)
+        object_graphs, "_take_unshared", lambda pending: counts.append(len(alive)) or take(pending)
     )
-    steps.free(roots)
+    free(roots)
     assert not alive
     assert max(map(int.__sub__, counts, [*counts[1:], 0])) <= 10
 
@@ -83,3 +84,26 @@ def test_what_a_reader_still_has_stays_whole():
     assert not freed.alive
     assert threads != [threading.get_ident()]
     assert len(kept) == 5000
+
+
+@pytest.mark.parametrize("kind", [list, tuple, deque, dict.fromkeys, OrderedDict.fromkeys, set])
+def test_what_is_unshared_is_freed_and_nothing_else_changes(monkeypatch, kind):
+    monkeypatch.setattr(steps, "VALUES_MAX", 2)
+    monkeypatch.setattr(steps, "has_other_threads", lambda: True)
+    kept, own = kind(map(Link, range(50))), kind(map(Link, range(50)))
+    expected, references = list(kept), list(map(weakref.ref, own))
+    garbage = [[own, Link(kept), own], kept]
+    del own
+    free(garbage)
+    assert not garbage
+    assert list(kept) == expected
+    assert not any(reference() for reference in references)
+
+
+@pytest.mark.parametrize("text", ["é", b"x", bytearray(1)], ids=["str", "bytes", "bytearray"])
+def test_one_very_long_text_is_large(text):
+    assert is_large([{"key": [text * (2 << 20)]}])
+
+
+def test_one_very_long_key_is_large():
+    assert is_large([{"x" * (2 << 20): 0}])

@@ -18,14 +18,14 @@ from harness.typed_members import Members
 from harness.value_classes import Link, Store
 from harness.value_samples import MAKERS, SHAPES, made_from
 from rafthttp import StateMachine
-from rafthttp.raft.support import steps
+from rafthttp.raft.support import object_graphs, steps
 from rafthttp.state.values import large_trees
 from rafthttp.state.values.fields import FieldReader, FieldWriter
 
 
 def set_steps(monkeypatch, values, run_bytes):
-    monkeypatch.setattr(steps, "_VALUES_MAX", values)
-    monkeypatch.setattr(steps, "_has_other_threads", lambda: True)
+    monkeypatch.setattr(steps, "VALUES_MAX", values)
+    monkeypatch.setattr(steps, "has_other_threads", lambda: True)
     monkeypatch.setattr(large_trees, "_RUN_BYTES", run_bytes)
     monkeypatch.setattr(large_trees, "_JOINED_BYTES_MAX", run_bytes * 4)
 
@@ -137,7 +137,7 @@ def test_no_step_makes_frees_packs_or_unpacks_much_of_a_nested_field(monkeypatch
         restored = [reader.read(data, list) for data in pieces]
         reader.close()
         del reader
-        steps.free(restored)
+        object_graphs.free(restored)
         steps._pause()
     finally:
         gc.enable()

@@ -15,7 +15,7 @@ from operator import itemgetter
 from typing import Any, BinaryIO, Final, NamedTuple
 
 from rafthttp.raft.errors import ReplicaFailedError, describe_error
-from rafthttp.raft.support.steps import free
+from rafthttp.raft.support.object_graphs import free
 from rafthttp.state.encoding.definition import Definition
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.active_rules import ActiveRules

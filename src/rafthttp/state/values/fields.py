@@ -13,7 +13,8 @@ from operator import length_hint
 from typing import Any, Final
 
 from rafthttp.raft.support.collector import without_collections
-from rafthttp.raft.support.steps import clear, free, paced
+from rafthttp.raft.support.object_graphs import free
+from rafthttp.raft.support.steps import clear, paced
 from rafthttp.state.values import library
 from rafthttp.state.values.columns import ColumnReader, ColumnWriter
 from rafthttp.state.values.large_trees import Data, unpack_in_steps

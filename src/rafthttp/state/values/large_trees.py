@@ -16,7 +16,8 @@ from typing import Any, Final, TypeAlias
 
 import msgpack
 
-from rafthttp.raft.support.steps import free, spend
+from rafthttp.raft.support.object_graphs import free
+from rafthttp.raft.support.steps import spend
 from rafthttp.state.values.packing import SCALARS, Later, pack, unpack
 
 Data: TypeAlias = bytes | memoryview

@@ -9,7 +9,9 @@ from typing import Any, Final
 
 from msgspec.msgpack import Decoder, Encoder, Ext
 
-SCALARS: Final[frozenset[type]] = frozenset({type(None), bool, int, float, str, bytes})
+from rafthttp.raft.support import object_graphs
+
+SCALARS: Final[frozenset[type]] = object_graphs.SCALARS
 
 ARGUMENT_DEPTH_MAX: Final = 100
 """Levels of nesting in an argument. The writer counts them, so Python's stack does not decide."""

@@ -193,3 +193,16 @@ async def test_progress_without_a_pause_is_refused() -> None:
     async with Node(Empty) as node:
         with pytest.raises(ConfigError, match="progress is 0"):
             await anext(node.changes(progress=0))
+
+
+async def test_a_reader_goes_on_after_the_application_has_cancelled_its_task() -> None:
+    def followers() -> list[asyncio.Task[object]]:
+        return [one for one in asyncio.all_tasks() if one.get_name() == "follows changes"]
+
+    async with Node(Seats) as node, aclosing(node.changes()) as changes:
+        await following(changes, 1)
+        reader = asyncio.create_task(following(changes, 1))
+        await until(followers, "the reader waits")
+        followers()[0].cancel()
+        await node.call(Seats.book, "A1")
+        assert [change.command for change in await reader] == ["book"]

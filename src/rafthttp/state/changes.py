@@ -16,6 +16,7 @@ from types import MappingProxyType
 from typing import Any, Final, TypeAlias
 
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.support.tasks import start_task
 from rafthttp.state.encoding.methods import MAGIC, PLAIN, WALKED, decode_call
 from rafthttp.state.replica import history
 from rafthttp.state.replica.fsm import TypedFSM
@@ -188,7 +189,8 @@ class _Readers:
         loop = asyncio.get_running_loop()
         future = self._waiting[cursor] = loop.create_future()
         if self._task is None or self._task.done():
-            self._task = loop.create_task(self._follow(), name="follows changes", context=Context())
+            self._task = Context().run(start_task, self._follow(), name="follows changes")
+            self._task.add_done_callback(self._wake_if_abandoned)
         timer = None if due is None else loop.call_at(due, self._wake, cursor)
         self._forget_calls()
         try:
@@ -214,6 +216,12 @@ class _Readers:
         except Exception as error:  # noqa: BLE001 - the readers raise it
             for cursor in list(self._waiting):
                 cursor.found = error
+                self._wake(cursor)
+
+    def _wake_if_abandoned(self, ended: asyncio.Task[None]) -> None:
+        """Let the readers start another task, if the application has cancelled this one."""
+        if ended is self._task:
+            for cursor in list(self._waiting):
                 self._wake(cursor)
 
     def _offer_new_commands(self) -> None:

@@ -1,6 +1,5 @@
 """A cluster changes to format 2 by itself, but only if that can keep its state."""
 
-import logging
 import os
 import sys
 from datetime import UTC, datetime, timedelta, timezone
@@ -13,6 +12,7 @@ from harness.typed_members import Members
 from harness.waiting import until
 from rafthttp import Node, StateMachine, command
 from rafthttp.node import format_change
+from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.replica import forking
 from rafthttp.state.replica.fsm import TypedFSM
 
@@ -46,12 +46,29 @@ async def write_old_log(directory, members):
 
 
 async def test_the_first_call_after_an_upgrade_is_exact_and_a_snapshot_follows(tmp_path, caplog):
-    caplog.set_level(logging.INFO, "rafthttp.node")
     await write_old_log(tmp_path, Members(Notes, format_number=1))
     async with Node(Notes, data_dir=tmp_path) as node:
         assert (await node.call(Notes.note, MIDNIGHT)).day == 2
         await until(lambda: node.raft.stats()["last_snapshot_index"], "a snapshot")
     assert caplog.text.count("the cluster has changed to format 2") == 1
+
+
+async def test_a_member_warns_once_that_it_cannot_go_back(tmp_path, caplog, monkeypatch):
+    async def run(*, is_upgrade=False):
+        caplog.clear()
+        async with Node(Notes, data_dir=tmp_path) as node:
+            await node.call(Notes.note, MIDNIGHT)
+            if is_upgrade:
+                await until(lambda: node.raft.stats()["last_snapshot_index"], "a snapshot")
+        return [one.levelname for one in caplog.records if "can go back" in one.message]
+
+    with monkeypatch.context() as earlier:
+        earlier.setattr(ClusterState, "version", ClusterState.version - 1)
+        assert await run() == []
+        assert await run() == []
+    assert await run(is_upgrade=True) == ["WARNING"]
+    assert f"changed to version {ClusterState.version} of ClusterState" in caplog.text
+    assert await run() == []
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks")

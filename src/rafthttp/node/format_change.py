@@ -4,7 +4,9 @@ Before, it checks that format 2 can keep its state: otherwise no snapshot could 
 The check costs a snapshot. So a member that has passed repeats it only when the leader requests
 that, just before the change.
 
-After, it takes a snapshot, so that no later release has to read format 1 for it.
+After, it warns that it cannot go back. It then takes a snapshot, so that no restart repeats the
+change and no later release has to read format 1. It does both for each new version of
+`ClusterState`, too.
 """
 
 from __future__ import annotations
@@ -19,6 +21,7 @@ from typing import Any, BinaryIO, Final
 from rafthttp.raft.errors import RaftError, SnapshotError
 from rafthttp.raft.fsm import CaptureLostError
 from rafthttp.raft.raft import Raft
+from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.replica.forking import Forker
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.rules import Rules
@@ -71,32 +74,42 @@ class FormatChange:
         )
 
     async def run(self) -> None:
-        """Do so whenever format 1 is active, also after an old backup, until this is cancelled."""
+        """Do so whenever an earlier release is active, also after an old backup. Never return."""
         fsm = self._fsm
         while True:
-            await fsm.cluster_waiters.until(lambda: fsm.needs_format_1)
-            while fsm.rules.is_format_1:
-                if self._mark:
+            await fsm.cluster_waiters.until(lambda: fsm.earlier_version)
+            earlier = fsm.earlier_version
+            while fsm.rules.earlier_version:
+                if self._needs_check():
                     await self._check()
-                await fsm.cluster_waiters.until(lambda: self._mark or not fsm.rules.is_format_1)
-            self._mark, fsm.needs_format_1 = UNCHECKED, False
-            _log.info(
-                "%s: the cluster has changed to format 2. No member can go back to a release of"
-                " raft-http that only knows format 1",
+                await fsm.cluster_waiters.until(
+                    lambda: self._needs_check() or not fsm.rules.earlier_version
+                )
+            self._mark, fsm.earlier_version = UNCHECKED, 0
+            version = f"version {ClusterState.version} of ClusterState"
+            change = f"format 2 and {version}" if earlier == 1 else version
+            _log.warning(
+                "%s: the cluster has changed to %s. No member can go back to an earlier release of"
+                " raft-http that lacks this version. You need not do anything",
                 self._raft.id,
+                change,
             )
-            await self._take_snapshot()
+            await self._take_snapshot(change)
 
-    async def _take_snapshot(self) -> None:
+    def _needs_check(self) -> bool:
+        return bool(self._mark) and self._fsm.rules.is_format_1
+
+    async def _take_snapshot(self, change: str) -> None:
         try:
             await self._raft.snapshot()
         except SnapshotError as error:
             # Without a cause, there is no store or nothing new, or a hanging snapshot was logged.
             if error.__cause__ is not None:
                 _log.error(
-                    "%s: after the change to format 2, %s. The member goes on, but its log grows"
+                    "%s: after the change to %s, %s. The member goes on, but its log grows"
                     " until you remove the cause",
                     self._raft.id,
+                    change,
                     error,
                     exc_info=error.__cause__,
                 )

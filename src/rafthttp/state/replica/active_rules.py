@@ -48,6 +48,7 @@ class ActiveRules:
         is_format_2: whether values are written in format 2.
         is_format_1: whether they are written in format 1. Before the first activation, none are.
         of: the rules for each state machine, by its prefix.
+        earlier_version: of `ClusterState`, if an earlier one than this release's is active; or 0.
         by_head: commands that may be applied now, by all that is before the map of their arguments.
         refusal: why this program must not apply entries now, or None.
         differ: whether the program knows more than what is active.
@@ -79,6 +80,8 @@ class ActiveRules:
             if found is None
             else f"this program cannot go on with the state of its cluster: {found}"
         )
+        version = 1 if self.is_format_1 else self.of[ClusterState._prefix].version
+        self.earlier_version = version if version < ClusterState.version else 0
         self.differ = any(rules.differ for rules in self.of.values())
         self.by_head: dict[bytes, Runnable] = {}
         if self.is_format_2 and self.refusal is None:

@@ -63,7 +63,7 @@ class TypedFSM(FSM, Generic[_S]):
         history: the last commands.
         changed_index: the last log index at which a command may have changed a state.
         snapshot_index: the last command in the last snapshot that was taken or restored.
-        needs_format_1: whether a restart would read a snapshot or commands in format 1.
+        earlier_version: the first `ActiveRules.earlier_version` that a restart would meet, or 0.
         has_unlike_copies: returns whether a worker of this member may run another program.
         inspector: checks each command and query, in tests.
 
@@ -90,7 +90,7 @@ class TypedFSM(FSM, Generic[_S]):
         self.history = History()
         self.changed_index = 0
         self.snapshot_index = 0
-        self.needs_format_1 = False
+        self.earlier_version = 0
         self.has_unlike_copies: Callable[[], bool] = lambda: False
         self._encoder = answers.Encoder()
         self.inspector: Inspector | None = None
@@ -344,7 +344,7 @@ class TypedFSM(FSM, Generic[_S]):
             vars(machine).update(values)
         self.history = restored.history
         self.changed_index = self.snapshot_index = self.history.index
-        self.needs_format_1 = False
+        self.earlier_version = 0
         self._adopt_rules(was_format_1=False)
         self.waiters.wake()
         self.cluster_waiters.wake()
@@ -361,7 +361,7 @@ class TypedFSM(FSM, Generic[_S]):
         for rules in self.rules.of.values():
             rules.machine._active_version = rules.version
         is_format_1 = self.rules.is_format_1
-        self.needs_format_1 = self.needs_format_1 or is_format_1
+        self.earlier_version = self.earlier_version or self.rules.earlier_version
         if is_format_1 != was_format_1:  # in format 1, these fields have no factory
             for name, factory in self.application._definition.factories.items():
                 field = getattr(self.application, name)

@@ -52,7 +52,12 @@ class Reads:
 
         It must have caught up once since the start: with a read index, or with the log that was
         stored and the point at which this server joined. It must not be behind an earlier read.
+
+        Raises:
+            ShutdownError: the server has failed, so its state would stay as it is for ever.
         """
+        if (failure := self._calls.failure) is not None:
+            raise ShutdownError(f"{self._id} has stopped, and must be started again: {failure}")
         core, applier = self._driver.core, self._driver.applier
         if self._calls.is_closed or applier.ended or not core.is_read_at(self._confirmed_index):
             return False

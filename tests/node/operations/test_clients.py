@@ -10,16 +10,17 @@ import msgspec
 import pytest
 
 from harness.servers.typed_nodes import TypedNodes
+from harness.streaming_clients import Tally
 from harness.waiting import until
 from rafthttp import (
     CommandError,
     EntryTooLargeError,
     Node,
+    Outcome,
     ShutdownError,
     StateMachine,
     TimedOutError,
     VersionError,
-    command,
     query,
 )
 from rafthttp.http import ForwardRequest, Principal
@@ -28,6 +29,8 @@ from rafthttp.node.forwarding.format import decode_answers
 from rafthttp.node.operations import clients
 from rafthttp.node.operations.client_format import Invoke
 from rafthttp.raft.raft import Raft, reads_of
+from rafthttp.raft.reading import Reads
+from rafthttp.raft.types import LogPosition
 from rafthttp.state.encoding import results
 from rafthttp.state.encoding.callers import Caller, caller_id, describe_caller
 from rafthttp.state.encoding.methods import PLAIN
@@ -39,14 +42,7 @@ class Total:
     value: int
 
 
-class Counter(StateMachine):
-    value: int
-
-    @command
-    def add(self, amount: int = 1) -> int:
-        self.value += amount
-        return self.value
-
+class Counter(Tally):
     @query
     def total(self) -> Total:
         return Total(self.value)
@@ -54,14 +50,6 @@ class Counter(StateMachine):
     @query
     def scaled(self, factor: float, among: list[int] | None = None) -> str:
         return repr((factor, among))
-
-    @query
-    def zeros(self, count: int) -> bytes:
-        return bytes(count)
-
-    @command
-    def echo(self, data: bytes) -> bytes:
-        return data
 
 
 def earlier_counter():
@@ -103,11 +91,11 @@ async def ask(node, name, given=None, *, machine=Counter, **options):
 async def test_a_stale_query_is_answered_at_once_also_without_a_quorum(tmp_path) -> None:
     async with TypedNodes(tmp_path, Counter, 2) as nodes:
         follower = nodes.running[1 - nodes.leader]
-        await nodes.running[nodes.leader].call(Counter.add, 5)
-        await until(lambda: follower.state.value == 5)
+        await nodes.running[nodes.leader].call(Counter.add)
+        await until(lambda: follower.state.value == 1)
         await nodes.stop(nodes.leader)
         assert send(follower, "total", is_stale=True).done()
-        assert await ask(follower, "total", is_stale=True) == Total(5)
+        assert await ask(follower, "total", is_stale=True) == Total(1)
         with pytest.raises(TimedOutError):
             await ask(follower, "total", seconds=0.05)
 
@@ -129,9 +117,9 @@ async def test_a_member_that_has_not_caught_up_answers_no_stale_query(
 ) -> None:
     async with TypedNodes(tmp_path, Counter) as nodes:
         number = (nodes.leader + 1) % 3
-        await nodes.running[number].call(Counter.add, 2)
+        await nodes.running[number].call(Counter.add)
         index = await nodes.running[number].read_index()
-        await nodes.running[number].call(Counter.add, 3)
+        await nodes.running[number].call(Counter.add)
         await nodes.running[number].read()
         data_dir = nodes.running[number]._runner.settings.data_dir
         await nodes.stop(number)
@@ -153,10 +141,10 @@ async def test_a_member_that_has_not_caught_up_answers_no_stale_query(
         await until(lambda: applier.applied >= index)
         await applier.hold()
         with suppress(TimedOutError):  # it has the whole state only if a commit came just then
-            assert await ask(node, "total", seconds=0.1, is_stale=True) == Total(5)
+            assert await ask(node, "total", seconds=0.1, is_stale=True) == Total(2)
         applier.release()
         applier.advance(node.raft.commit_index)
-        assert await ask(node, "total", is_stale=True) == Total(5)
+        assert await ask(node, "total", is_stale=True) == Total(2)
 
 
 async def test_no_stale_query_runs_while_the_state_is_behind_an_earlier_answer() -> None:
@@ -186,6 +174,43 @@ async def test_a_member_that_has_failed_refuses_a_stale_query(tmp_path) -> None:
         await node.raft._begin_shutdown(OSError("the disk is full"))
         with pytest.raises(ShutdownError, match="the disk is full"):
             await ask(node, "total", is_stale=True)
+
+
+async def test_a_member_whose_disk_has_failed_refuses_a_stale_query_at_once(tmp_path) -> None:
+    async with TypedNodes(tmp_path, Counter) as nodes:
+        leader, failing = nodes.running[nodes.leader], nodes.running[(nodes.leader + 1) % 3]
+        assert await ask(failing, "total", is_stale=True) == Total(0)
+        failing.raft._driver.on_write_failed(0, OSError("the disk is full"))
+        await leader.call(Counter.add)
+        assert send(failing, "total", is_stale=True).done()
+        with pytest.raises(ShutdownError, match="must be started again: the disk is full"):
+            await ask(failing, "total", is_stale=True)
+
+
+async def test_a_member_that_lost_its_disk_first_applies_what_was_committed_at_its_return(
+    monkeypatch,
+) -> None:
+    """Its log may end at an old configuration of which it was a member, too."""
+    async with lone_node() as node:
+        driver = node.raft._driver
+        term, applied = driver.core.term, driver.applier.applied
+        for returned_at, is_allowed in ((applied + 1, False), (applied, True)):
+            monkeypatch.setattr(driver.core._server, "votes_from", LogPosition(term, returned_at))
+            assert Reads(driver, node.raft._calls, None).allows_stale_read() is is_allowed
+
+
+@pytest.mark.slow
+async def test_a_stale_query_says_why_it_needs_a_leader_after_a_restart(tmp_path) -> None:
+    async with TypedNodes(tmp_path, Counter, 2) as nodes:
+        number = nodes.leader
+        await nodes.running[number].call(Counter.add)
+        await nodes.stop(1 - number)
+        await nodes.stop(number)
+        node = await nodes.start(number)
+        reads_of(node.raft)._stored_index += 1  # an entry that may have been committed
+        with pytest.raises(TimedOutError, match="has not caught up since its start") as raised:
+            await ask(node, "total", seconds=0.05, is_stale=True)
+        assert raised.value.outcome is Outcome.DEFINITE
 
 
 async def test_no_stale_query_runs_while_a_snapshot_replaces_the_state(
@@ -220,7 +245,7 @@ async def test_no_stale_query_runs_while_a_snapshot_replaces_the_state(
 @asynccontextmanager
 async def lone_node():
     async with Node(Counter) as node:
-        await node.call(Counter.add, 0)
+        await node.call(Counter.get)
         yield node
 
 
@@ -260,14 +285,14 @@ async def test_an_answer_or_a_command_that_is_too_large_is_named(monkeypatch) ->
     monkeypatch.setattr(clients, "_ANSWER_SIZE_BYTES_MAX", 100)
     async with lone_node() as node:
         for is_stale in (False, True):
-            with pytest.raises(CommandError, match=r"zeros\(\) has an answer of 204 bytes.* 100 "):
-                await ask(node, "zeros", {"count": 200}, is_stale=is_stale)
+            with pytest.raises(CommandError, match=r"echo\(\) has an answer of 204 bytes.* 100 "):
+                await ask(node, "echo", {"data": bytes(200)}, is_stale=is_stale)
         with pytest.raises(
-            CommandError, match=r"echo\(\) was applied, but it has an answer of 204"
+            CommandError, match=r"add_and_return\(\) was applied, but it has an answer of 204"
         ):
-            await ask(node, "echo", {"data": bytes(200)}, key="a")
+            await ask(node, "add_and_return", {"size": 200}, key="a")
         with pytest.raises(EntryTooLargeError, match="raise entry_size_bytes_max"):
-            await ask(node, "echo", {"data": bytes(16 << 20)}, key="b")
+            await ask(node, "add", {"padding": bytes(16 << 20)}, key="b")
 
 
 @pytest.mark.slow
@@ -277,7 +302,7 @@ async def test_a_followers_query_needs_a_round_only_if_it_and_the_leader_are_no_
 ) -> None:
     async with TypedNodes(tmp_path, Counter, size) as nodes:
         leader, follower = nodes.running[nodes.leader], nodes.running[(nodes.leader + 1) % size]
-        await follower.call(Counter.add, 0)
+        await follower.call(Counter.get)
         rounds, confirm = [], leader.raft.confirm_read_index
         monkeypatch.setattr(
             leader.raft, "confirm_read_index", lambda **how: rounds.append(1) or confirm(**how)

@@ -16,7 +16,14 @@ from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.node.forwarding.format import ANSWER_SIZE_BYTES_MAX, encode_answers
 from rafthttp.node.operations import client_format as messages
 from rafthttp.node.operations.client_locks import ClientLocks
-from rafthttp.raft.errors import CommandError, ConfigError, RaftError, VersionError, describe_error
+from rafthttp.raft.errors import (
+    CommandError,
+    ConfigError,
+    RaftError,
+    TimedOutError,
+    VersionError,
+    describe_error,
+)
 from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.calls import Calls
 from rafthttp.state.encoding.callers import Caller, answer_in_format_1, caller_id
@@ -130,7 +137,17 @@ class ClientEndpoint:
             return None
         method, given = self._read(caller, call)
         payload = Hashed(call.fingerprint) if call.fingerprint else None
-        answer = await self._run(call, method, given, payload, seconds)
+        try:
+            answer = await self._run(call, method, given, payload, seconds)
+        except TimedOutError as error:
+            if not call.is_stale:
+                raise
+            raise TimedOutError(
+                "this member's copy has not caught up since its start or a restore, and until then"
+                f" a stale query needs a leader, too: {error}",
+                outcome=error.outcome,
+                leader=error.leader,
+            ) from error
         return _sendable(method, caller.answer(method, self._fsm.table_of(method), answer))
 
     def _read(self, caller: Caller, call: messages.Invoke) -> tuple[Method, dict[str, Any]]:

@@ -36,7 +36,7 @@ RETRY_AFTER: Final = (("Retry-After", "1"),)
 """Sent with each 503: an election takes one to two seconds with the default timeouts."""
 
 NOTHING_DONE: Final = (*RETRY_AFTER, (OUTCOME_HEADER, "definite"))
-"""Headers of a 503 that was decided before anything was done."""
+"""Headers of a refusal that was decided before anything was done."""
 
 QUERY_LENGTH_MAX: Final = 4096
 """Characters of a query. The longest id and address take 1,600 with every character escaped."""

@@ -55,11 +55,11 @@ Answer: TypeAlias = Callable[[str, bytes], Awaitable[ForwardResponse]]
 arrived. If it returns a future that is done, the answer is sent in the same event-loop iteration.
 If it raises `RequestRefusedError`, nothing was done, and the stream ends with that reason."""
 
-_Forward: TypeAlias = Callable[[ForwardRequest], Awaitable[ForwardResponse]]
+ForwardHandler: TypeAlias = Callable[[ForwardRequest], Awaitable[ForwardResponse]]
 
 
 def answer_by(
-    forward: Callable[[], _Forward | None],
+    forward: Callable[[], ForwardHandler | None],
     headers: Headers,
     principal: Principal,
     client: str | None = None,

@@ -15,10 +15,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, MutableMapping
 from dataclasses import dataclass
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 from rafthttp.http import validation
@@ -31,7 +30,8 @@ from rafthttp.http.incoming.admission import (
     cluster_id_of,
 )
 from rafthttp.http.incoming.budgets import CallBudget, drain
-from rafthttp.http.incoming.calls import Answer, CallServer, answer_by
+from rafthttp.http.incoming.calls import CallServer, ForwardHandler, answer_by
+from rafthttp.http.incoming.client_streams import ClientStreams, answer_while_allowed
 from rafthttp.http.incoming.queue import ClosableQueue, QueueClosedError
 from rafthttp.http.membership import ChangeKind, ChangeRequest, refusal_of
 from rafthttp.http.messages import (
@@ -60,7 +60,6 @@ from rafthttp.http.security.roles import Role
 from rafthttp.http.security.signatures import DIGEST_HEADER, Signature, digest
 from rafthttp.http.streams.call_frames import (
     CLIENT_CONFIRMATION,
-    CLIENT_OPERATIONS,
     CLIENT_QUERY,
     CONFIRMATION,
     QUERY,
@@ -80,10 +79,7 @@ from rafthttp.raft.support.timeouts import Timeouts
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.types import ServerID
 
-if sys.platform != "win32":
-    import resource
-
-__all__ = ["ForwardRequest", "ForwardResponse", "Handler"]
+__all__ = ["ForwardHandler", "ForwardRequest", "ForwardResponse", "Handler"]
 
 log: Final = logging.getLogger("rafthttp.http")
 
@@ -95,17 +91,8 @@ ASGI_UPGRADE_SECONDS_MAX: Final = 3.0
 Some of these servers do not notify applications when they stop, and wait for open requests. The
 limit is hypercorn's default grace period. A running member accepts an upgrade at once."""
 
-CLIENT_STREAMS_MAX: Final = 1024
-"""Call streams of clients, but at most a quarter of the file descriptors. More get 503."""
-
-CLIENT_IDLE_SECONDS: Final = 60.0
-"""A client's stream that has had no call for one to two times this long makes room for others."""
-
 _PURPOSES_OF_GO: Final = {"GET": Purpose.STREAM, "POST": Purpose.JOIN, "DELETE": Purpose.LEAVE}
 _PURPOSES: Final = {**_PURPOSES_OF_GO, "PUT": Purpose.FORWARD}
-
-
-ForwardHandler: TypeAlias = Callable[[ForwardRequest], Awaitable[ForwardResponse]]
 
 
 @dataclass(eq=False, slots=True)
@@ -202,9 +189,7 @@ class Handler:
         self._timeouts = Timeouts()
         self._budgets = {role: CallBudget(forwards_max, forward_size_bytes_max) for role in Role}
         self.call_streams = CallServer(self._budgets[Role.MEMBER])
-        self.client_streams = CallServer(
-            self._budgets[Role.CLIENT], CLIENT_OPERATIONS, CLIENT_IDLE_SECONDS
-        )
+        self.client_streams = ClientStreams(self._budgets[Role.CLIENT])
 
     # -- for the server's owner
 
@@ -388,7 +373,14 @@ class Handler:
             with self._timeouts.at(deadline):
                 verdict = await self._authorize(peer)
         except TimeoutError:
-            raise self._busy("authorisation took too long") from None
+            text = "authorisation took too long"
+            raise RequestRefusedError(503, text, headers=NOTHING_DONE) from None
+        except RequestRefusedError:
+            raise
+        except Exception:
+            log.exception("refused a request from %s: `authorize` raised an error", peer.client)
+            text = "authorisation failed: see the log of this server"
+            raise RequestRefusedError(500, text, headers=NOTHING_DONE) from None
         if isinstance(verdict, Refusal):
             challenge = (("WWW-Authenticate", "Bearer"),) if verdict.status == 401 else ()
             raise RequestRefusedError(verdict.status, verdict.text, headers=challenge)
@@ -436,39 +428,17 @@ class Handler:
     def _serve_client(self, request: Request, principal: Principal) -> None:
         """Accept a client's call stream."""
         accept = check_stream_request(request, self._ping_seconds)
-        if self.client_streams.count >= _client_streams_max():
+        if self.client_streams.is_full:
             raise self._busy("too many clients have a stream: send requests")
+        peer, loop = _peer_info(Purpose.FORWARD, request), asyncio.get_running_loop()
+
+        def ask_again() -> Awaitable[Principal]:
+            return self._ask_authorize(peer, loop.time() + self.timeout)
+
+        ask = None if self._authorize is allow_everybody else ask_again
+        answer = answer_while_allowed(lambda: self.forward, request, principal, self.identity, ask)
         stream = self._open(request, accept, CLIENT_CONFIRMATION)
-        self.client_streams.serve(stream, self._client_answer(request, principal), self.timeout)
-
-    def _client_answer(self, handshake: Request, principal: Principal) -> Answer:
-        """Return what answers a client's calls, as long as its key and `authorize` allow them.
-
-        `authorize` is asked for each call, with the headers of the handshake. The handshake counts
-        for a first call that follows promptly, so a token that is valid only once works, too.
-        """
-        identity, signature, headers = self.identity, handshake.signature, handshake.headers
-        client = None if signature is None else signature.server_id
-        peer, loop = _peer_info(Purpose.FORWARD, handshake), asyncio.get_running_loop()
-        allowed_until = loop.time() + self.timeout
-        pass_on = answer_by(lambda: self.forward, headers, principal, client)
-
-        async def authorize_first(op: str, body: bytes) -> ForwardResponse:
-            nonlocal allowed_until
-            sender, now = principal, loop.time()
-            if now >= allowed_until:
-                sender = await self._ask_authorize(peer, now + self.timeout)
-            allowed_until = now
-            return await answer_by(lambda: self.forward, headers, sender, client)(op, body)
-
-        def answer(op: str, body: bytes) -> Awaitable[ForwardResponse]:
-            if identity and signature and not identity.is_current(signature.key):
-                raise RequestRefusedError(401, "the secrets have changed: open a new stream")
-            if self._authorize is not allow_everybody:
-                return authorize_first(op, body)
-            return pass_on(op, body)
-
-        return answer
+        self.client_streams.serve(stream, answer, self.timeout)
 
     async def _change(self, purpose: Purpose, request: Request, fields: dict[str, str]) -> Response:
         """Wait until `handle_change_requests` has made a membership change."""
@@ -556,11 +526,3 @@ class Handler:
 
 def _peer_info(purpose: Purpose, request: Request) -> PeerInfo:
     return PeerInfo(purpose, request.headers, request.client, request.certificate, request.path)
-
-
-def _client_streams_max() -> int:
-    """Return the bound, which leaves file descriptors to members, the disk and the application."""
-    if sys.platform == "win32":
-        return CLIENT_STREAMS_MAX
-    descriptors = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-    return CLIENT_STREAMS_MAX if descriptors < 0 else min(CLIENT_STREAMS_MAX, descriptors // 4)

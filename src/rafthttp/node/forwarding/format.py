@@ -219,7 +219,7 @@ def raise_for_status(
         raise UnknownLeaderError(refused)
     if status == 413:
         raise EntryTooLargeError(refused, leader=leader)
-    if status == 503 and nothing_done:
+    if status in {500, 503} and nothing_done:
         raise UnknownLeaderError(refused)
     raise ForwardError(refused, outcome=Outcome.UNKNOWN, leader=leader)
 

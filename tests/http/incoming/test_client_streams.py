@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 
 import pytest
 
@@ -15,7 +16,8 @@ from harness.servers.websocket_servers import served
 from harness.waiting import until
 from rafthttp.http import ForwardResponse, Principal, Refusal
 from rafthttp.http.headers import request_head
-from rafthttp.http.incoming import handler
+from rafthttp.http.incoming import client_streams
+from rafthttp.http.messages import OUTCOME_HEADER
 from rafthttp.http.security.access import Purpose
 from rafthttp.http.security.identity import NOBODY, Identity
 from rafthttp.http.security.roles import Role, role_key
@@ -29,7 +31,9 @@ from rafthttp.http.streams.call_frames import (
     frame,
 )
 from rafthttp.http.streams.handshake import ClientHandshake
-from rafthttp.raft.errors import PeerUnreachableError
+from rafthttp.node.forwarding.format import raise_for_status
+from rafthttp.raft.errors import Outcome, PeerUnreachableError, RaftError
+from rafthttp.raft.types import Leader
 
 KEY = role_key(SECRET, Role.CLIENT)
 
@@ -124,7 +128,7 @@ async def test_a_client_cannot_make_a_stop_wait_for_a_receipt() -> None:
 
 
 async def test_clients_beyond_their_limits_are_refused_and_members_are_not(monkeypatch) -> None:
-    monkeypatch.setattr(handler, "CLIENT_STREAMS_MAX", 2)
+    monkeypatch.setattr(client_streams, "STREAMS_MAX", 2)
     async with listening(forwards_max=1) as pair, AsyncExitStack() as stack:
         first, second = [await stack.enter_async_context(opened(pair)) for _ in range(2)]
         with pytest.raises(PeerUnreachableError, match=r"503.*too many clients"):
@@ -140,12 +144,14 @@ async def test_clients_beyond_their_limits_are_refused_and_members_are_not(monke
 
 def test_clients_streams_take_at_most_a_quarter_of_the_descriptors(monkeypatch) -> None:
     for limit, expected in ((1024, 256), (1 << 20, 1024), (-1, 1024)):
-        monkeypatch.setattr(handler.resource, "getrlimit", lambda _, limit=limit: (limit, limit))
-        assert handler._client_streams_max() == expected
+        monkeypatch.setattr(
+            client_streams.resource, "getrlimit", lambda _, limit=limit: (limit, limit)
+        )
+        assert client_streams._streams_max() == expected
 
 
 async def test_an_idle_stream_ends_and_one_with_a_long_call_does_not(monkeypatch) -> None:
-    monkeypatch.setattr(handler, "CLIENT_IDLE_SECONDS", 0.1)
+    monkeypatch.setattr(client_streams, "IDLE_SECONDS", 0.1)
     async with listening() as pair, opened(pair) as busy:
         busy.stream.write(frame(1, b"slow"))
         async with opened(pair) as idle:
@@ -172,18 +178,42 @@ async def test_a_withdrawn_key_stops_at_the_next_call() -> None:
         assert pair.received == [b"a"]
 
 
-async def test_authorize_decides_on_each_call_and_the_handshake_counts_for_the_first() -> None:
-    verdicts = [Principal("ann"), Principal("ann"), Refusal("revoked", 403)]
+@pytest.mark.parametrize("allowed", [0, 2])
+async def test_authorize_decides_on_each_call(allowed: int) -> None:
+    verdicts = [Principal("ann")] * (1 + allowed) + [Refusal("revoked", 403)]
 
     async def authorize(peer):
         return verdicts.pop(0) if peer.purpose is Purpose.FORWARD else Principal("anybody")
 
     async with listening(authorize=authorize) as pair, opened(pair) as stream:
-        assert await stream.call(b"a") == (200, b"a")
-        assert await stream.call(b"b") == (200, b"b")
-        assert await stream.call(b"c") == (NOT_DONE, b"revoked")
+        for _ in range(allowed):
+            assert await stream.call(b"a") == (200, b"a")
+        assert await stream.call(b"b") == (NOT_DONE, b"revoked")
         assert await stream.answer() is None
-        assert pair.received == [b"a", b"b"]
+        assert pair.received == [b"a"] * allowed
+
+
+@pytest.mark.parametrize("error", [RuntimeError("the service is down"), TimeoutError()])
+async def test_a_call_is_definitely_refused_if_authorize_fails(error: Exception) -> None:
+    async def authorize(peer):
+        if is_down:
+            raise error
+        return Principal("ann")
+
+    is_down = False
+    async with listening(authorize=authorize) as pair, opened(pair) as stream:
+        async with client_layer(KEY, "auto") as layer:
+            put = partial(layer._client.call, pair.address, "PUT", response_size_bytes_max=100)
+            await put("op=call", b"a", 30)
+            is_down = True
+            response = await put("op=call", b"b", 30)
+        assert response.headers.get(OUTCOME_HEADER) == "definite"
+        with pytest.raises(RaftError) as raised:  # as a member that has forwarded it reads it
+            raise_for_status(Leader("n1", pair.address), response.status, "", nothing_done=True)
+        assert raised.value.outcome is Outcome.DEFINITE
+        code, reason = await stream.call(b"c")
+        assert (code, reason.split()[0]) == (NOT_DONE, b"authorisation")
+        assert pair.received == [b"a"]
 
 
 async def test_an_answer_that_is_ready_needs_no_task() -> None:

@@ -6,6 +6,7 @@ import shutil
 import socket
 import sys
 from contextlib import AsyncExitStack, asynccontextmanager
+from types import SimpleNamespace
 
 import httpx
 import pytest
@@ -146,3 +147,27 @@ async def test_a_long_wait_is_a_warning_without_data_and_with_it(tmp_path, at, c
     async with running(tmp_path, at[:1], at[:2]):
         refused = f"{at[1]} (cannot connect to {at[1]}: connection refused). More than half of"
         await until(lambda: warnings(caplog, refused), "a warning")
+
+
+async def test_a_member_that_has_failed_waits_for_no_leader(monkeypatch, caplog):
+    monkeypatch.setattr(find_members, "_PAUSE_SECONDS", 0)
+    monkeypatch.setattr(find_members, "WARN_SECONDS", 0)
+    rounds = []
+
+    async def ask_all():
+        return "nobody answers"
+
+    raft = SimpleNamespace(id="n1", failure=None, leader_with_id=lambda: rounds.append(1))
+    finder = find_members.MemberFinder(raft, None, SimpleNamespace(moved={}), None, lambda: True)
+    monkeypatch.setattr(finder, "_ask_all", ask_all)
+    task = asyncio.create_task(finder.run())
+    try:
+        await until(lambda: warnings(caplog, "waiting for a leader"))
+        raft.failure = OSError("the disk is full")
+        caplog.clear()
+        rounds.clear()
+        await until(lambda: len(rounds) > 10)
+        assert not warnings(caplog, "waiting for a leader")
+    finally:
+        task.cancel()
+        await asyncio.wait([task])

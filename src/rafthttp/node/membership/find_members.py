@@ -68,7 +68,7 @@ class MemberFinder:
         """Ask once a second while that is needed, until the task is cancelled."""
         waiting: Repeats | None = None
         while True:
-            if self._raft.leader_with_id() is not None or not self._takes_part():
+            if not self._waits_for_leader():
                 waiting, self.old_addresses = None, ""
                 if self.suspects_move or self._transport.moved:
                     await self._ask_all()
@@ -77,9 +77,14 @@ class MemberFinder:
                 waiting.is_due("")  # the wait begins
             else:
                 reason = await self._ask_all()
-                if self._raft.leader_with_id() is None and waiting.is_due(reason):
+                if self._waits_for_leader() and waiting.is_due(reason):
                     _log.warning("%s: waiting for a leader: %s", self._raft.id, reason)
             await asyncio.sleep(_PAUSE_SECONDS)
+
+    def _waits_for_leader(self) -> bool:
+        """Return whether a leader is all that is missing. A server that has failed follows none."""
+        raft = self._raft
+        return raft.leader_with_id() is None and raft.failure is None and self._takes_part()
 
     async def _ask_all(self) -> str:
         """Dial the members where they are from now on; return why there may be no leader."""

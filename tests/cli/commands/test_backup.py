@@ -153,6 +153,7 @@ async def test_a_refused_command_changes_no_file(
         listed = (*restore, "--members", f"{address_of(listener)},127.0.0.1:1", "--address")
         await fails("restore on 127.0.0.1:1 only", *listed, address_of(listener))
         await fails("is running, so nothing was restored", *listed, "127.0.0.1:1")
+        await fails("add --members-are-stopped", *listed, "127.0.0.1:1")
     file.write_bytes(whole[:-1])
     await fails("cut short", "inspect", file)
     await fails("cut short", *restore)

@@ -112,6 +112,7 @@ def _other_members(options: Namespace) -> list[ServerAddress]:
             continue
         raise CommandFailedError(
             f"{member} is running, so nothing was restored. To go back to the backup, stop all"
-            " members first. To replace one server, start it with an empty data directory"
+            " members first. To replace one server, start it with an empty data directory. If"
+            " only a proxy answers at that address, add --members-are-stopped"
         )
     return members[1:]

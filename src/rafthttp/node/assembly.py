@@ -129,6 +129,7 @@ class Assembly:
         self._state = state
         self._typed = typed
         self._jobs = jobs
+        self._backups = Backups(node, None)
 
     async def start(self, stack: AsyncExitStack, tasks: Supervisor) -> None:
         """Start the parts, each after those that it needs. `stack` stops them in reverse order."""
@@ -218,9 +219,13 @@ class Assembly:
 
     def _open_answers(self, stores: Stores, stack: AsyncExitStack) -> ForwardHandler:
         """Return the function that answers forwarded requests."""
-        backups = Backups(self._node, stores.snapshots)
+        self._backups = backups = Backups(self._node, stores.snapshots)
         stack.callback(backups.close)
         return operation_table(self._node, self._owner.parts, backups, self._typed, self._agreement)
+
+    def _end_responses(self) -> None:
+        self._owner.end_changes()
+        self._backups.end_waits()
 
     def _agreement(self) -> Agreement | None:
         running = self._owner.running
@@ -272,7 +277,7 @@ class Assembly:
                 ),
                 tasks,
             ),
-            end_streams=self._owner.end_changes,
+            end_streams=self._end_responses,
             tasks=tasks,
             coordination=None
             if typed is None

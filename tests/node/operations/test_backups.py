@@ -1,5 +1,6 @@
 """A member hands out no old or short snapshot as a backup, and keeps few of them open."""
 
+import asyncio
 import io
 from contextlib import closing
 from types import SimpleNamespace
@@ -7,6 +8,8 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
+from harness.servers.typed_nodes import Empty, TypedNodes
+from harness.waiting import TIMEOUT_SECONDS
 from rafthttp.node.operations.backups import _OPEN_MAX, Backups
 from rafthttp.raft.errors import NothingNewToSnapshotError, UnknownLeaderError
 from rafthttp.raft.storage.protocols import SnapshotMeta
@@ -85,3 +88,23 @@ async def test_one_backup_too_many_ends_the_oldest_and_a_stop_ends_all():
         assert status == 500
         assert b"has given the backup up" in body
     assert all(file.closed for file in member.files)
+
+
+@pytest.mark.parametrize("op", ["snapshot", "backup"])
+async def test_a_web_server_that_stops_need_not_wait_for_a_snapshot(tmp_path, monkeypatch, op):
+    begun = asyncio.Event()
+
+    async def never_complete():
+        begun.set()
+        await asyncio.Event().wait()
+
+    async with TypedNodes(tmp_path, Empty, 1) as nodes, asyncio.timeout(TIMEOUT_SECONDS):
+        node = nodes.running[0]
+        monkeypatch.setattr(node.raft, "snapshot", never_complete)
+        request = SimpleNamespace(op=op, body=b"", client=None)
+        asking = asyncio.ensure_future(node.handler.forward(request))
+        await begun.wait()
+        node._runner.parts()._end_open_responses()
+        response = await asking
+        assert response.status == 500
+        assert b"is shutting down, and its snapshot is not complete" in response.body

@@ -64,6 +64,12 @@ class Backups:
         self._node = node
         self._store = store
         self._open: dict[str, _OpenBackup] = {}
+        self._waits: set[asyncio.Timeout] = set()
+
+    def end_waits(self) -> None:
+        """End the requests that wait for a snapshot: a web server that stops waits for them."""
+        while self._waits:
+            self._waits.pop().reschedule(0)
 
     def close(self) -> None:
         """Close all open snapshots."""
@@ -91,11 +97,27 @@ class Backups:
         raft = self._node.raft
         applied = raft.applied_index
         with suppress(NothingNewToSnapshotError):
-            return await raft.snapshot()
+            return await self._take_snapshot()
         newest = next(iter(await asyncio.to_thread(store.list)), None)
         if newest is None or newest.index < applied:
             raise SnapshotError(f"{raft.id} has no usable snapshot: ask another member")
         return newest
+
+    async def _take_snapshot(self) -> SnapshotMeta:
+        wait = asyncio.timeout(None)
+        try:
+            async with wait:
+                self._waits.add(wait)
+                return await self._node.raft.snapshot()
+        except TimeoutError:
+            if not wait.expired():
+                raise
+            raise SnapshotError(
+                f"{self._node.id} is shutting down, and its snapshot is not complete: ask another"
+                " member, or this one after its restart"
+            ) from None
+        finally:
+            self._waits.discard(wait)
 
     async def _begin(self, store: SnapshotStore, *, stale: bool) -> ForwardResponse:
         if not stale:

@@ -100,3 +100,13 @@ async def test_a_call_is_not_repeated_once_the_server_has_stopped() -> None:
         with pytest.raises(type(first)):
             await tried(script, ended=True, applies_once=True)
         assert script.calls == 1
+
+
+@pytest.mark.parametrize(("error", "outcome"), [(DEFINITE, "DEFINITE"), (UNKNOWN, "UNKNOWN")])
+async def test_a_call_that_the_servers_failure_ends_names_that_failure(
+    error: RaftError, outcome: str
+) -> None:
+    retries = Retries(lambda: True, _no_change, lambda: ValueError("an unreadable entry"))
+    with pytest.raises(ShutdownError, match="an unreadable entry") as raised:
+        await retries.run(Script(error), 5.0, applies_once=True)
+    assert raised.value.outcome is Outcome[outcome]

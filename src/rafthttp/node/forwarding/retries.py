@@ -116,12 +116,8 @@ class Retries:
                     is_unknown = is_unknown or applies_once
                 if isinstance(error, _FINAL) or self._has_ended():
                     failure = self._failure()
-                    if (
-                        isinstance(error, ShutdownError)
-                        and failure
-                        and str(failure) not in str(error)
-                    ):
-                        error = ShutdownError(f"{error}: {failure}", outcome=error.outcome)
+                    if failure and str(failure) not in str(error):
+                        error = _with_failure(error, failure)
                     if is_unknown and error.outcome is Outcome.DEFINITE:
                         # Only the last attempt had no effect for sure.
                         raise type(error)(
@@ -154,3 +150,12 @@ class Retries:
                 async with asyncio.timeout(min(jittered, remaining)):
                     await self._wait_changed()
         return deadline - self._loop.time()
+
+
+def _with_failure(error: RaftError, failure: Exception) -> RaftError:
+    """Return the error of a call, with the failure of the server if that ends the attempts."""
+    if isinstance(error, ShutdownError):
+        return ShutdownError(f"{error}: {failure}", outcome=error.outcome)
+    if isinstance(error, _FINAL):
+        return error
+    return ShutdownError(f"the server is shut down: {failure}", outcome=error.outcome)

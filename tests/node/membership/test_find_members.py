@@ -157,17 +157,15 @@ async def test_a_member_that_has_failed_waits_for_no_leader(monkeypatch, caplog)
     async def ask_all():
         return "nobody answers"
 
-    raft = SimpleNamespace(id="n1", failure=None, leader_with_id=lambda: rounds.append(1))
+    raft = SimpleNamespace(id="n1", failure=OSError(), leader_with_id=lambda: rounds.append(1))
     finder = find_members.MemberFinder(raft, None, SimpleNamespace(moved={}), None, lambda: True)
     monkeypatch.setattr(finder, "_ask_all", ask_all)
     task = asyncio.create_task(finder.run())
     try:
-        await until(lambda: warnings(caplog, "waiting for a leader"))
-        raft.failure = OSError("the disk is full")
-        caplog.clear()
-        rounds.clear()
         await until(lambda: len(rounds) > 10)
         assert not warnings(caplog, "waiting for a leader")
+        raft.failure = None
+        await until(lambda: warnings(caplog, "waiting for a leader"))
     finally:
         task.cancel()
         await asyncio.wait([task])

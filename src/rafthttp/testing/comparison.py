@@ -12,6 +12,7 @@ import msgspec
 from rafthttp.http.outgoing.requests import MemberClient
 from rafthttp.http.validation import parse_address
 from rafthttp.node.agreement import STATE, WHOLE
+from rafthttp.raft.errors import PeerUnreachableError
 from rafthttp.state.replica.inspection import OF_COMMAND
 from rafthttp.state.replica.whole_state import WholeState
 from rafthttp.testing.hosts.copies import state_of_copy
@@ -22,7 +23,7 @@ _ANSWER_SECONDS: Final = 10.0
 
 
 class NotNowError(Exception):
-    """A process that has a copy of the state is being replaced."""
+    """A process that has the state, or a copy of it, is being replaced."""
 
 
 async def states_of(client: MemberClient, member: Member) -> list[tuple[str, WholeState | None]]:
@@ -44,15 +45,20 @@ async def states_of(client: MemberClient, member: Member) -> list[tuple[str, Who
 
 async def _whole_state(client: MemberClient, address: str) -> WholeState | None:
     """Ask a member for the checksums of its state; None if it has no `StateMachine`."""
-    response = await client.call(
-        parse_address(address),
-        "PUT",
-        f"op={STATE}",
-        WHOLE,
-        _ANSWER_SECONDS,
-        response_size_bytes_max=1 << 16,
-        keep_alive=False,
-    )
+    try:
+        response = await client.call(
+            parse_address(address),
+            "PUT",
+            f"op={STATE}",
+            WHOLE,
+            _ANSWER_SECONDS,
+            response_size_bytes_max=1 << 16,
+            keep_alive=False,
+        )
+    except PeerUnreachableError as error:
+        if error.status == HTTPStatus.SERVICE_UNAVAILABLE:  # of a worker without a member process
+            raise NotNowError from error
+        raise
     if response.status == HTTPStatus.SERVICE_UNAVAILABLE:
         raise NotNowError
     if response.status != HTTPStatus.OK:

@@ -32,7 +32,7 @@ class Counter(StateMachine):
         return self.value
 
     @query
-    def slow(self) -> int: ...
+    def wait_for(self, path: str) -> int: ...
 
 client = Client(timeout=30)
 """
@@ -62,8 +62,9 @@ while not any(map(len, other._background().sender._pools.values())):  # until it
     other.call(Counter.add)
 ticker = gevent.spawn(gevent.sleep, 0.01)
 with pytest.raises(gevent.Timeout), gevent.Timeout(0.05):
-    other.call(Counter.slow)
+    other.call(Counter.wait_for, os.environ["GO_ON"])
 assert ticker.dead
+os.mkdir(os.environ["GO_ON"])
 adding = [gevent.spawn(other.call, Counter.add) for _ in range(50)]
 assert len({one.get() for one in adding} - {-1}) == 50
 
@@ -124,8 +125,10 @@ class Counter(StateMachine):
         return self.value
 
     @query
-    def slow(self) -> int:
-        time.sleep(0.3)
+    def wait_for(self, path: str) -> int:
+        deadline = time.monotonic() + TIMEOUT_SECONDS
+        while not Path(path).exists() and time.monotonic() < deadline:
+            time.sleep(0.005)
         return -1
 
 
@@ -160,9 +163,9 @@ async def run(program: str, environment: dict[str, str]) -> tuple[int | None, st
     ],
     ids=["patched first", "imported first", "used first", "threads not patched"],
 )
-async def test_greenlets_share_clients_and_locks(start: str) -> None:
+async def test_greenlets_share_clients_and_locks(start: str, tmp_path: Path) -> None:
     async with member() as environment:
-        code, errors = await run(start + GREENLETS, environment)
+        code, errors = await run(start + GREENLETS, environment | {"GO_ON": str(tmp_path / "go")})
     assert code == 0, errors
     assert "Traceback" not in errors
 

@@ -1,5 +1,6 @@
 """When a client opens call streams to another host, and that they work with each web server."""
 
+import asyncio
 import logging
 import os
 from contextlib import asynccontextmanager
@@ -10,7 +11,7 @@ from harness.relays.server import RelayServer, connect, relay
 from harness.servers.in_process import address_of, loopback_listener
 from harness.servers.table import SERVERS, TlsFiles
 from harness.streaming_clients import Tally, calling
-from harness.waiting import until
+from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import AsyncClient, Client, CommandError, Config, EntryTooLargeError, Node, Outcome
 from rafthttp.client import pool, streams
 from rafthttp.http import Listener, TLSFiles, dial_tcp
@@ -133,6 +134,18 @@ async def test_a_proxy_without_upgrades_costs_two_handshakes_and_no_warning(capl
     assert not [
         one for one in caplog.records if one.levelno >= logging.WARNING and "client" in one.message
     ]
+
+
+async def test_a_stream_that_is_in_use_is_replaced_at_its_age(monkeypatch):
+    monkeypatch.setattr(streams, "_AGE_SECONDS_MAX", 0.05)
+    async with (
+        behind_proxy() as (_, address, upgrades),
+        AsyncClient([address]) as client,
+        asyncio.timeout(TIMEOUT_SECONDS),
+    ):
+        monkeypatch.setattr(streams, "CONNECTIONS_MAX", 1)  # a second one needs the first one's end
+        while len(upgrades) < 2:
+            await client.call_stale(Tally.get)
 
 
 async def test_a_stream_is_replaced_with_new_headers_and_closed_when_idle(monkeypatch):

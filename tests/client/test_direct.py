@@ -7,12 +7,16 @@ import pytest
 from fastapi import FastAPI
 
 from harness.relays.losing import losing_relay
+from harness.relays.server import RelayServer, connect
+from harness.relays.server import relay as copy_both_ways
 from harness.servers.in_process import address_of, loopback_listener, served
 from harness.servers.typed_nodes import TypedNodes
 from harness.streaming_clients import Tally, calling
 from harness.waiting import until
 from rafthttp import AsyncClient, Client, Node, Outcome, ShutdownError, TimedOutError, query
 from rafthttp.client import pool, sender, streams
+from rafthttp.http import Listener
+from rafthttp.http.outgoing import requests
 
 pytestmark = pytest.mark.parametrize("kind", [Client, AsyncClient])
 
@@ -65,6 +69,51 @@ async def test_a_silent_member_is_left_after_one_attempt(kind):
         assert await caller.call(Tally.add) == 2
         assert await caller.call(Tally.add) == 3
         assert (relay.held, node.state.value) == (1, 3)
+
+
+@pytest.mark.parametrize("has_stream", [True, False], ids=["stream", "request"])
+async def test_one_silent_connection_ends_all_idle_ones_to_its_address(
+    kind, has_stream, monkeypatch
+):
+    monkeypatch.setattr(requests, "IDLE_SECONDS_MAX", 600)
+    opened, silenced, swallowed = [], [], []
+
+    async def serve(reader, writer):
+        async def back(answers, client):
+            while data := await answers.read(1 << 16):
+                if writer in silenced:
+                    swallowed.append(writer)
+                else:
+                    client.write(data)
+
+        opened.append(writer)
+        await copy_both_ways(
+            (reader, writer), await connect(f"127.0.0.1:{listener.port}"), back=back
+        )
+
+    front, nat = loopback_listener(), RelayServer(serve)
+    if not has_stream:
+        monkeypatch.setattr(streams, "CONNECTIONS_MAX", 0)
+    async with (
+        Node(Tally, address="127.0.0.1:1") as node,
+        Listener(node.handler, "127.0.0.1", 0) as listener,
+        calling(kind([address := address_of(front)], timeout=60)) as caller,
+    ):
+        await nat.listen(front)
+        try:
+            own = caller.client._background().sender
+            await caller.call(Tally.add)
+            while len(own._http._members[address].idle) < 2:
+                await asyncio.gather(*(caller.call(Tally.get) for _ in range(8)))
+            if has_stream:
+                await caller.use_stream()
+                await until(lambda: own._streams._demands[address].opening.done())
+            own.first_attempt_seconds = 0.1
+            silenced.extend(opened)
+            assert await caller.call(Tally.add) == 2
+            assert len(set(swallowed)) <= 1
+        finally:
+            await nat.close()
 
 
 async def test_the_first_attempt_alone_makes_the_outcome_unknown(kind):

@@ -59,7 +59,8 @@ class Members:
 
     async def call_stale(self):
         self.asked.clear()
-        await self.sender.send(Invocation(Empty.get, (), {}, None, is_stale=True), 60)
+        call = Invocation(Empty.get, (), {}, None, is_stale=True)
+        await self.sender.send_call(call, time.monotonic() + 60)
         return self.asked
 
 

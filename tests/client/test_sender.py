@@ -88,7 +88,7 @@ def scripted(key_file):
 async def test_the_last_error_has_the_outcome_of_all_attempts(scripted, response, outcome):
     sender, members = scripted(response, answer(OverloadedError("full")))
     with pytest.raises(OverloadedError, match="full") as caught:
-        await sender.send(add(), 60)
+        await sender.send_call(add(), time.monotonic() + 60)
     assert caught.value.outcome is outcome
     assert ("another attempt may have been applied" in str(caught.value)) == (
         outcome is Outcome.UNKNOWN
@@ -99,14 +99,14 @@ async def test_the_last_error_has_the_outcome_of_all_attempts(scripted, response
 async def test_a_command_that_is_too_large_goes_to_no_other_member(scripted):
     sender, members = scripted(status(413))
     with pytest.raises(EntryTooLargeError, match="answered 413") as caught:
-        await sender.send(add(), 60)
+        await sender.send_call(add(), time.monotonic() + 60)
     assert caught.value.outcome is Outcome.DEFINITE
     assert members.asked == [FIRST]
 
 
 async def test_a_member_that_cannot_read_a_call_is_asked_again(scripted):
     sender, members = scripted(status(400), answer(b"result"))
-    assert await sender.send(add(), 60) == b"result"
+    assert await sender.send_call(add(), time.monotonic() + 60) == b"result"
     assert members.asked == [FIRST, FIRST]
 
 

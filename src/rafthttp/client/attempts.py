@@ -6,7 +6,6 @@ from typing import Any, Final, Literal, NamedTuple, NoReturn
 
 import msgspec
 
-from rafthttp.client.invocation import Invocation
 from rafthttp.client.order import NoMemberError
 from rafthttp.http.streams.call_frames import NOT_DONE
 from rafthttp.http.streams.handshake import printable
@@ -111,9 +110,9 @@ class Failures:
     """
 
     def __init__(
-        self, request: ClientRequest | Invocation, now: float, *, may_be_unknown: bool
+        self, now: float, *, is_command: bool = False, may_be_unknown: bool = False
     ) -> None:
-        self._is_command = isinstance(request, Invocation) and not request.is_query
+        self._is_command = is_command
         self._final = (*_FINAL, UnknownRequestError) if may_be_unknown else _FINAL
         self.outcome = Outcome.DEFINITE
         self.reasons: dict[ServerAddress, str] = {}

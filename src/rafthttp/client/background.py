@@ -7,17 +7,17 @@ import atexit
 import os
 import selectors
 import sys
-import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable, Coroutine
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
 
+from rafthttp.client.errand import Errand
 from rafthttp.client.remote_claims import RemoteClaims
 from rafthttp.client.sender import Sender
 from rafthttp.client.settings import ClientSettings
-from rafthttp.raft.errors import Outcome, ShutdownError
+from rafthttp.raft.errors import ShutdownError
 from rafthttp.raft.support import green_threads
 from rafthttp.raft.support.threads import run_on_thread
 from rafthttp.state.locks.hold import works_under_lock
@@ -27,7 +27,7 @@ _T = TypeVar("_T")
 
 
 class Background:
-    """One process's thread for one client. It begins with the first `submit`.
+    """One process's thread for one client. It begins with the first `run`.
 
     Raises:
         ConfigError: a setting is missing or malformed, or eventlet has patched the process.
@@ -38,14 +38,17 @@ class Background:
         self.sender = Sender(settings)
         self._claims = RemoteClaims(self.sender)
         self.locks = LockKeeper(self._claims, self.sender.tasks.owner, settings.timeout)
-        """Only coroutines of `submit` may use it."""
+        """Only coroutines of `run` may use it."""
         self.own_host = self.sender.own_host
         if self.own_host is not None:
             self.own_host.on_state_lost = self.locks.lose_all
         self._pid = os.getpid()
-        self._mutex = threading.Lock()
-        self._running: tuple[asyncio.AbstractEventLoop, Callable[[], object]] | None = None
-        """The event loop, and a function that waits for the end of its thread."""
+        self._mutex = green_threads.thread_lock()  # a signal handler may use the client, too
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._join: Callable[[], object] | None = None
+        """Waits for the end of the thread."""
+        self._turn = green_threads.thread_lock()
+        """Held by the thread. After an interrupted start, the next call starts a second one."""
         self._is_closed = False
         self.is_exiting = False
         """Whether it was ended for the exit of the process. A later call needs another one."""
@@ -56,63 +59,81 @@ class Background:
         """Whether it can be used: it was neither closed nor inherited through a fork."""
         return not self._is_closed and self._pid == os.getpid()
 
-    def submit(self, work: Callable[[Sender], Awaitable[_T]]) -> Future[_T]:
-        """Run a coroutine on the thread. Cancelling the future cancels the coroutine.
+    def run(self, work: Callable[[Sender], Coroutine[Any, Any, _T]], *, cancels: bool = True) -> _T:
+        """Run a coroutine on the thread, and block until it returns.
+
+        Args:
+            work: makes the coroutine.
+            cancels: whether the work ends, too, if Ctrl-C or a task's time limit ends the wait.
 
         Raises:
-            ShutdownError: definite; the client was closed.
+            ShutdownError: the client was closed; definite if that was before this call.
         """
-        if self._pid != os.getpid():  # another thread of the parent may have held the mutex
-            raise ShutdownError("this belongs to the process from which this one was forked")
-        with self._mutex:
-            if self._is_closed:
-                raise ShutdownError("the client was closed")
-            if self._running is None:
-                loop = _new_loop()
-                self._running = loop, run_on_thread(partial(self._run, loop), "rafthttp-client")
-                if green_threads.uses_gevent():
-                    atexit.register(self._end_before_exit)
-            if green_threads.uses_gevent():
-                return green_threads.run_coroutine(self._do(work), self._running[0])
-            return asyncio.run_coroutine_threadsafe(self._do(work), self._running[0])
+        errand = Errand(partial(work, self.sender))
+        try:
+            self._start(errand)
+            return errand.wait()
+        finally:
+            if cancels:
+                errand.cancel()
+
+    async def run_on_loop(
+        self, work: Callable[[Sender], Coroutine[Any, Any, _T]], *, cancels: bool = True
+    ) -> _T:
+        """Do the same as `run`, and let the running event loop wait."""
+        errand = Errand(partial(work, self.sender))
+        try:
+            self._start(errand)
+            return await errand.wait_on_loop()
+        finally:
+            if cancels:
+                errand.cancel()
 
     def stop(self) -> None:
         """Let the thread end, without waiting. The garbage collector may call this anywhere."""
         if self.is_open:
             self._is_closed = True
             atexit.unregister(self._end_before_exit)
-            if self._running is not None:
+            if self._loop is not None:
                 with suppress(RuntimeError):  # another thread has stopped it just now
-                    self._running[0].call_soon_threadsafe(self._stop.set)
+                    self._loop.call_soon_threadsafe(self._stop.set)
 
     def close(self) -> None:
         """End all calls and connections, after the threads of `Lock.to_thread` have returned."""
-        if self._running is not None and not works_under_lock():
+        if self._loop is not None and not works_under_lock():
             with suppress(ShutdownError):
-                self.submit(lambda _: self.locks.close_client()).result()
+                self.run(lambda _: self.locks.close_client(), cancels=False)
         with self._mutex:
             self.stop()
-        if self._running is not None:
-            self._running[1]()
+        if self._join is not None:
+            self._join()
+
+    def _start(self, errand: Errand[Any]) -> None:
+        if self._pid != os.getpid():  # another thread of the parent may have held the mutex
+            raise ShutdownError("this belongs to the process from which this one was forked")
+        with self._mutex:
+            if self._is_closed:
+                raise ShutdownError("the client was closed")
+            if self._loop is None:
+                self._loop = _new_loop()
+            if self._join is None:
+                if green_threads.uses_gevent():
+                    atexit.register(self._end_before_exit)
+                self._join = run_on_thread(partial(self._run, self._loop), "rafthttp-client")
+            errand.start(self._loop)
 
     def _end_before_exit(self) -> None:
         """End the thread: greenlet crashes the process if it wakes up while Python finalises."""
-        if self.is_open and self._running is not None:
+        if self.is_open and self._join is not None:
             self.is_exiting = True
             self.stop()
-            self._running[1]()
-
-    async def _do(self, work: Callable[[Sender], Awaitable[_T]]) -> _T:
-        try:
-            return await work(self.sender)
-        except asyncio.CancelledError:
-            if not self._stop.is_set():
-                raise
-            raise closed_during_call() from None
+            self._join()
 
     def _run(self, loop: asyncio.AbstractEventLoop) -> None:
-        with asyncio.Runner(loop_factory=lambda: loop) as runner:
-            runner.run(self._serve())
+        with self._turn:
+            if not loop.is_closed():
+                with asyncio.Runner(loop_factory=lambda: loop) as runner:
+                    runner.run(self._serve())
 
     async def _serve(self) -> None:
         self.sender.start()
@@ -126,20 +147,6 @@ class Background:
             task.cancel()
         await self.sender.close()
         await asyncio.gather(*others, return_exceptions=True)
-
-
-def closed_during_call() -> ShutdownError:
-    """Return the error of a call that `Background.close` has ended."""
-    text = "the client was closed during the call, which may still be applied"
-    return ShutdownError(text, outcome=Outcome.UNKNOWN)
-
-
-def result_of(future: Future[_T]) -> _T:
-    """Wait for a result. If Ctrl-C or a task's time limit ends the wait, end the work, too."""
-    try:
-        return future.result()
-    finally:
-        future.cancel()
 
 
 def _new_loop() -> asyncio.AbstractEventLoop:

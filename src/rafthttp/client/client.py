@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar
 
 from rafthttp.client import direct
-from rafthttp.client.background import Background, result_of
+from rafthttp.client.background import Background
 from rafthttp.client.invocation import Invocation
 from rafthttp.client.settings import ClientSettings
 from rafthttp.http.security.access import HeadersFactory
@@ -72,7 +72,6 @@ class _BaseClient:
     def _hold(self, name: str, ttl: Duration, timeout: Duration | None) -> tuple[Hold, Background]:
         hold, background = Hold(name, ttl, timeout), self._background()
         hold.client = self
-        hold.enter(blocks=self._blocks)
         return hold, background
 
     def _close(self) -> None:
@@ -175,14 +174,19 @@ class Client(_BaseClient):
             Exception: the other errors of `Node.lock`.
         """
         hold, background = self._hold(name, ttl, timeout)
+        has_left = False
         try:
-            result_of(background.submit(lambda _: background.locks.take(hold)))
-            yield Lock._of(hold)
-            _check(hold)
+            try:
+                hold.enter(blocks=True)
+                background.run(lambda _: background.locks.take(hold))
+                yield Lock._of(hold)
+                _check(hold)
+            finally:
+                _leave(background, hold)
+                has_left = True
         finally:
-            if hold.leave():
-                with suppress(ShutdownError):
-                    background.submit(lambda _: _release(background.locks, hold)).result()
+            if not has_left:  # after a signal's exception, the lock would be renewed for ever
+                _leave(background, hold)
 
     def close(self) -> None:
         """Close the connections. Calls under way fail, and locks that are held are lost.
@@ -246,6 +250,7 @@ class AsyncClient(_BaseClient):
     ) -> AsyncGenerator[Lock]:
         loop = asyncio.get_running_loop()
         hold, background = self._hold(name, ttl, timeout)
+        hold.enter()
         canceller = Canceller(hold, creator)
 
         def on_lost() -> None:
@@ -254,7 +259,7 @@ class AsyncClient(_BaseClient):
 
         hold.on_lost = on_lost
         try:
-            await asyncio.wrap_future(background.submit(lambda _: background.locks.take(hold)))
+            await background.run_on_loop(lambda _: background.locks.take(hold))
             _check(hold)
             yield Lock._of(hold)
             _check(hold)
@@ -266,8 +271,9 @@ class AsyncClient(_BaseClient):
             canceller.end()
             if hold.leave():
                 with suppress(ShutdownError):
-                    release = background.submit(lambda _: _release(background.locks, hold))
-                    await asyncio.shield(asyncio.wrap_future(release))
+                    await background.run_on_loop(
+                        lambda _: _release(background.locks, hold), cancels=False
+                    )
 
     async def close(self) -> None:
         """Close the connections; see `Client.close`."""
@@ -283,6 +289,13 @@ class AsyncClient(_BaseClient):
 def _check(hold: Hold) -> None:
     if hold.is_lost() or hold.is_cancelled:
         raise hold.lost_error() from None
+
+
+def _leave(background: Background, hold: Hold) -> None:
+    """End a block of `Client.lock`. Idempotent."""
+    if hold.leave():
+        with suppress(ShutdownError):
+            background.run(lambda _: _release(background.locks, hold), cancels=False)
 
 
 async def _release(keeper: LockKeeper, hold: Hold) -> None:

@@ -71,6 +71,7 @@ class Connection:
 
     Attributes:
         is_usable: whether it may carry another call.
+        is_cut: whether it has failed, as opposed to being left by its caller.
         idle_since: the monotonic time at which its last call ended.
         expires_at: the monotonic time after which it begins no call.
     """
@@ -90,6 +91,7 @@ class Connection:
         self._unsent: bytes | memoryview = b""
         self._outcome = Outcome.DEFINITE
         self.is_usable = True
+        self.is_cut = False
         self.idle_since = 0.0
         self.expires_at = math.inf
         from rafthttp.node.workers.forks import keep_from_children
@@ -152,9 +154,9 @@ class Connection:
         while left > 0:
             is_sent = self._send()
             woken: asyncio.Future[None] = loop.create_future()
-            timer = loop.call_later(left, _wake, woken)
+            timer = loop.call_later(left, wake, woken)
             try:
-                (loop.add_reader if is_sent else loop.add_writer)(descriptor, _wake, woken)
+                (loop.add_reader if is_sent else loop.add_writer)(descriptor, wake, woken)
                 await woken
             finally:
                 timer.cancel()
@@ -184,14 +186,14 @@ class Connection:
         except OSError as error:
             if error.errno is None:  # of a signal handler, such as a TimeoutError
                 raise
-            raise ForwardError(_ENDED, outcome=self._outcome) from error
+            raise self._cut(_ENDED) from error
         return True
 
     def _receive(self) -> bytes:
         """Return the bytes of the stream that have arrived, which may be none."""
         try:
             if not (data := self._socket.recv(_PIECE_SIZE_BYTES)):
-                raise ForwardError(_ENDED, outcome=self._outcome) from ConnectionResetError()
+                raise self._cut(_ENDED) from ConnectionResetError()
             if self._tls is not None:
                 data = self._tls.decrypt(data)
             if self._framing is not None:
@@ -199,7 +201,7 @@ class Connection:
                 if self._framing.ended:
                     self.expires_at = 0.0
                     if not data:
-                        raise ForwardError(_ENDED, outcome=self._outcome)
+                        raise self._cut(_ENDED)
                 elif pong:
                     if not self._rest:  # the end of the call may leave without the pong
                         self._outcome = Outcome.UNKNOWN
@@ -210,7 +212,7 @@ class Connection:
         except OSError as error:
             if error.errno is None:
                 raise
-            raise ForwardError(_ENDED, outcome=self._outcome) from error
+            raise self._cut(_ENDED) from error
         return data
 
     def _read(self) -> Frame | None:
@@ -225,15 +227,20 @@ class Connection:
     def _admit(self, size_bytes: int) -> bool:
         if size_bytes > BODY_SIZE_BYTES_MAX:
             text = f"its answer has {size_bytes} bytes, and the limit is {BODY_SIZE_BYTES_MAX}"
-            raise ForwardError(text, outcome=self._outcome)
+            raise self._cut(text)
         return True
 
+    def _cut(self, text: str) -> ForwardError:
+        self.is_cut = True
+        return ForwardError(text, outcome=self._outcome)
+
     def _silence(self, seconds: float) -> ForwardError:
-        error = ForwardError(f"no answer within {seconds:.3g} s", outcome=self._outcome)
+        error = self._cut(f"no answer within {seconds:.3g} s")
         error.__cause__ = TimeoutError()
         return error
 
 
-def _wake(woken: asyncio.Future[None]) -> None:
+def wake(woken: asyncio.Future[None]) -> None:
+    """End the wait for a future, unless it has ended."""
     if not woken.done():
         woken.set_result(None)

@@ -7,81 +7,97 @@ session, its deadline and that failure. So only `Sender` decides on repetitions.
 
 from __future__ import annotations
 
-import asyncio
 import time
-from concurrent.futures import Future
+from collections.abc import Coroutine
+from typing import Any, Self
 
 from rafthttp.client.attempts import REFUSALS, FailedAttempt, answer_in, body_of
-from rafthttp.client.background import Background, closed_during_call, result_of
-from rafthttp.client.connection import Frame
+from rafthttp.client.background import Background
+from rafthttp.client.connection import Connection, Frame
+from rafthttp.client.errand import closed_during_call
 from rafthttp.client.invocation import Invocation
+from rafthttp.client.pool import Pool
+from rafthttp.client.sender import Sender
+from rafthttp.client.session import Number
 from rafthttp.raft.errors import CommandError, EntryTooLargeError, Outcome, RaftError, ShutdownError
-from rafthttp.raft.types import ServerAddress
 
 
 def send(background: Background, call: Invocation) -> bytes:
     """Return the answer to a call, and block until then. For the errors, see `Sender.send`."""
-    sender, failed = background.sender, None
-    deadline = time.monotonic() + sender.timeout
-    session = sender.session
-    number = session.begin_for(call) if call.needs_number else None
-    try:
-        if (number or not call.needs_number) and (route := sender.route(call)) is not None:
-            address, pool, connection = route
-            seconds, states_lost = sender.first_attempt_seconds, sender.states_lost
+    with _Sending(background, call) as sending:
+        if (attempt := sending.begin()) is not None:
             try:
-                frame = pool.call(connection, body_of(call.request(), seconds), seconds)
-                if (answer := _answer(address, frame)) is not None:
-                    return answer
+                if sending.accepts(Pool.call(*attempt)):
+                    return sending.answer
             except RaftError as error:
-                failed = FailedAttempt(address, error, states_lost)
-        return result_of(_hand_over(background, call, deadline, failed))
-    except (EntryTooLargeError, CommandError) as error:
-        raise call.explain(error) from None
-    finally:
-        session.end(number)
+                sending.note(error)
+        return background.run(sending.hand_over)
 
 
 async def send_on_loop(background: Background, call: Invocation) -> bytes:
     """Do the same as `send`, and let the running event loop wait."""
-    sender, failed = background.sender, None
-    deadline = time.monotonic() + sender.timeout
-    session = sender.session
-    number = session.begin_for(call) if call.needs_number else None
-    try:
-        if (number or not call.needs_number) and (route := sender.route(call)) is not None:
-            address, pool, connection = route
-            seconds, states_lost = sender.first_attempt_seconds, sender.states_lost
+    with _Sending(background, call) as sending:
+        if (attempt := sending.begin()) is not None:
             try:
-                frame = await pool.call_on_loop(
-                    connection, body_of(call.request(), seconds), seconds
-                )
-                if (answer := _answer(address, frame)) is not None:
-                    return answer
+                if sending.accepts(await Pool.call_on_loop(*attempt)):
+                    return sending.answer
             except RaftError as error:
-                failed = FailedAttempt(address, error, states_lost)
-        return await asyncio.wrap_future(_hand_over(background, call, deadline, failed))
-    except (EntryTooLargeError, CommandError) as error:
-        raise call.explain(error) from None
-    finally:
-        session.end(number)
+                sending.note(error)
+        return await background.run_on_loop(sending.hand_over)
 
 
-def _answer(address: ServerAddress, frame: Frame) -> bytes | None:
-    """Return None if nothing was done, and the same member may accept the call in another form."""
-    code, body = frame
-    if code == 400 or code in REFUSALS:
-        return None
-    answer: bytes | None = answer_in(address, code, body)
-    return answer
+class _Sending:
+    """All that a caller decides about one call, however it waits."""
 
+    answer: bytes
 
-def _hand_over(
-    background: Background, call: Invocation, deadline: float, failed: FailedAttempt | None
-) -> Future[bytes]:
-    try:
-        return background.submit(lambda sender: sender.send_call(call, deadline, failed))
-    except ShutdownError:
-        if failed is None or failed.error.outcome is Outcome.DEFINITE:
-            raise
-        raise closed_during_call() from None
+    def __init__(self, background: Background, call: Invocation) -> None:
+        self._background = background
+        self._call = call
+        self._deadline = time.monotonic() + background.sender.timeout
+        self._number: Number | None = None
+        self._failed: FailedAttempt | None = None
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
+        if self._number is not None:
+            self._background.sender.session.end(self._number)
+        if error is None:
+            return
+        if isinstance(error, EntryTooLargeError | CommandError):
+            raise self._call.explain(error) from None
+        is_unknown = self._failed is not None and self._failed.error.outcome is Outcome.UNKNOWN
+        if is_unknown and isinstance(error, ShutdownError) and not self._background.is_open:
+            raise closed_during_call() from None
+
+    def begin(self) -> tuple[Pool, Connection, bytes, float] | None:
+        """Return the arguments of `Pool.call`, if the caller can make the first attempt."""
+        sender, call = self._background.sender, self._call
+        if call.needs_number:
+            self._number = sender.session.begin_for(call)
+            if self._number is None:
+                return None
+        if (route := sender.route(call)) is None:
+            return None
+        self._address, pool, connection = route
+        self._states_lost = sender.states_lost
+        seconds = sender.first_attempt_seconds
+        return pool, connection, body_of(call.request(), seconds), seconds
+
+    def accepts(self, frame: Frame) -> bool:
+        """Return whether there is an `answer`. If not, the call needs another form."""
+        code, body = frame
+        if code == 400 or code in REFUSALS:
+            return False
+        self.answer = answer_in(self._address, code, body)
+        return self._call.is_answered_by(self.answer)
+
+    def note(self, error: RaftError) -> None:
+        """Note that the first attempt has failed."""
+        self._failed = FailedAttempt(self._address, error, self._states_lost)
+
+    def hand_over(self, sender: Sender) -> Coroutine[Any, Any, bytes]:
+        """Return the coroutine that makes all further attempts."""
+        return sender.send_call(self._call, self._deadline, self._failed)

@@ -99,6 +99,10 @@ class Invocation:
             self.is_stale,
         )
 
+    def is_answered_by(self, answer: object) -> bool:
+        """Return False if the member has done nothing, and asks for the class's description."""
+        return answer is not None
+
     def old_request(self) -> Call:
         """Return the request for a member that only has format 1, or raise `VersionError`."""
         values = unpack(self._arguments[len(PLAIN) :])

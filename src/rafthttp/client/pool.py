@@ -16,7 +16,6 @@ from rafthttp.client.attempts import REFUSALS
 from rafthttp.client.connection import Connection, Frame
 from rafthttp.http.outgoing.requests import CONNECTIONS_MAX, IDLE_CONNECTIONS_MAX
 from rafthttp.http.streams.call_frames import CLIENT_OPERATIONS, frame
-from rafthttp.raft.errors import ForwardError
 from rafthttp.raft.support import green_threads
 from rafthttp.raft.support.supervisor import Supervisor
 
@@ -88,56 +87,54 @@ class Pool:
         if connection.is_usable and now < connection.expires_at:
             self._idle.append(connection)
             if self._is_closed:
-                self._close_idle()
+                self.close_idle()
         else:
             self._discard(connection)
+            if connection.is_cut:  # whatever has cut this one has probably cut them, too
+                self.close_idle()
 
     def call(self, connection: Connection, body: bytes, seconds: float) -> Frame:
         """Send a request once, and give the connection back; see `Connection.call`."""
         try:
-            answer = connection.call(frame(_CALL, body), seconds)
-            if answer[0] != 200:
-                self._note_refusal(connection, answer[0])
-        except ForwardError:
-            self._close_idle()  # whatever has cut this one has probably cut them, too
-            raise
+            return self._noted(connection, connection.call(frame(_CALL, body), seconds))
         finally:
             self.give_back(connection)
-        return answer
 
     async def call_on_loop(self, connection: Connection, body: bytes, seconds: float) -> Frame:
         """Do the same as `call`, and let the running event loop wait."""
         try:
             answer = await connection.call_on_loop(frame(_CALL, body), seconds)
-            if answer[0] != 200:
-                self._note_refusal(connection, answer[0])
-        except ForwardError:
-            self._close_idle()
-            raise
+            return self._noted(connection, answer)
         finally:
             self.give_back(connection)
-        return answer
 
     def renew(self) -> None:
         """Close each connection once it is idle."""
         with self._mutex:
             for connection in self._open:
                 connection.expires_at = 0.0
-        self._close_idle()
+        self.close_idle()
+
+    def close_idle(self) -> None:
+        """Close the connections that no call uses."""
+        for connection in self._idle.copy():
+            if self._claim(connection):
+                self._discard(connection)
 
     def close(self) -> None:
         """Close the idle connections, and end the calls on the others."""
         self._is_closed = True
-        self._close_idle()
+        self.close_idle()
         with self._mutex:
             for connection in list(self._open):
                 connection.interrupt()
 
-    def _note_refusal(self, connection: Connection, code: int) -> None:
-        if code in REFUSALS:  # the member may close it next
+    def _noted(self, connection: Connection, answer: Frame) -> Frame:
+        if answer[0] in REFUSALS:  # the member may close it next
             connection.is_usable = False
             self.refused_at = time.monotonic()
-            self._close_idle()
+            self.close_idle()
+        return answer
 
     def _discard(self, connection: Connection) -> None:
         if self._pid != os.getpid():  # a thread of the parent may have held the mutex
@@ -145,11 +142,6 @@ class Pool:
         with self._mutex:
             self._open.discard(connection)
             connection.close()
-
-    def _close_idle(self) -> None:
-        for connection in self._idle.copy():
-            if self._claim(connection):
-                self._discard(connection)
 
     def _claim(self, connection: Connection) -> bool:
         try:

@@ -11,6 +11,7 @@ import random
 import re
 import socket
 import time
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -92,7 +93,10 @@ _PAUSE_SECONDS: Final = 0.1
 
 
 class Sender:
-    """The connections and the session of one process. All but `route` runs on one event loop.
+    """The connections and the session of one process.
+
+    Its methods run on the client's event loop. Callers on other threads use only `route`,
+    `states_lost` and the attributes, of which `tasks` belongs to the loop.
 
     Attributes:
         timeout: seconds for one call.
@@ -189,9 +193,10 @@ class Sender:
         """Take an idle stream to the member that gets a call first. Any thread may call this."""
         if self.own_host is not None and self.own_host.runs_here:
             return None
-        if not call.is_stale and self._starvation is not None and self._starvation.is_refusing:
+        order, starvation = self._rules_for(call)
+        if starvation is not None and starvation.is_refusing:
             return None
-        address = (self._stale_order if call.is_stale else self._order).first()
+        address = order.first()
         if address is None or (connection := (pool := self._pools[address]).take()) is None:
             return None
         return address, pool, connection
@@ -204,7 +209,7 @@ class Sender:
         A command without a request id gets the next number of the session.
         """
         if not call.needs_number:
-            return await self.send(call, deadline - time.monotonic(), failed=failed)
+            return await self._send_invocation(call, deadline, failed)
         number = None
         while True:
             try:
@@ -213,7 +218,7 @@ class Sender:
                         while (number := self.session.begin_for(call)) is None:
                             self.session.open(await self.send(Open(), deadline - time.monotonic()))
                 states_lost = self.states_lost if failed is None else failed.states_lost
-                return await self.send(call, deadline - time.monotonic(), failed=failed)
+                return await self._send_invocation(call, deadline, failed)
             except SessionExpiredError as error:
                 if isinstance(call.request_id, SessionRequest):
                     self.session.forget(call.request_id)
@@ -227,12 +232,11 @@ class Sender:
 
     async def send(
         self,
-        request: ClientRequest | Invocation,
+        request: ClientRequest,
         seconds: float,
         attempt_seconds_max: float = _ATTEMPT_SECONDS,
         *,
         may_be_unknown: bool = False,
-        failed: FailedAttempt | None = None,
     ) -> Any:
         """Return the first answer of a member.
 
@@ -241,23 +245,58 @@ class Sender:
             seconds: for all attempts together.
             attempt_seconds_max: for the first attempt at each member.
             may_be_unknown: whether the caller has a way for members that do not know the request.
-            failed: the first attempt, if the caller has made it.
 
         Raises:
             UnknownRequestError: only with `may_be_unknown`.
             RaftError: the outcome is unknown if any attempt may have applied a command.
             CommandError: the command was applied, but its answer cannot be sent.
         """
+        return await self._repeat(
+            lambda address, limit: self._request(address, request, limit),
+            seconds,
+            min(_ATTEMPT_SECONDS, attempt_seconds_max, self.timeout / 2),
+            Failures(asyncio.get_running_loop().time(), may_be_unknown=may_be_unknown),
+            self._order,
+            # No worker waits for a renewal.
+            None if isinstance(request, Renew | RenewAll) else self._starvation,
+        )
+
+    async def _send_invocation(
+        self, call: Invocation, deadline: float, failed: FailedAttempt | None
+    ) -> Any:
+        return await self._repeat(
+            partial(self._invoke, call),
+            deadline - time.monotonic(),
+            self.first_attempt_seconds,
+            Failures(asyncio.get_running_loop().time(), is_command=not call.is_query),
+            *self._rules_for(call),
+            failed,
+        )
+
+    def _rules_for(self, call: Invocation) -> tuple[Order, Starvation | None]:
+        """Return the order of the members, and what may refuse the call."""
+        if call.is_stale:
+            return self._stale_order, None  # it waits for no leader
+        return self._order, self._starvation
+
+    async def _repeat(
+        self,
+        attempt: Callable[[ServerAddress, float], Awaitable[Any]],
+        seconds: float,
+        limit: float,
+        failures: Failures,
+        order: Order,
+        starvation: Starvation | None,
+        failed: FailedAttempt | None = None,
+    ) -> Any:
+        """Make attempts for `seconds`, at first each for `limit`, and return the first answer."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + seconds
-        limit = min(_ATTEMPT_SECONDS, attempt_seconds_max, self.timeout / 2)
-        if isinstance(request, Invocation):
-            limit = self.first_attempt_seconds
-        order, starvation = self._rules_for(request)
-        failures = Failures(request, loop.time(), may_be_unknown=may_be_unknown)
         members = order.round(after=None if failed is None else failed.address)
 
         def note(address: ServerAddress, error: RaftError) -> None:
+            if _is_caused_by(error, OSError):
+                self._close_idle(address)
             failures.note(address, error, loop.time(), deadline)
             if starvation is not None:
                 starvation.suspect()
@@ -279,7 +318,7 @@ class Sender:
                 members, failures.has_found = order.round(), False
                 continue
             try:
-                answer = await self._attempt(address, request, min(limit, left))
+                answer = await attempt(address, min(limit, left))
             except RaftError as error:
                 note(address, error)
             else:
@@ -287,12 +326,11 @@ class Sender:
                 return answer
         return failures.raise_error()
 
-    def _rules_for(self, request: ClientRequest | Invocation) -> tuple[Order, Starvation | None]:
-        """Return the order of the members, and what may refuse the request."""
-        if isinstance(request, Invocation) and request.is_stale:
-            return self._stale_order, None  # it waits for no leader
-        # No worker waits for a renewal.
-        return self._order, None if isinstance(request, Renew | RenewAll) else self._starvation
+    def _close_idle(self, address: ServerAddress) -> None:
+        """Let the next attempt connect anew: a NAT or firewall drops all connections at once."""
+        if self._http is not None and address != LOCAL:
+            self._http.close_idle(address)
+            self._pools[address].close_idle()
 
     def _avoid_own(self, order: Order, address: ServerAddress, error: RaftError) -> None:
         """If this host's member has failed, ask it last until it could answer again."""
@@ -335,11 +373,7 @@ class Sender:
         finally:
             order.avoids_local = False
 
-    async def _attempt(
-        self, address: ServerAddress, request: ClientRequest | Invocation, seconds: float
-    ) -> Any:
-        if not isinstance(request, Invocation):
-            return await self._request(address, request, seconds)
+    async def _invoke(self, call: Invocation, address: ServerAddress, seconds: float) -> Any:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + seconds
 
@@ -347,11 +381,11 @@ class Sender:
             return max(deadline - loop.time(), _ATTEMPT_SECONDS_MIN)
 
         try:
-            answer = await self._request(address, request.request(), seconds)
+            answer = await self._request(address, call.request(), seconds)
         except UnknownRequestError:
-            return await self._request(address, request.old_request(), left())
-        if answer is None:
-            answer = await self._request(address, request.request(is_described=True), left())
+            return await self._request(address, call.old_request(), left())
+        if not call.is_answered_by(answer):
+            answer = await self._request(address, call.request(is_described=True), left())
         return answer
 
     async def _request(self, address: ServerAddress, request: ClientRequest, seconds: float) -> Any:
@@ -408,15 +442,15 @@ class Sender:
             if error.status == 413:
                 text += ". Raise the limit for bodies in the proxy or web server at that address"
                 raise ProxyLimitError(text, outcome=outcome) from error
-            kind = NoMemberError if _was_refused(error) else ForwardError
+            kind = NoMemberError if _is_caused_by(error, ConnectionRefusedError) else ForwardError
             raise kind(text, outcome=outcome) from error
         if OUTCOME_HEADER in response.headers and response.status not in (200, 400, 413):
             raise refusal_of(address, response.status, response.body)
         return response.status, response.body
 
 
-def _was_refused(error: BaseException | None) -> bool:
-    """Return whether nothing listens at the port."""
-    while error is not None and not isinstance(error, ConnectionRefusedError):
-        error = error.__cause__
-    return error is not None
+def _is_caused_by(error: BaseException, kind: type[OSError]) -> bool:
+    cause = error.__cause__
+    while cause is not None and not isinstance(cause, kind):
+        cause = cause.__cause__
+    return cause is not None

@@ -361,13 +361,17 @@ class MemberClient:
         text = describe(response, self.path, is_upgrade=is_upgrade, quotes=log is None)
         return f"{'it' if is_upgrade else address} {text}"
 
+    def close_idle(self, address: ServerAddress) -> None:
+        """Close the connections to a member that are kept for later calls."""
+        if (member := self._members.get(address)) is not None:
+            while member.idle:
+                member.idle.pop()[0].abort()
+
     async def close(self) -> None:
         """Close all connections; calls in progress end with an unknown outcome. Idempotent."""
         self._closed = True
-        for member in self._members.values():
-            for connection, _ in member.idle:
-                connection.abort()
-            member.idle.clear()
+        for address in self._members:
+            self.close_idle(address)
         for connection in list(self._busy):
             connection.abort()
 

@@ -10,14 +10,13 @@ This module imports gevent only after the application has patched the process wi
 from __future__ import annotations
 
 import _thread
-import asyncio
 import importlib
 import select
 import selectors
 import sys
 import threading
-from collections.abc import Callable, Coroutine
-from concurrent.futures import Future, InvalidStateError
+from collections.abc import Callable
+from concurrent.futures import Future
 from contextlib import AbstractContextManager, closing, suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -101,6 +100,23 @@ class PollSelector(_Selector):
         return super().select(timeout)
 
 
+def wait_for_thread(
+    on_end: Callable[[Callable[[], object]], bool], timeout: float | None = None
+) -> None:
+    """Let other greenlets run until a real thread wakes this one.
+
+    Args:
+        on_end: gets the function for that thread to call, and returns whether to wait for it.
+        timeout: the most seconds to wait.
+    """
+    loop = importlib.import_module("gevent").get_hub().loop
+    done = importlib.import_module("gevent.event").Event()
+    if on_end(lambda: loop.run_callback_threadsafe(done.set)):
+        with closing(loop.async_()) as watcher:
+            watcher.start(done.set)  # a hub without a watcher reports a deadlock
+            done.wait(timeout)
+
+
 class GreenFuture(Future[_T]):
     """A future that a real thread completes. `result` blocks only the greenlet that calls it."""
 
@@ -111,13 +127,13 @@ class GreenFuture(Future[_T]):
 
     def result(self, timeout: float | None = None) -> _T:
         """Wait for the result, while other greenlets run."""
+
+        def on_end(wake: Callable[[], object]) -> bool:
+            self.add_done_callback(lambda _: wake())
+            return True
+
         if not self.done():
-            loop = importlib.import_module("gevent").get_hub().loop
-            done = importlib.import_module("gevent.event").Event()
-            self.add_done_callback(lambda _: loop.run_callback_threadsafe(done.set))
-            with closing(loop.async_()) as watcher:
-                watcher.start(done.set)  # a hub without a watcher reports a deadlock
-                done.wait(timeout)
+            wait_for_thread(on_end, timeout)
         if not self.done():
             raise TimeoutError
         return super().result()
@@ -142,32 +158,4 @@ def start_thread(function: Callable[[], _T]) -> Future[_T]:
             future.set_result(result)
 
     original("_thread", "start_new_thread")(run, ())
-    return future
-
-
-def run_coroutine(call: Coroutine[Any, Any, _T], loop: asyncio.AbstractEventLoop) -> Future[_T]:
-    """Do what `asyncio.run_coroutine_threadsafe` does, with a `GreenFuture`."""
-    future = GreenFuture[_T]()
-
-    def begin() -> None:
-        task = loop.create_task(call)
-
-        def cancel(_: object) -> None:
-            if future.cancelled():
-                with suppress(RuntimeError):  # the loop has ended
-                    loop.call_soon_threadsafe(task.cancel)
-
-        task.add_done_callback(end)
-        future.add_done_callback(cancel)
-
-    def end(task: asyncio.Task[_T]) -> None:
-        with suppress(InvalidStateError):  # the caller has cancelled the future
-            if task.cancelled():
-                future.cancel()
-            elif (error := task.exception()) is not None:
-                future.set_exception(error)
-            else:
-                future.set_result(task.result())
-
-    loop.call_soon_threadsafe(begin)
     return future

@@ -115,7 +115,8 @@ class Hold:
         if task is not None:
             self._thread, self._blocks_loop = threading.current_thread(), blocks
         if outer is not None:
-            self._askers += tuple(_frames())
+            # An entering frame would keep the lock of an interrupted `with` from being released.
+            self._askers += tuple(one for one in _frames() if one.f_code.co_name not in _ENTERING)
             outer._outer = _in_use(outer._outer)  # locks may be given back in any order
         self._is_in_block = True
         _innermost.set(self)

@@ -25,10 +25,7 @@ def is_interrupted(function, step):
     """Raise at one of the places where Python runs signal handlers; False if there are fewer."""
     steps = itertools.count()
 
-    def profile(frame, event, argument):
-        is_entry = event == "c_return" and argument.__name__ == "__enter__"
-        if is_entry and frame.f_code.co_name != "__enter__":  # that is a part of `with`
-            return
+    def profile(frame, event, _):
         if event == "call" and frame.f_code.co_flags & inspect.CO_GENERATOR:  # also for `close`
             return
         if event in ("call", "c_return") and next(steps) == step:

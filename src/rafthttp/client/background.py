@@ -103,24 +103,25 @@ class Background:
         if self._loop is not None and not works_under_lock():
             with suppress(ShutdownError):
                 self.run(lambda _: self.locks.close_client(), cancels=False)
-        with self._mutex:
-            self.stop()
+        green_threads.call_locked(self._mutex, self.stop)
         if self._join is not None:
             self._join()
 
     def _start(self, errand: Errand[Any]) -> None:
         if self._pid != os.getpid():  # another thread of the parent may have held the mutex
             raise ShutdownError("this belongs to the process from which this one was forked")
-        with self._mutex:
-            if self._is_closed:
-                raise ShutdownError("the client was closed")
-            if self._loop is None:
-                self._loop = _new_loop()
-            if self._join is None:
-                if green_threads.uses_gevent():
-                    atexit.register(self._end_before_exit)
-                self._join = run_on_thread(partial(self._run, self._loop), "rafthttp-client")
-            errand.start(self._loop)
+        green_threads.call_locked(self._mutex, self._start_if_open, errand)
+
+    def _start_if_open(self, errand: Errand[Any]) -> None:
+        if self._is_closed:
+            raise ShutdownError("the client was closed")
+        if self._loop is None:
+            self._loop = _new_loop()
+        if self._join is None:
+            if green_threads.uses_gevent():
+                atexit.register(self._end_before_exit)
+            self._join = run_on_thread(partial(self._run, self._loop), "rafthttp-client")
+        errand.start(self._loop)
 
     def _end_before_exit(self) -> None:
         """End the thread: greenlet crashes the process if it wakes up while Python finalises."""

@@ -139,9 +139,11 @@ class Pool:
     def _discard(self, connection: Connection) -> None:
         if self._pid != os.getpid():  # a thread of the parent may have held the mutex
             return
-        with self._mutex:
-            self._open.discard(connection)
-            connection.close()
+        green_threads.call_locked(self._mutex, self._remove, connection)
+
+    def _remove(self, connection: Connection) -> None:
+        self._open.discard(connection)
+        connection.close()
 
     def _claim(self, connection: Connection) -> bool:
         try:

@@ -24,18 +24,19 @@ class SharedSession:
 
     def begin_for(self, call: Invocation) -> Number | None:
         """Give a command the next number, for `end`; return None if a new session is needed."""
-        with self._mutex:
-            if (session := self._current) is None or session.is_full:
-                return None
-            call.request_id = request = session.begin()
+        return green_threads.call_locked(self._mutex, self._begin_for, call)
+
+    def _begin_for(self, call: Invocation) -> Number | None:
+        if (session := self._current) is None or session.is_full:
+            return None
+        call.request_id = request = session.begin()
         return session, request
 
     def end(self, number: Number | None) -> None:
         """Mark a command as answered or given up. Members refuse an attempt that comes later."""
         # A greenlet survives a fork, and a thread of the parent may have held the mutex.
         if number is not None and self._pid == os.getpid():
-            with self._mutex:
-                number[0].end(number[1])
+            green_threads.call_locked(self._mutex, number[0].end, number[1])
 
     def open(self, key: bytes) -> None:
         """Take later numbers from a new session."""

@@ -17,7 +17,7 @@ import sys
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
-from contextlib import AbstractContextManager, closing, suppress
+from contextlib import closing, suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from rafthttp.raft.errors import ConfigError
@@ -46,12 +46,25 @@ def original(module: str, name: str) -> Any:
     return sys.modules["gevent.monkey"].get_original(module, name)
 
 
-def thread_lock() -> AbstractContextManager[object]:
+def thread_lock() -> threading.RLock:
     """Return a reentrant lock for real threads. No code may wait while it holds the lock."""
-    lock: AbstractContextManager[object] = (
-        original("_thread", "RLock") if uses_gevent() else _thread.RLock
-    )()
+    lock: threading.RLock = (original("_thread", "RLock") if uses_gevent() else _thread.RLock)()
     return lock
+
+
+def call_locked(lock: threading.RLock, function: Callable[..., _T], *args: object) -> _T:
+    """Call a function under a `thread_lock`, on a thread that may get a signal's exception.
+
+    In Python 3.14 that can be raised between the `with` of a lock and its block, and leave it held.
+    """
+    try:
+        lock.acquire()
+        return function(*args)
+    finally:
+        try:  # noqa: SIM105 - a signal's exception could be raised in `suppress`
+            lock.release()
+        except RuntimeError:  # the wait for the lock was interrupted
+            pass
 
 
 def blocking_poll() -> Any:

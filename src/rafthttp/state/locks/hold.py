@@ -16,6 +16,7 @@ from types import FrameType
 from typing import Any, Final
 
 from rafthttp.raft.errors import LockLostError, one_line
+from rafthttp.raft.support import green_threads
 from rafthttp.raft.support.durations import Duration
 from rafthttp.state.locks.claims import check_name, check_timeout, check_ttl, read_clock
 from rafthttp.state.locks.leases import RELIED_ON, Lease
@@ -67,7 +68,7 @@ class Hold:
         self.client: object = None
         self.threads = 0
         self._is_in_block = False
-        self._mutex = threading.Lock()
+        self._mutex = green_threads.thread_lock()
         self._pid = os.getpid()
         self._outer: Hold | None = None
         self._askers: tuple[object, ...] = ()
@@ -126,13 +127,15 @@ class Hold:
         self.is_cancelled = True
         if os.getpid() != self._pid:  # another thread of the parent may have held the mutex
             return False
-        with self._mutex:
-            self._is_in_block = False
-            is_last = not self.threads
+        is_last = green_threads.call_locked(self._mutex, self._end_block)
         self._askers = (None,)  # frames would keep their variables
         if _innermost.get() is self:
             _innermost.set(self._outer)
         return is_last
+
+    def _end_block(self) -> bool:
+        self._is_in_block = False
+        return not self.threads
 
     def enclosing(self, held: Iterable[Hold]) -> Iterator[tuple[Hold, bool]]:
         """Yield the blocks around this one that have the same name, and hold their lock.

@@ -79,7 +79,7 @@ def figure(name: str, found: Figure) -> Section:
 def missing(title: str, why: str) -> Section:
     """Make the section of something that was not measured, with the reason."""
     text = f"### {title}\n\nNot measured: {why}.\n"
-    return Section(title, text, {"missing": why})
+    return Section(title, text, {"why": why})
 
 
 def _clients(row: Comparison) -> str:
@@ -183,7 +183,7 @@ class Sections:
         (self._directory / "results.md").write_text(f"{_environment_line()}\n\n{text}")
         rows = [row for each in found for row in each.data.get("rows", ())]
         summaries = [line for each in found for line in each.data.get("summary", ())]
-        missed = {each.title: each.data["missing"] for each in found if "missing" in each.data}
+        missed = {each.title: each.data["why"] for each in found if "why" in each.data}
         (self._directory / "performance.md").write_text(page.markdown(rows, summaries, missed))
         try:
             if rows:

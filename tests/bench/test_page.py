@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from bench import compare, page
-from bench.figures.figure import summary
+from bench import compare, page, report
+from bench.figures.figure import Figure, summary
 
 PAGE = Path(__file__).parents[2] / "docs" / "performance.md"
 
@@ -43,6 +43,17 @@ def test_a_follower_stands_beside_the_leader_and_a_missing_peer_is_named() -> No
         "| its p99 (lower is better) | 64 | 1.10 / 1.20 | not built |\n"
     ) in text
     assert "Not measured: replicas. Redis is too old.\n" in text
+
+
+def test_the_report_names_only_what_was_not_measured(tmp_path) -> None:
+    sections = report.Sections(tmp_path, ["peer", "figure"], keep=False)
+    sections.add(report.missing("peer", "It is not installed"))
+    sections.add(report.figure("figure", Figure("A figure", [])))
+    sections.write()
+    lines = (tmp_path / "performance.md").read_text().splitlines()
+    assert [line for line in lines if "Not measured" in line] == [
+        "Not measured: peer. It is not installed."
+    ]
 
 
 def test_the_page_has_each_main_row() -> None:

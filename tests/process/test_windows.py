@@ -8,13 +8,14 @@ import sys
 
 PROGRAM = """
 import asyncio, multiprocessing, os, shutil, signal, socket, sqlite3, ssl, sys, tempfile, time, uuid
-import starlette.applications, uvicorn, zoneinfo
+import select, starlette.applications, uvicorn, zoneinfo
 
 loop = asyncio.new_event_loop()
 sys.platform = "win32"
 sys.modules.update(dict.fromkeys(["fcntl", "resource", "termios", "pwd", "grp"]))
 for module, names in {
     os: "fork register_at_fork getuid geteuid pread pwrite fchmod fstatvfs O_DIRECTORY sysconf",
+    select: "poll epoll POLLIN POLLOUT",
     signal: "SIGHUP SIGKILL SIGSTOP SIGCONT",
     socket: "AF_UNIX SOCK_NONBLOCK SO_REUSEPORT TCP_INFO",
     time: "CLOCK_BOOTTIME clock_gettime_ns",

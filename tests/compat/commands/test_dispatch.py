@@ -218,7 +218,12 @@ def test_nodes_with_a_token_restart_without_flags_and_later_get_a_list(start, ru
         assert second.wait(TIMEOUT_SECONDS) == 0
         second = serve("n2", two, *flags)
         wait_for_voters(run, 2, two, *token)
-    wait_until(lambda: run("transfer", one, "--to", "n2", *token)[1] == "n2 leads\n", "n2 leads")
+
+    def transfers_to_n2():
+        run("transfer", one, "--to", "n1", *token)  # n2 may have won the election
+        return run("transfer", one, "--to", "n2", *token)[1] == "n2 leads\n"
+
+    wait_until(transfers_to_n2, "n2 leads")
     assert run("leave", one, *token)[:2] == (0, "n1 has left its cluster and stops\n")
     assert first.wait(TIMEOUT_SECONDS) == 0
     first = serve("n1", one, "--join", two)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import gc
 import os
+import sys
 import time
 import weakref
 from collections.abc import Callable, Iterator
@@ -86,4 +87,5 @@ def _resume() -> None:
             gc.set_threshold(threshold)
 
 
-os.register_at_fork(after_in_child=_resume)
+if sys.platform != "win32":
+    os.register_at_fork(after_in_child=_resume)

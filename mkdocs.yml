@@ -93,6 +93,7 @@ nav:
       - Python API:
           - Overview: reference/public-names.md
           - api/rafthttp.md
+          - api/rafthttp.cache.md
           - api/rafthttp.admin.md
           - api/rafthttp.kv.client.md
           - api/rafthttp.raft.md

@@ -12,7 +12,7 @@ from resource import RUSAGE_CHILDREN, getrusage
 
 import pytest
 
-PACKAGES = ("rafthttp", "rafthttp.raft", "rafthttp.http", "rafthttp.admin")
+PACKAGES = ("rafthttp", "rafthttp.raft", "rafthttp.http", "rafthttp.cache", "rafthttp.admin")
 NAMES = [
     (package, name)
     for package in (*PACKAGES, "rafthttp.kv.client")

@@ -15,8 +15,11 @@ from contextlib import _AsyncGeneratorContextManager, asynccontextmanager, conte
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar
 
+from rafthttp.cache.handles import AsyncCache, Cache
+from rafthttp.cache.requests import Request
 from rafthttp.client import direct
 from rafthttp.client.background import Background
+from rafthttp.client.cache_call import CacheCall
 from rafthttp.client.invocation import Invocation
 from rafthttp.client.settings import ClientSettings
 from rafthttp.http.security.access import HeadersFactory
@@ -80,7 +83,7 @@ class _BaseClient:
 
 
 class Client(_BaseClient):
-    """Commands, queries and locks for Django, Flask, Celery or a script.
+    """Commands, queries, locks and the cache for Django, Flask, Celery or a script.
 
         client = Client(node)  # or Client(["10.0.0.1:8000", "10.0.0.2:8000", "10.0.0.3:8000"])
         client.call(Seats.book, "A1", user="ann")
@@ -107,6 +110,14 @@ class Client(_BaseClient):
     """
 
     _blocks = True
+
+    @property
+    def cache(self) -> Cache:
+        """Keys that expire, which all members share."""
+        return Cache(self._use_cache)
+
+    def _use_cache(self, request: Request[Any]) -> bytes:
+        return direct.send(self._background(), CacheCall(request))
 
     def call(
         self, function: Callable[Concatenate[Any, P], R], /, *args: P.args, **kwargs: P.kwargs
@@ -208,6 +219,14 @@ class AsyncClient(_BaseClient):
     """`Client` for `await`, with the same arguments. Several event loops may share one."""
 
     _blocks = False
+
+    @property
+    def cache(self) -> AsyncCache:
+        """Keys that expire, which all members share."""
+        return AsyncCache(self._use_cache)
+
+    async def _use_cache(self, request: Request[Any]) -> bytes:
+        return await direct.send_on_loop(self._background(), CacheCall(request))
 
     async def call(
         self, function: Callable[Concatenate[Any, P], R], /, *args: P.args, **kwargs: P.kwargs

@@ -15,14 +15,14 @@ from rafthttp.client.attempts import REFUSALS, FailedAttempt, answer_in, body_of
 from rafthttp.client.background import Background
 from rafthttp.client.connection import Connection, Frame
 from rafthttp.client.errand import closed_during_call
-from rafthttp.client.invocation import Invocation
+from rafthttp.client.invocation import Sendable
 from rafthttp.client.pool import Pool
 from rafthttp.client.sender import Sender
 from rafthttp.client.session import Number
 from rafthttp.raft.errors import CommandError, EntryTooLargeError, Outcome, RaftError, ShutdownError
 
 
-def send(background: Background, call: Invocation) -> bytes:
+def send(background: Background, call: Sendable) -> bytes:
     """Return the answer to a call, and block until then. For the errors, see `Sender.send`."""
     with _Sending(background, call) as sending:
         if (attempt := sending.begin()) is not None:
@@ -34,7 +34,7 @@ def send(background: Background, call: Invocation) -> bytes:
         return background.run(sending.hand_over)
 
 
-async def send_on_loop(background: Background, call: Invocation) -> bytes:
+async def send_on_loop(background: Background, call: Sendable) -> bytes:
     """Do the same as `send`, and let the running event loop wait."""
     with _Sending(background, call) as sending:
         if (attempt := sending.begin()) is not None:
@@ -51,7 +51,7 @@ class _Sending:
 
     answer: bytes
 
-    def __init__(self, background: Background, call: Invocation) -> None:
+    def __init__(self, background: Background, call: Sendable) -> None:
         self._background = background
         self._call = call
         self._deadline = time.monotonic() + background.sender.timeout

@@ -7,11 +7,11 @@ import inspect
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, Protocol
 
 import msgspec
 
-from rafthttp.node.operations.client_format import Call, Invoke
+from rafthttp.node.operations.client_format import Call, ClientRequest, Invoke
 from rafthttp.raft.errors import (
     CommandError,
     ConfigError,
@@ -41,14 +41,36 @@ class _CalledClass(NamedTuple):
     id: bytes
 
 
-class Invocation:
-    """A call whose arguments were checked and copied.
+class Sendable(Protocol):
+    """What a client needs to send a call. `Invocation` documents the methods.
 
     Attributes:
         is_query: whether it only reads.
         is_stale: whether a copy that is behind may answer it.
         needs_number: whether it is a command without a key, which is sent in a session.
         request_id: lets a command be applied once; None for a query.
+    """
+
+    is_query: bool
+    is_stale: bool
+    needs_number: bool
+    request_id: str | SessionRequest | None
+
+    def request(self, *, is_described: bool = False) -> ClientRequest:
+        """Return the request."""
+
+    def is_answered_by(self, answer: object) -> bool:
+        """Return whether the member has answered."""
+
+    def old_request(self) -> ClientRequest:
+        """Return the request for a member that cannot read the other."""
+
+    def explain(self, error: EntryTooLargeError | CommandError) -> Exception:
+        """Return the error for the caller."""
+
+
+class Invocation:
+    """A `Sendable` call of a command or query, whose arguments were checked and copied.
 
     Raises:
         TypeError: the function is no command or query, or the arguments do not fit.

@@ -28,7 +28,7 @@ from rafthttp.client.attempts import (
     refusal_of,
 )
 from rafthttp.client.connection import BODY_SIZE_BYTES_MAX, Connection, Frame
-from rafthttp.client.invocation import Invocation
+from rafthttp.client.invocation import Sendable
 from rafthttp.client.order import LOCAL, NoMemberError, Order
 from rafthttp.client.pool import Pool
 from rafthttp.client.session import SharedSession
@@ -189,7 +189,7 @@ class Sender:
         """How often a member of this host has ended that had its state only in memory."""
         return 0 if self.own_host is None else self.own_host.states_lost
 
-    def route(self, call: Invocation) -> tuple[ServerAddress, Pool, Connection] | None:
+    def route(self, call: Sendable) -> tuple[ServerAddress, Pool, Connection] | None:
         """Take an idle stream to the member that gets a call first. Any thread may call this."""
         if self.own_host is not None and self.own_host.runs_here:
             return None
@@ -202,7 +202,7 @@ class Sender:
         return address, pool, connection
 
     async def send_call(
-        self, call: Invocation, deadline: float, failed: FailedAttempt | None = None
+        self, call: Sendable, deadline: float, failed: FailedAttempt | None = None
     ) -> Any:
         """Send a command or query until a monotonic deadline; otherwise the same as `send`.
 
@@ -262,7 +262,7 @@ class Sender:
         )
 
     async def _send_invocation(
-        self, call: Invocation, deadline: float, failed: FailedAttempt | None
+        self, call: Sendable, deadline: float, failed: FailedAttempt | None
     ) -> Any:
         return await self._repeat(
             partial(self._invoke, call),
@@ -273,7 +273,7 @@ class Sender:
             failed,
         )
 
-    def _rules_for(self, call: Invocation) -> tuple[Order, Starvation | None]:
+    def _rules_for(self, call: Sendable) -> tuple[Order, Starvation | None]:
         """Return the order of the members, and what may refuse the call."""
         if call.is_stale:
             return self._stale_order, None  # it waits for no leader
@@ -373,7 +373,7 @@ class Sender:
         finally:
             order.avoids_local = False
 
-    async def _invoke(self, call: Invocation, address: ServerAddress, seconds: float) -> Any:
+    async def _invoke(self, call: Sendable, address: ServerAddress, seconds: float) -> Any:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + seconds
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from typing import TypeAlias
 
-from rafthttp.client.invocation import Invocation
+from rafthttp.client.invocation import Sendable
 from rafthttp.raft.support import green_threads
 from rafthttp.state.sessions.client import ClientSession
 from rafthttp.state.sessions.envelope import SessionRequest
@@ -22,11 +22,11 @@ class SharedSession:
         self._mutex = green_threads.thread_lock()
         self._pid = os.getpid()
 
-    def begin_for(self, call: Invocation) -> Number | None:
+    def begin_for(self, call: Sendable) -> Number | None:
         """Give a command the next number, for `end`; return None if a new session is needed."""
         return green_threads.call_locked(self._mutex, self._begin_for, call)
 
-    def _begin_for(self, call: Invocation) -> Number | None:
+    def _begin_for(self, call: Sendable) -> Number | None:
         if (session := self._current) is None or session.is_full:
             return None
         call.request_id = request = session.begin()

@@ -291,6 +291,7 @@ class Assembly:
             agreement=None
             if typed is None
             else Agreement(raft, layer, transport.address_of, typed.fsm),
+            clocks=[] if typed is None else list(filter(None, (typed.cache.clock, typed.clock))),
             hands_over=self._owner.hands_over,
         )
 

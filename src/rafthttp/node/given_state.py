@@ -12,11 +12,14 @@ from collections.abc import Callable
 from io import BytesIO
 from typing import Any, Final, NamedTuple, TypeVar, cast
 
+from rafthttp.cache.member import MemberCache
 from rafthttp.raft.errors import ConfigError, describe_error
 from rafthttp.raft.fsm import FSM, FSMSnapshot
 from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.calls import Calls, ReadIndex, Replicate
 from rafthttp.state.changes import Changes
+from rafthttp.state.expiring import Expiring
+from rafthttp.state.log_clock import LogClock
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.forking import ForkingFSM
 from rafthttp.state.replica.fsm import TypedFSM
@@ -28,6 +31,10 @@ INITIAL_STATE_SIZE_BYTES_MAX: Final = 16 << 20
 log; this leaves room for default content."""
 
 _T = TypeVar("_T")
+
+
+class NoState(StateMachine):
+    """The state of an application that only uses the cache, locks and jobs."""
 
 
 class GivenState(NamedTuple):
@@ -55,7 +62,7 @@ class GivenState(NamedTuple):
             TypeError: the class cannot be used; the text says why, and what to write.
         """
         if isinstance(given, type) and issubclass(given, StateMachine):
-            typed: TypedFSM[Any] = TypedFSM(given)
+            typed: TypedFSM[Any] = TypedFSM(NoState if given is StateMachine else given)
             return cls(typed.application, ForkingFSM(typed), typed, applies_once=True)
         if isinstance(given, StateMachine):
             name = type(given).__name__
@@ -78,7 +85,11 @@ class GivenState(NamedTuple):
 
 
 class TypedState:
-    """The parts that only a node with a `StateMachine` has. The arguments are those of `Calls`."""
+    """The parts that only a node with a `StateMachine` has. The arguments are those of `Calls`.
+
+    Attributes:
+        clock: of the application's state machine, if that has keys that expire.
+    """
 
     def __init__(
         self, fsm: TypedFSM[Any], replicate: Replicate, read_index: ReadIndex, timeout: float
@@ -87,6 +98,9 @@ class TypedState:
         self.calls = Calls(fsm, replicate, read_index, timeout)
         self.cluster = ClusterClient(fsm, self.calls)
         self.changes = Changes(fsm, read_index)
+        self.cache = MemberCache(fsm, self.calls)
+        is_expiring = isinstance(fsm.application, Expiring)
+        self.clock = LogClock(fsm.application, self.calls) if is_expiring else None
 
 
 class SavedInitialState:

@@ -13,6 +13,8 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, Self, TypeVar
 
+from rafthttp.cache.handles import AsyncCache
+from rafthttp.cache.requests import Request as CacheRequest
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import Request, Response
 from rafthttp.http.outgoing.dial import Dial
@@ -27,6 +29,7 @@ from rafthttp.node.member_process.in_thread import MemberThread
 from rafthttp.node.membership.autopilot import AutopilotConfig
 from rafthttp.node.membership.health import ClusterHealth
 from rafthttp.node.monitoring.overview import Overview
+from rafthttp.node.operations.table import has_usable_copy
 from rafthttp.node.parts import HAND_OVER_SECONDS
 from rafthttp.node.runner import Runner
 from rafthttp.node.serving import Serving
@@ -53,6 +56,7 @@ from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.support.refusals import refusable
 from rafthttp.raft.transport.protocols import ServerAddressProvider
 from rafthttp.raft.types import Index, Leader, ServerAddress, ServerID
+from rafthttp.state.builtin.cache.operations import Get
 from rafthttp.state.calls import Calls
 from rafthttp.state.changes import Change
 from rafthttp.state.jobs.jobs import Jobs
@@ -96,7 +100,7 @@ class Node(Generic[M]):
         state_machine: the class of the application's state (`StateMachine`); or an `FSM` object,
             whose commands are bytes. The commands of a `StateMachine` are applied once, however
             often they are sent. So are those of an `FSM` in a `SessionFSM`; every member must wrap
-            it then.
+            it then. Leave it out if the application only needs the cache, locks and jobs.
         id: name of this member, unique in its cluster for all time. By default it is the address
             that the node has at its first start; the data directory keeps it.
         address: `HOST:PORT` at which the other members reach the application's port.
@@ -136,7 +140,7 @@ class Node(Generic[M]):
 
     def __init__(
         self,
-        state_machine: type[M] | M,
+        state_machine: type[M] | M = StateMachine,  # type: ignore[assignment]  # `M` is then `Any`
         *,
         id: str | None = None,  # noqa: A002 - the word that everybody uses for it
         address: str | None = None,
@@ -200,6 +204,8 @@ class Node(Generic[M]):
         )
         self.job: Final = Jobs(None if self._typed is None else self._typed.cluster, self.lock)
         """Declares a function that runs on one process of the cluster at a time."""
+        self.cache: Final = AsyncCache(self._use_cache)
+        """Keys that expire, which all members share. It needs a node without an `FSM`."""
         arguments = Arguments(settings, stores, connections, autopilot, self._call_timeout)
         self._host = Host(
             Origin.note(self),
@@ -761,6 +767,19 @@ class Node(Generic[M]):
         self, entry: bytes, timeout: float, key: str | SessionRequest | None, payload: Payload
     ) -> Awaitable[Any]:
         return self._for_call().requests.apply(entry, timeout, key, payload)
+
+    @refusable
+    async def _use_cache(self, request: CacheRequest[Any]) -> bytes:
+        if self._typed is None:
+            raise TypeError("the cache needs a StateMachine; an FSM has no place for it in its log")
+        self._for_call()
+        cache, operation, runner = self._typed.cache, request.operation, self._runner
+        if not isinstance(operation, Get):
+            return await cache.change(request.data, self._call_timeout)
+        is_worker = runner.running is None
+        if request.is_stale and cache.is_active and (is_worker or has_usable_copy(runner.parts)):
+            return cache.read_stale(operation)
+        return await cache.read(operation, self._call_timeout)
 
     def _typed_calls(self) -> Calls:
         if self._typed is None:

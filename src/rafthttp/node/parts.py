@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -33,7 +33,8 @@ from rafthttp.node.serving import Standing
 from rafthttp.node.settings import NO_ADDRESS
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.support.supervisor import Supervisor
-from rafthttp.raft.types import Leader, ServerAddress, ServerID
+from rafthttp.raft.types import Leader, ServerAddress, ServerID, State
+from rafthttp.state.log_clock import LogClock
 
 _log = logging.getLogger("rafthttp.node")
 
@@ -67,6 +68,8 @@ class NodeParts:
     """None with an `FSM`, whose log has no place for locks and jobs."""
     agreement: Agreement | None
     """Compares the members' copies of a `StateMachine`; None with an `FSM`."""
+    clocks: Sequence[LogClock]
+    """Of the state machines whose keys expire."""
     hands_over: bool
     """Whether a leader transfers leadership when its web server stops."""
     backlog: Backlog = field(default_factory=Backlog)
@@ -166,6 +169,11 @@ class NodeParts:
             self.coordination.start_leader_duties(self.raft, tasks)
         if self.agreement is not None:
             self.agreement.start(tasks)
+        for clock in self.clocks:
+            tasks.keep("removes expired keys", partial(clock.remove_expired, self._leads))
+
+    def _leads(self) -> bool:
+        return self.raft.state is State.LEADER
 
     async def _handle_change_requests(self) -> None:
         await handle_change_requests(

@@ -11,6 +11,7 @@ from typing import Annotated, Final, TypeAlias
 
 from msgspec import Meta, Raw, Struct, msgpack
 
+from rafthttp.state.builtin.cache.records import OPERATION_SIZE_BYTES_MAX
 from rafthttp.state.locks.claims import (
     CHANGES_MAX,
     CLAIMS_MAX,
@@ -142,8 +143,24 @@ class Look(_ClientRequest, frozen=True):
     is_current: bool
 
 
+class UseCache(_ClientRequest, frozen=True):
+    """Read or change the cache. `state.builtin.cache.operations` has the operation and the answer.
+
+    A member of an earlier release answers 400.
+
+    Attributes:
+        operation: encoded.
+        request_id: lets a change be applied once; None for a read.
+        is_stale: whether a read may be answered from a copy that is behind.
+    """
+
+    operation: Annotated[bytes, Meta(max_length=OPERATION_SIZE_BYTES_MAX)]
+    request_id: SessionRequest | None
+    is_stale: bool
+
+
 LockRequest: TypeAlias = Acquire | Renew | Release | Change | RenewAll | Wait | Look
-ClientRequest: TypeAlias = Open | Call | Invoke | LockRequest
+ClientRequest: TypeAlias = Open | Call | Invoke | UseCache | LockRequest
 
 decode_request: Final = msgpack.Decoder(
     tuple[Annotated[float, Meta(gt=0, le=SECONDS_MAX)], ClientRequest]

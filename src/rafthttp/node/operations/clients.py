@@ -1,7 +1,7 @@
 """The member's side of a `Client`: checks its requests, and carries them out.
 
 A client never supplies a log entry. The member writes the entry itself, and only for a method of
-the application, or to take, renew or release a lock.
+the application, for an operation of the cache, or to take, renew or release a lock.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
+from rafthttp.cache.member import MemberCache
 from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.node.forwarding.format import ANSWER_SIZE_BYTES_MAX, encode_answers
 from rafthttp.node.operations import client_format as messages
@@ -24,6 +25,7 @@ from rafthttp.raft.errors import (
     VersionError,
     describe_error,
 )
+from rafthttp.state.builtin.cache.operations import Get, decode_operation
 from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.calls import Calls
 from rafthttp.state.encoding.callers import Caller, answer_in_format_1, caller_id
@@ -58,6 +60,7 @@ class ClientEndpoint:
         node: the node.
         fsm: its copy of the state.
         calls: replicates its commands.
+        cache: carries out operations of the cache.
         has_usable_copy: returns whether a stale query may run now. If not, the query waits as a
             linearizable one does. It raises `RaftError` if another member should be asked.
     """
@@ -67,12 +70,14 @@ class ClientEndpoint:
         node: CalledNode,
         fsm: TypedFSM[Any],
         calls: Calls,
+        cache: MemberCache,
         has_usable_copy: Callable[[], bool],
     ) -> None:
         self._loop = asyncio.get_running_loop()
         self._node = node
         self._fsm = fsm
         self._calls = calls
+        self._cache = cache
         self._has_usable_copy = has_usable_copy
         self._locks = ClientLocks(ClusterClient(fsm, calls))
         self._callers: dict[bytes, Caller] = {}
@@ -81,6 +86,8 @@ class ClientEndpoint:
         """Answer one request. If it need not wait, the result is a future that is done."""
         try:
             seconds, asked = messages.decode_request(request.body)
+            if isinstance(asked, messages.UseCache):
+                return self._use_cache(asked, seconds)
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
             return self._done(ForwardResponse(400, f"the request cannot be read: {error}".encode()))
         if isinstance(asked, messages.Invoke) and asked.is_stale:
@@ -93,13 +100,29 @@ class ClientEndpoint:
                 return self._done(_response(error))
         return self._answer(asked, seconds, request.client or "a client")
 
+    def _use_cache(self, asked: messages.UseCache, seconds: float) -> Awaitable[ForwardResponse]:
+        cache, operation = self._cache, decode_operation(asked.operation)
+        if not isinstance(operation, Get):
+            if asked.request_id is None:
+                raise ValueError("a change of the cache needs a number in a session")
+            return _awaited(cache.change, asked.operation, seconds, asked.request_id)
+        try:
+            if asked.is_stale and self._has_usable_copy() and cache.is_active:
+                return self._done(_response(cache.read_stale(operation)))
+        except RaftError as error:
+            return self._done(_response(error))
+        return _awaited(cache.read, operation, seconds)
+
     def _done(self, response: ForwardResponse) -> asyncio.Future[ForwardResponse]:
         future: asyncio.Future[ForwardResponse] = self._loop.create_future()
         future.set_result(response)
         return future
 
     async def _answer(
-        self, asked: messages.ClientRequest, seconds: float, client: str
+        self,
+        asked: messages.Invoke | messages.Open | messages.Call | messages.LockRequest,
+        seconds: float,
+        client: str,
     ) -> ForwardResponse:
         answer: object
         try:
@@ -209,6 +232,13 @@ class ClientEndpoint:
             raise _other_release(str(error)) from None
         answer: bytes = await self._calls.replicate(entry, seconds, call.request_id, payload)
         return answer
+
+
+async def _awaited(call: Callable[..., Awaitable[bytes]], *args: object) -> ForwardResponse:
+    try:
+        return _response(await call(*args))
+    except (RaftError, CommandError) as error:
+        return _response(error)
 
 
 def _checked(query: Method, given: dict[str, Any]) -> tuple[Any, ...]:

@@ -89,7 +89,7 @@ def operation_table(
     }
     if typed is not None:
         table[CALL] = ClientEndpoint(
-            node, typed.fsm, typed.calls, partial(_has_usable_copy, parts)
+            node, typed.fsm, typed.calls, typed.cache, partial(has_usable_copy, parts)
         ).answer
         table[STATE] = partial(answer_state_request, typed.fsm, agreement)
     unknown = partial(answer_member, refuse_unknown, parts)
@@ -100,7 +100,7 @@ def operation_table(
     return answer
 
 
-def _has_usable_copy(parts: Callable[[], AnsweringParts]) -> bool:
+def has_usable_copy(parts: Callable[[], AnsweringParts]) -> bool:
     """See the argument of `ClientEndpoint`."""
     running = parts()
     if not running.membership.takes_part() and (obstacle := running.membership.obstacle):

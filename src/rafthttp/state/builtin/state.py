@@ -1,7 +1,8 @@
 """`ClusterState`: what the library itself keeps in the log of an application.
 
 It is a `StateMachine` beside the application's, in the same log and the same snapshots. Its parts
-are locks, the runs of jobs, and `Versions`, which says which rules are active. To add a part:
+are locks, the runs of jobs, the cache, and `Versions`, which says which rules are active. To add a
+part:
 
 1. Write its fields and commands as a `StateMachine` in this folder, and make that a base class of
    `ClusterState`. The rules for commands are those of every `StateMachine`:
@@ -21,6 +22,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from rafthttp.state.builtin.cache.state import CacheState
 from rafthttp.state.builtin.runs import Runs
 from rafthttp.state.encoding.schema import Schema, may_follow
 from rafthttp.state.machine import StateMachine, command
@@ -49,9 +51,10 @@ class Versions(StateMachine):
         """Let each copy add these parts of its state to its checksum (`comparison`)."""
 
 
-class ClusterState(Runs, Versions, prefix="raft."):
+class ClusterState(Runs, CacheState, Versions, prefix="raft."):
     """State of the library, beside the application's."""
 
-    version = 4
+    version = 5
     """A release that only has format 1 has version 1, and stops when a later one becomes active.
-    From version 3 on, a claim has its time. For version 4, see `SMALL_SAMPLES`."""
+    From version 3 on, a claim has its time. For version 4, see `SMALL_SAMPLES`. Version 5 has the
+    cache."""

@@ -1,0 +1,2 @@
+from rafthttp.cache.handles import AsyncCache as AsyncCache
+from rafthttp.cache.handles import Cache as Cache

@@ -1,0 +1,111 @@
+"""`MemberCache`: carries out the operations of the cache in a process with a copy of the state."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Any, Final
+
+from rafthttp.raft.errors import EntryTooLargeError, VersionError
+from rafthttp.state.builtin.cache import operations
+from rafthttp.state.builtin.cache.operations import Get
+from rafthttp.state.builtin.cache.records import NAMESPACES_MAX, deadline_of
+from rafthttp.state.builtin.cache.state import CacheState
+from rafthttp.state.calls import Calls
+from rafthttp.state.log_clock import LogClock
+from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.sessions.envelope import SessionRequest
+
+_ANSWER_SIZE_BYTES_MAX: Final = 32 << 20
+
+
+class MemberCache:
+    """Reads this process's copy, and sends changes to the leader. It returns encoded answers.
+
+    Args:
+        fsm: this process's copies of the state machines.
+        calls: sends commands to the leader.
+
+    Attributes:
+        state: this process's copy of the cache.
+        clock: of the cache.
+        hits: how many keys the reads of this process have found, by namespace.
+        misses: how many they have not found.
+    """
+
+    def __init__(self, fsm: TypedFSM[Any], calls: Calls) -> None:
+        self._fsm = fsm
+        self._calls = calls
+        self._change = fsm.method(CacheState.change_cache)
+        self.state: CacheState = fsm.cluster
+        self.clock = LogClock(fsm.cluster, calls)
+        self.hits = Counter[str]()
+        self.misses = Counter[str]()
+
+    @property
+    def is_active(self) -> bool:
+        """Whether this copy shows that every member has the cache."""
+        return self._change.name in self._fsm.rules.of[self._change.prefix].commands
+
+    async def change(
+        self, operation: bytes, seconds: float, number: SessionRequest | None = None
+    ) -> bytes:
+        """Apply an encoded `operations.Change` once. A client gives its `number` in a session.
+
+        Raises:
+            RaftError: its `outcome` says whether the change may still be applied.
+        """
+        if not self.is_active:
+            await self._wait_active(seconds)
+        fsm = self._fsm
+        method, entry = fsm.encode(CacheState.change_cache, (self.clock.least_ns(), operation), {})
+        answer: bytes = fsm.result(
+            method, await self._calls.replicate(entry, seconds, number, None)
+        )
+        return answer
+
+    async def read(self, get: Get, seconds: float) -> bytes:
+        """Read keys linearizably, or raise a definite `RaftError`."""
+        if self.is_active:
+            await self._calls.read_index(timeout=seconds)
+        else:
+            await self._wait_active(seconds)
+        now_ns, clock_ns = self.clock.estimate_ns(), self.state.clock_ns
+        found = self._find(get, clock_ns)
+        if any(record is not None and deadline_of(record) <= now_ns for record in found):
+            await self.clock.catch_up(seconds)
+            now_ns = self.state.clock_ns
+            found = self._find(get, now_ns)
+        return self._answer(get, now_ns, found)
+
+    def read_stale(self, get: Get) -> bytes:
+        """Read keys at once. This process's clocks decide which of them have expired."""
+        now_ns = self.clock.estimate_ns()
+        return self._answer(get, now_ns, self._find(get, now_ns))
+
+    def _find(self, get: Get, now_ns: int) -> list[bytes | None]:
+        space = self.state.namespaces.get(get.namespace)
+        return [None if space is None else space.find(key, now_ns) for key in get.keys]
+
+    def _answer(self, get: Get, now_ns: int, found: list[bytes | None]) -> bytes:
+        size = sum(map(len, filter(None, found)))
+        if size > _ANSWER_SIZE_BYTES_MAX:
+            raise EntryTooLargeError(
+                f"the values of these keys have {size} bytes, and one call of the cache returns at"
+                f" most {_ANSWER_SIZE_BYTES_MAX}. Ask for fewer keys at a time"
+            )
+        name, misses = get.namespace, found.count(None)
+        if name in self.hits or len(self.hits) < NAMESPACES_MAX:
+            self.hits[name] += len(found) - misses
+            self.misses[name] += misses
+        return operations.encode_result((now_ns, found))
+
+    async def _wait_active(self, seconds: float) -> None:
+        if not self._fsm.cluster.schemas:
+            await self._calls.wait_active(seconds)
+        await self._calls.read_index(timeout=seconds)
+        if not self.is_active:
+            raise VersionError(
+                "the cache is new, and not all members of the cluster have it yet. Nothing was"
+                " done. It can be used soon after the last member was started with this release of"
+                " raft-http"
+            )

@@ -1,0 +1,54 @@
+"""What the cache keeps for a key, and its limits. All of this is part of the stored format.
+
+A *value* is one byte that names its kind, and the content. A *record* is the deadline in eight
+bytes, and the value. So a key is no object that the garbage collector would have to follow.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+BYTES: Final = b"b"
+TEXT: Final = b"t"
+INTEGER: Final = b"i"
+MOVING_WINDOW: Final = b"m"
+SLIDING_WINDOW: Final = b"s"
+
+VALUE_AT: Final = 8
+NEVER: Final = (1 << 64) - 1
+"""The deadline of a key without a ttl."""
+
+KEY_LENGTH_MAX: Final = 1024
+NAME_LENGTH_MAX: Final = 200
+VALUE_SIZE_BYTES_MAX: Final = 4 << 20
+KEYS_MAX: Final = 10_000
+OPERATION_SIZE_BYTES_MAX: Final = 8 << 20
+"""Of all keys and values in one call."""
+NAMESPACES_MAX: Final = 1000
+
+SIZE_BYTES_DEFAULT: Final = 64 << 20
+"""The limit of a namespace for which no write has named another."""
+KEY_COST_BYTES: Final = 200
+"""About what Python needs for a key, beside its text and its content."""
+
+INTEGER_MIN: Final = -(1 << 63)
+INTEGER_MAX: Final = (1 << 63) - 1
+
+
+def deadline_of(record: bytes) -> int:
+    """Return the time at which a record expires, in nanoseconds since 1970."""
+    return int.from_bytes(record[:VALUE_AT])
+
+
+def cost_of(key: str, value_size: int) -> int:
+    """Return how much a key counts towards the limit of its namespace."""
+    return KEY_COST_BYTES + len(key.encode()) + value_size - len(BYTES)
+
+
+def integer_value(number: int) -> bytes:
+    """Return the value for an integer, or raise `OverflowError`."""
+    if not INTEGER_MIN <= number <= INTEGER_MAX:
+        raise OverflowError(
+            "an integer in the cache must be from -2**63 to 2**63 - 1; nothing was changed"
+        )
+    return INTEGER + number.to_bytes(8, signed=True)

@@ -1,0 +1,100 @@
+"""What a state machine needs for keys that expire: a clock in the log, and `Deadlines`.
+
+`LogClock` (`log_clock.py`) is the other half: it moves that clock while nothing else is written.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from operator import neg
+from typing import Any, Final, TypeAlias
+
+from rafthttp.state.machine import StateMachine
+
+SLOT_NS: Final = 500_000_000
+"""Keys whose deadlines are in the same interval of this length are removed together."""
+
+REMOVALS_MAX: Final = 2000
+"""Keys that one log entry removes: a few milliseconds of work."""
+
+TTL_SECONDS_MAX: Final = 100 * 365 * 24 * 3600
+"""A key with a longer ttl never expires."""
+
+Removal: TypeAlias = tuple[Callable[..., Any], tuple[Any, ...]]
+"""A command and its arguments."""
+
+
+@dataclass
+class Deadlines:
+    """Finds the keys that have expired. Its owner keeps the exact deadline of each key.
+
+    Attributes:
+        keys: by their slot, which is the deadline divided by `SLOT_NS`. No slot is empty.
+        slots: all of them, the earliest last.
+    """
+
+    keys: dict[int, dict[str, None]] = field(default_factory=dict)
+    slots: list[int] = field(default_factory=list)
+
+    def add(self, key: str, deadline_ns: int) -> None:
+        """Enter a key that has no deadline."""
+        slot = deadline_ns // SLOT_NS
+        keys = self.keys.get(slot)
+        if keys is None:
+            keys = self.keys[slot] = {}
+            self.slots.insert(bisect_left(self.slots, -slot, key=neg), slot)
+        keys[key] = None
+
+    def remove(self, key: str, deadline_ns: int) -> None:
+        """Undo `add`."""
+        slot = deadline_ns // SLOT_NS
+        keys = self.keys[slot]
+        del keys[key]
+        if not keys:
+            del self.keys[slot], self.slots[bisect_left(self.slots, -slot, key=neg)]
+
+    def has_due(self, now_ns: int) -> bool:
+        """Return whether the earliest slot has ended."""
+        return bool(self.slots) and self.slots[-1] < now_ns // SLOT_NS
+
+    def take(self) -> str:
+        """Remove a key of the earliest slot, and return it."""
+        keys = self.keys[self.slots[-1]]
+        key, _ = keys.popitem()
+        if not keys:
+            del self.keys[self.slots.pop()]
+        return key
+
+
+class Expiring(StateMachine):
+    """A state machine with a clock that never goes back. The leader removes what has expired.
+
+    A key has expired once `clock_ns` has reached its deadline, whether it was removed or not.
+    """
+
+    clock_ns: int
+    """The latest time that a command has brought, in nanoseconds since 1970."""
+
+    def advance_clock(self, least_ns: int) -> int:
+        """In a command, move the clock to the time of its entry, and return the clock.
+
+        Args:
+            least_ns: `LogClock.least_ns` of the sender. With it, the clock goes on under a leader
+                whose own clock is behind.
+        """
+        self.clock_ns = now_ns = max(self.clock_ns, self.entry._time_ns, least_ns)
+        return now_ns
+
+    def has_removal(self, now_ns: int) -> bool:
+        """Return whether there is something to remove at this time."""
+        raise NotImplementedError
+
+    def removal(self, least_ns: int) -> Removal:
+        """Return the command that advances the clock, and removes up to `REMOVALS_MAX` keys.
+
+        After it has advanced the clock, the command may raise `LookupError` to say that its keys
+        have changed since.
+        """
+        raise NotImplementedError

@@ -1,0 +1,78 @@
+"""`LogClock`: what one process knows of the clock of an `Expiring` state machine (ADR 20).
+
+Only the log decides whether a key has expired. The clocks of a process only tell it when to write
+an entry, so that the log decides again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+from rafthttp.raft.errors import CommandError, Outcome, RaftError
+from rafthttp.raft.runtime.clock import boot_ns
+from rafthttp.state.calls import Calls
+from rafthttp.state.expiring import SLOT_NS, Expiring
+
+_REMOVAL_SECONDS: Final = 2.0
+"""For one attempt to remove keys; more than an election takes."""
+
+
+class LogClock:
+    """Estimates the time in the log, and brings it up to date.
+
+    Args:
+        machine: this process's copy.
+        calls: sends its commands.
+    """
+
+    def __init__(self, machine: Expiring, calls: Calls) -> None:
+        self._machine = machine
+        self._calls = calls
+        self._offset_ns = -boot_ns()
+        """The most that the machine's clock was ever seen to be ahead of `boot_ns`."""
+        self._ahead_ns = 0
+        """How far this host's time of day was ahead of the log at the last `catch_up`."""
+
+    def least_ns(self) -> int:
+        """Return a time that has surely come: one from the log, plus what has passed since."""
+        now_ns = boot_ns()
+        self._offset_ns = offset_ns = max(self._offset_ns, self._machine.clock_ns - now_ns)
+        return now_ns + offset_ns
+
+    def estimate_ns(self) -> int:
+        """Return the time that an entry would probably have now."""
+        return max(self.least_ns(), time.time_ns() - self._ahead_ns)
+
+    async def catch_up(self, seconds: float) -> None:
+        """Write an entry that advances the clock, and wait until this copy has it.
+
+        A linearizable read does so before it answers for a key whose deadline lies between the
+        machine's clock and `estimate_ns`. Afterwards the machine's clock decides.
+
+        Raises:
+            RaftError: always definite, as no key that is alive has changed.
+        """
+        began_ns, ends = time.time_ns(), time.monotonic() + seconds
+        function, args = self._machine.removal(self.least_ns())
+        try:
+            with suppress(LookupError):
+                await self._calls.call(function, args, {}, seconds)
+            await self._calls.read_index(timeout=max(ends - time.monotonic(), seconds / 10))
+        except RaftError as error:
+            error.outcome = Outcome.DEFINITE
+            raise
+        self._ahead_ns = max(began_ns - self._machine.clock_ns, 0)
+
+    async def remove_expired(self, leads: Callable[[], bool]) -> None:
+        """Remove expired keys whenever this member leads, until cancelled."""
+        while True:
+            now_ns = self.estimate_ns()  # on a follower too, for `least_ns` after an election
+            if self._machine.has_removal(now_ns) and leads():
+                with suppress(RaftError, CommandError):  # the next look finds the keys again
+                    await self.catch_up(_REMOVAL_SECONDS)
+                    continue
+            await asyncio.sleep((SLOT_NS - now_ns % SLOT_NS) / 1e9 + 0.001)

@@ -23,7 +23,7 @@ _shared: list[tuple[object, Caches]] = []
 
 def caches_for(members: str | Sequence[str] | None, **options: Any) -> Caches:
     """Return the caches of a cluster. Equal arguments share their connections."""
-    listed = (split_list(members) if isinstance(members, str) else list(members or ())) or None
+    listed = split_list(members or (), "members") or None
     for arguments, caches in _shared:
         if arguments == (listed, options):
             return caches

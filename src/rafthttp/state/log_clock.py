@@ -21,6 +21,14 @@ _REMOVAL_SECONDS: Final = 2.0
 """For one attempt to remove keys; more than an election takes."""
 
 
+def _slow_ns() -> int:
+    """Return a clock that nobody sets, and that is slower than any that NTP adjusts.
+
+    Otherwise the log would follow whichever host is the fastest, and leave the time of day behind.
+    """
+    return boot_ns() * 999 // 1000
+
+
 class LogClock:
     """Estimates the time in the log, and brings it up to date.
 
@@ -32,14 +40,14 @@ class LogClock:
     def __init__(self, machine: Expiring, calls: Calls) -> None:
         self._machine = machine
         self._calls = calls
-        self._offset_ns = -boot_ns()
-        """The most that the machine's clock was ever seen to be ahead of `boot_ns`."""
+        self._offset_ns = -_slow_ns()
+        """The most that the machine's clock was ever seen to be ahead of `_slow_ns`."""
         self._ahead_ns = 0
         """How far this host's time of day was ahead of the log at the last `catch_up`."""
 
     def least_ns(self) -> int:
         """Return a time that has surely come: one from the log, plus what has passed since."""
-        now_ns = boot_ns()
+        now_ns = _slow_ns()
         self._offset_ns = offset_ns = max(self._offset_ns, self._machine.clock_ns - now_ns)
         return now_ns + offset_ns
 

@@ -1,0 +1,296 @@
+"""Storages for the package `limits`, and so for Flask-Limiter and slowapi.
+
+    import rafthttp.contrib.limits  # registers `rafthttp://` and `async+rafthttp://`
+
+    limiter = Limiter(key_func=get_remote_address, storage_uri="rafthttp://")
+
+`limits` knows a scheme only once its class is defined, so the import must come before the limiter.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any, Final, TypeVar
+from urllib.parse import parse_qsl, urlsplit
+
+from rafthttp.cache.requests import Request, Requests
+from rafthttp.contrib.clients import caches_for, expect_blocked_loop
+from rafthttp.http.security.tls_files import TLSFiles
+from rafthttp.raft.errors import ConfigError, RaftHttpError
+from rafthttp.raft.support.durations import seconds_of
+from rafthttp.raft.support.inputs import parse_duration, parse_switch
+from rafthttp.state.builtin.cache.records import INTEGER_MAX
+from rafthttp.state.builtin.cache.windows import MovingWindow, SlidingWindow
+from rafthttp.state.expiring import TTL_SECONDS_MAX
+
+try:
+    from limits import storage
+    from limits.aio import storage as async_storage
+    from limits.aio.storage.base import SlidingWindowCounterSupport as AsyncSlidingSupport
+    from limits.storage.base import SlidingWindowCounterSupport as SlidingSupport
+except ImportError as error:
+    raise ImportError(
+        "rafthttp.contrib.limits needs limits 4.1 or newer: pip install 'raft-http[limits]'"
+    ) from error
+
+__all__ = ["AsyncStorage", "Storage"]
+
+_T = TypeVar("_T")
+_W = TypeVar("_W", MovingWindow, SlidingWindow)
+
+_OPTIONS: Final = (
+    *("namespace", "size_max", "wrap_exceptions"),
+    *("key_file", "tls", "path", "headers", "timeout"),
+)
+_CHECK_SECONDS: Final = 1.0
+
+_PREFIXES: Final = {int: "fixed", MovingWindow: "moving", SlidingWindow: "sliding"}
+"""Each strategy has its own keys, so releases with different ones do not erase each other's."""
+_PLAIN_KEY_BYTES_MAX: Final = 256
+"""A longer key is hashed. Keys come from requests, and long ones would evict other counters."""
+
+
+class _Base:
+    """What both storages share: their settings, and the requests for their calls."""
+
+    def __init__(self, uri: str | None = None, **options: Any) -> None:
+        members, options = _parse(uri or "", options)
+        super().__init__()
+        self.wrap_exceptions = bool(options.pop("wrap_exceptions", False))
+        name, size_max = options.pop("namespace", "limits"), options.pop("size_max", None)
+        self._requests = Requests.of(name, size_max)
+        self._caches = caches_for(members, **options)
+        seconds = seconds_of(options.pop("timeout", _CHECK_SECONDS), "timeout")
+        self._checks = caches_for(members, **options, timeout=min(seconds, _CHECK_SECONDS))
+
+    @property
+    def base_exceptions(self) -> type[Exception]:
+        """What `wrap_exceptions` turns into the `StorageError` of `limits`."""
+        return RaftHttpError
+
+    def _incr(self, key: str, expiry: float, amount: int) -> Request[int]:
+        return self._requests.incr(_key(int, key), amount, _bounded(expiry), True)
+
+    def _extend(self, key: str, expiry: float) -> Request[list[str]]:
+        return self._requests.touch([_key(int, key)], _bounded(expiry))
+
+    def _get(self, key: str) -> Request[Any]:
+        return self._requests.get(_key(int, key), 0, False)
+
+    def _ttl(self, key: str) -> Request[float | None]:
+        return self._requests.ttl(_key(int, key))
+
+    def _clear(self, key: str) -> Request[list[str]]:
+        return self._requests.delete([_key(kind, key) for kind in _PREFIXES])
+
+    def _hit(
+        self, kind: type[_W], key: str, limit: int, expiry: float, amount: int
+    ) -> Request[bool]:
+        limit = min(limit, INTEGER_MAX - 1)
+        amount = min(amount, limit + 1)
+        return self._requests.hit(kind, _key(kind, key), _bounded(expiry), limit, amount)
+
+    def _window(self, kind: type[_W], key: str, expiry: float) -> Request[tuple[_W, int]]:
+        return self._requests.window(kind, _key(kind, key), _bounded(expiry))
+
+
+class Storage(_Base, storage.Storage, storage.MovingWindowSupport, SlidingSupport):
+    """The storage for `rafthttp://`. Each hit is decided by one entry in the log.
+
+    It connects at its first use. Times that it returns are by the clock of this host.
+
+    Args:
+        uri: `rafthttp://` finds the members by itself, and `rafthttp://HOST:PORT,HOST:PORT` names
+            them. Its query may have the options, as in `rafthttp://?namespace=shop&timeout=2`.
+        options: they replace those of the query. `namespace` is `limits` by default, and `size_max`
+            is its limit. `wrap_exceptions` is that of `limits`. `key_file`, `tls`, `path`,
+            `headers` and `timeout` are those of `Client`; `tls=true` means `TLSFiles()`.
+
+    Raises:
+        ConfigError: the URI or an option is not valid.
+    """
+
+    STORAGE_SCHEME = ["rafthttp"]  # noqa: RUF012
+
+    def __init__(self, uri: str | None = None, **options: Any) -> None:
+        super().__init__(uri, **options)
+        expect_blocked_loop()
+
+    def _run(self, request: Request[_T]) -> _T:
+        return self._caches.blocking._run(request)
+
+    def incr(self, key: str, expiry: int, amount: int = 1, *, elastic_expiry: bool = False) -> int:
+        """Add to a fixed window, and return its count. Only `limits` 4 has `elastic_expiry`."""
+        count = self._run(self._incr(key, expiry, amount))
+        if elastic_expiry:
+            self._run(self._extend(key, expiry))
+        return count
+
+    def get(self, key: str) -> int:
+        """Return the count of a fixed window."""
+        return int(self._run(self._get(key)))
+
+    def get_expiry(self, key: str) -> float:
+        """Return the time at which a fixed window ends."""
+        return _end(self._run(self._ttl(key)))
+
+    def acquire_entry(self, key: str, limit: int, expiry: int, amount: int = 1) -> bool:
+        """Count a hit in a moving window if it fits, and return whether it did."""
+        return self._run(self._hit(MovingWindow, key, limit, expiry, amount))
+
+    def get_moving_window(self, key: str, limit: int, expiry: int) -> tuple[float, int]:
+        """Return the time of the oldest hit in a moving window, and the window's count."""
+        return _moving(*self._run(self._window(MovingWindow, key, expiry)))
+
+    def acquire_sliding_window_entry(
+        self, key: str, limit: int, expiry: int, amount: int = 1
+    ) -> bool:
+        """Count a hit in a sliding window if it fits, and return whether it did."""
+        return self._run(self._hit(SlidingWindow, key, limit, expiry, amount))
+
+    def get_sliding_window(self, key: str, expiry: int) -> tuple[int, float, int, float]:
+        """Return the count and the ttl of the previous window, and those of the current one."""
+        return _sliding(self._run(self._window(SlidingWindow, key, expiry))[0], expiry)
+
+    def clear(self, key: str) -> None:
+        """Forget the hits of a key, under every strategy."""
+        self._run(self._clear(key))
+
+    def clear_sliding_window(self, key: str, expiry: int) -> None:
+        """Do the same as `clear`."""
+        self._run(self._clear(key))
+
+    def reset(self) -> int:
+        """Remove all keys of the namespace, and return their number."""
+        return self._run(self._requests.clear())
+
+    def check(self) -> bool:
+        """Return whether a quorum answers within a second."""
+        with suppress(Exception):
+            self._checks.blocking._run(self._ttl(""))
+            return True
+        return False
+
+
+class AsyncStorage(
+    _Base, async_storage.Storage, async_storage.MovingWindowSupport, AsyncSlidingSupport
+):
+    """The storage for `async+rafthttp://`: `Storage` for `await`, with the same keys."""
+
+    STORAGE_SCHEME = ["async+rafthttp"]  # noqa: RUF012
+
+    async def _run(self, request: Request[_T]) -> _T:
+        return await self._caches.on_loop._run(request)
+
+    async def incr(
+        self, key: str, expiry: int, amount: int = 1, *, elastic_expiry: bool = False
+    ) -> int:
+        """Add to a fixed window, and return its count. Only `limits` 4 has `elastic_expiry`."""
+        count = await self._run(self._incr(key, expiry, amount))
+        if elastic_expiry:
+            await self._run(self._extend(key, expiry))
+        return count
+
+    async def get(self, key: str) -> int:
+        """Return the count of a fixed window."""
+        return int(await self._run(self._get(key)))
+
+    async def get_expiry(self, key: str) -> float:
+        """Return the time at which a fixed window ends."""
+        return _end(await self._run(self._ttl(key)))
+
+    async def acquire_entry(self, key: str, limit: int, expiry: int, amount: int = 1) -> bool:
+        """Count a hit in a moving window if it fits, and return whether it did."""
+        return await self._run(self._hit(MovingWindow, key, limit, expiry, amount))
+
+    async def get_moving_window(self, key: str, limit: int, expiry: int) -> tuple[float, int]:
+        """Return the time of the oldest hit in a moving window, and the window's count."""
+        return _moving(*await self._run(self._window(MovingWindow, key, expiry)))
+
+    async def acquire_sliding_window_entry(
+        self, key: str, limit: int, expiry: int, amount: int = 1
+    ) -> bool:
+        """Count a hit in a sliding window if it fits, and return whether it did."""
+        return await self._run(self._hit(SlidingWindow, key, limit, expiry, amount))
+
+    async def get_sliding_window(self, key: str, expiry: int) -> tuple[int, float, int, float]:
+        """Return the count and the ttl of the previous window, and those of the current one."""
+        return _sliding((await self._run(self._window(SlidingWindow, key, expiry)))[0], expiry)
+
+    async def clear(self, key: str) -> None:
+        """Forget the hits of a key, under every strategy."""
+        await self._run(self._clear(key))
+
+    async def clear_sliding_window(self, key: str, expiry: int) -> None:
+        """Do the same as `clear`."""
+        await self._run(self._clear(key))
+
+    async def reset(self) -> int:
+        """Remove all keys of the namespace, and return their number."""
+        return await self._run(self._requests.clear())
+
+    async def check(self) -> bool:
+        """Return whether a quorum answers within a second."""
+        with suppress(Exception):
+            await self._checks.on_loop._run(self._ttl(""))
+            return True
+        return False
+
+
+def _key(kind: type, key: str) -> str:
+    data = key.encode(errors="surrogatepass")
+    if len(data) <= _PLAIN_KEY_BYTES_MAX and key.isprintable():
+        return f"{_PREFIXES[kind]}/{key}"
+    return f"{_PREFIXES[kind]}#{hashlib.sha256(data).hexdigest()}"
+
+
+def _bounded(expiry: float) -> float:
+    return min(expiry, TTL_SECONDS_MAX)
+
+
+def _end(seconds_left: float | None) -> float:
+    return time.time() + (seconds_left or 0)
+
+
+def _moving(window: MovingWindow, now_ns: int) -> tuple[float, int]:
+    return time.time() - (now_ns - window.oldest_ns) / 1e9, window.count
+
+
+def _sliding(window: SlidingWindow, expiry: float) -> tuple[int, float, int, float]:
+    """A count lasts until the end of the window that follows its own."""
+    left = window.left_ns / 1e9
+    previous_ttl = left if window.previous else 0.0
+    current_ttl = left + expiry if window.previous or window.current else 0.0
+    return window.previous, previous_ttl, window.current, current_ttl
+
+
+def _parse(uri: str, keywords: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
+    """Return the members in a URI, and all options."""
+    parts = urlsplit(uri, allow_fragments=False)
+    if "@" in parts.netloc or parts.path not in ("", "/"):
+        raise ConfigError(
+            "the URI of the storage has a user, a password or a path. Write rafthttp:// or"
+            " rafthttp://HOST:PORT,HOST:PORT, and use the options key_file, namespace and path"
+        )
+    options = {**dict(parse_qsl(parts.query, keep_blank_values=True)), **keywords}
+    for name, value in options.items():
+        if name not in _OPTIONS:
+            raise ConfigError(
+                f"the storage has no option {name!r:.100}; its options are {', '.join(_OPTIONS)}"
+            )
+        if isinstance(value, str):
+            options[name] = _from_text(name, value)
+    if isinstance(tls := options.get("tls"), bool):
+        options["tls"] = TLSFiles() if tls else None
+    return parts.netloc, options
+
+
+def _from_text(name: str, text: str) -> object:
+    if name == "headers":
+        raise ConfigError("headers must be a function, so pass it in the options of the storage")
+    if name in ("tls", "wrap_exceptions"):
+        return parse_switch(text, name)
+    return parse_duration(text, name) if name == "timeout" else text

@@ -27,6 +27,9 @@ LAST_WITH_FORMAT_1: Final = "298b5b0299303c5b01066e11c61b884b7cc24ae1"
 LAST_WITH_LARGE_SAMPLES: Final = "b330583a52ff19f65f95405d5b0071c11ed07762"
 """The last commit with version 3 of `ClusterState`, whose samples of the state have no bound."""
 
+LAST_WITHOUT_CACHE: Final = "5f45420ef9bfa886b2cacff57db714454c0530c0"
+"""The last commit with version 4 of `ClusterState`, which has no cache."""
+
 RELEASES: Final = (LAST_WITH_FORMAT_1,)
 """The commits with which today's code must stay compatible. `tests/release` runs with each."""
 

@@ -26,6 +26,7 @@ from rafthttp.http.security.access import Principal
 from rafthttp.http.streams.call_frames import NOT_DONE
 from rafthttp.node.operations.client_format import CALL
 from rafthttp.node.parts import NodeParts
+from rafthttp.node.web_server import has_forking_server, is_served_here
 from rafthttp.node.workers.host import Host
 from rafthttp.node.workers.under_test import is_in_django_test
 from rafthttp.raft.errors import ConfigError, ForwardError, Outcome
@@ -76,6 +77,12 @@ class OwnHost:
         self._socket = LocalSocket(name, pool, self._connect, self._note_memory)
         self._has_member = False
         """Whether the last attempt has found one."""
+        self._shares_port = bool(
+            self.address and has_forking_server() and is_served_here(self.address)
+        )
+        """True for a worker even before its first request."""
+        self._blocks_worker = False
+        """Whether a call has blocked the event loop of this ASGI worker."""
         self._absent_until = 0.0
         self._memory: object = b""
         self._answering: set[asyncio.Task[ForwardResponse]] = set()
@@ -91,19 +98,25 @@ class OwnHost:
         if running is None:
             if is_in_django_test():
                 self._node._host.serve_test_client()
+            if blocks and (worker := self._node._runner.worker) is not None:
+                self._blocks_worker |= asyncio._get_running_loop() is worker.loop
         elif blocks and asyncio._get_running_loop() is running.loop:
             if getattr(running.loop, "_thread_id", None) not in (None, threading.get_ident()):
                 return  # under gevent, the thread of a job is a greenlet beside the loop
             raise RuntimeError(
                 "Client would block the event loop of its own node, which must answer it, and"
-                " nothing was done. In an async def, use AsyncClient(node) or the node itself"
+                " nothing was done. In an async def, use AsyncClient(node), the node itself or the"
+                " async methods of a cache. If a library such as slowapi makes the call, create the"
+                " node at the top of a module, and serve it under uvicorn with workers=True or"
+                " RAFTHTTP_WORKERS=1"
             )
 
     @property
     def shared_address(self) -> ServerAddress | None:
         """The member's address, if a call that waits may keep this process from accepting there."""
         host = self._node._host
-        if not (self.address and host.is_wsgi_worker) or host.private_place is not None:
+        may_block = host.is_wsgi_worker or self._blocks_worker
+        if not (self.address and may_block) or host.private_place is not None:
             return None
         return ServerAddress(self.address)
 
@@ -121,7 +134,9 @@ class OwnHost:
         """Return whether to ask an address by HTTP. A worker would wait for itself at its own."""
         if self._node._host.private_place is not None:  # a test reaches no real member
             return False
-        return address != self.address or not (self._has_member or self._is_worker)
+        return address != self.address or not (
+            self._has_member or self._is_worker or self._shares_port
+        )
 
     async def call(self, body: bytes, seconds: float) -> Frame:
         """Send a request once; see `LocalSocket.call`."""
@@ -136,7 +151,7 @@ class OwnHost:
 
     def is_in_vain(self, seconds: float) -> bool:
         """Return whether to give up, after no member has listened anywhere for so long."""
-        if self._is_worker:
+        if self._is_worker and not self._blocks_worker:  # a blocked loop starts no member
             return self._node._host.failure is not None
         return seconds >= GRACE_SECONDS and not self._is_starting()
 
@@ -174,7 +189,8 @@ class OwnHost:
             if self._is_worker:
                 text = host.failure or "the member process is still starting"
             else:
-                text = f"no member of the node in {host.origin.module} runs here. {_REMEDY}"
+                whose = f" of the node in {host.origin.module}" if host.origin.file else ""
+                text = f"no member{whose} runs here. {_REMEDY}"
         except (OSError, ConfigError) as error:
             text = (
                 f"the local socket cannot be used ({error}). Run this program as the user of the"

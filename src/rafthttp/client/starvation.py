@@ -1,4 +1,4 @@
-"""`Starvation`: ends the calls of a WSGI worker whose waiting keeps the cluster from recovering.
+"""`Starvation`: ends the calls of a blocked worker whose waiting keeps the cluster from recovering.
 
 1. The member of a host has no leader, and every worker of that host waits in a call.
 2. The members need new connections to each other, and only a worker can accept one.

@@ -2,34 +2,92 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any
+import os
+from collections.abc import Awaitable, Sequence
+from typing import Any, Final, NamedTuple
 
 from rafthttp.cache.handles import AsyncCache, Cache
+from rafthttp.cache.requests import Request
 from rafthttp.client.client import AsyncClient, Client
+from rafthttp.contrib.members import find_members, situation
 from rafthttp.http.address_lists import split_list
+from rafthttp.node import web_server
+
+
+class _Clients(NamedTuple):
+    """The clients for `made_from`, which were the right ones in `situation`."""
+
+    situation: object
+    made_from: object
+    blocking: Client
+    on_loop: AsyncClient
 
 
 class Caches:
-    """The namespace `default` of one cluster, for threads and for coroutines."""
+    """The namespace `default` of one cluster. Each call goes to the members that are known then.
 
-    def __init__(self, members: Sequence[str] | None, options: dict[str, Any]) -> None:
-        self.blocking: Cache = Client(members, **options).cache
-        self.on_loop: AsyncCache = AsyncClient(members, **options).cache
+    Attributes:
+        blocking: for threads.
+        on_loop: for coroutines.
+
+    Raises:
+        ConfigError: an option is not valid.
+        TypeError: `Client` has no such option.
+    """
+
+    def __init__(self, listed: Sequence[str], options: dict[str, Any]) -> None:
+        self._listed = listed
+        self._options = options
+        self._clients = _Clients(None, None, Client(**options), AsyncClient(**options))
+        self.blocking: Final = Cache(self._send)
+        self.on_loop: Final = AsyncCache(self._send_on_loop)
+
+    def _send(self, request: Request[Any]) -> bytes:
+        return self._current().blocking._use_cache(request)
+
+    def _send_on_loop(self, request: Request[Any]) -> Awaitable[bytes]:
+        return self._current().on_loop._use_cache(request)
+
+    def _current(self) -> _Clients:
+        """Return the clients. Those that it replaces close behind their last call."""
+        clients, now = self._clients, situation()
+        if now != clients.situation:
+            options = self._options
+            members = find_members(self._listed, options.get("path"))
+            variables = {k: os.environ.get(k) for k in os.environ if k.startswith("RAFTHTTP_")}
+            if (made_from := (members, variables)) == clients.made_from:
+                clients = clients._replace(situation=now)
+            else:
+                pair = Client(members, **options), AsyncClient(members, **options)
+                clients = _Clients(now, made_from, *pair)
+            self._clients = clients
+        return clients
 
 
-_shared: list[tuple[object, Caches]] = []
+_shared: Final[list[Caches]] = []
+"""A list, because an option may have no hash."""
 
 
 def caches_for(members: str | Sequence[str] | None, **options: Any) -> Caches:
-    """Return the caches of a cluster. Equal arguments share their connections."""
-    listed = split_list(members or (), "members") or None
-    for arguments, caches in _shared:
-        if arguments == (listed, options):
+    """Return the caches of a cluster. Equal arguments share their connections.
+
+    Nothing is read or connected before the first call.
+
+    Args:
+        members: their addresses, as people type lists. Without any, see `members.py`.
+        options: those of `Client`.
+    """
+    listed = split_list(members or (), "members")
+    for caches in _shared:
+        if (caches._listed, caches._options) == (listed, options):
             return caches
-    _shared.append(((listed, options), caches := Caches(listed, options)))
+    _shared.append(caches := Caches(listed, options))
     return caches
 
 
 def expect_blocked_loop() -> None:
-    """Note that blocking calls may come from an event loop."""
+    """Note that blocking calls may come from the event loop of the web server.
+
+    A mounted node that starts later under uvicorn then has workers by default, if it can.
+    """
+    web_server.blocks_loop = True

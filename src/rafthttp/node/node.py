@@ -132,7 +132,8 @@ class Node(Generic[M]):
         call_timeout: seconds for a command or a read with all its attempts; by default `timeout`.
         workers: whether the web server may have any number of workers. The member then runs in a
             process of its own, which imports the module that creates this node. By default from
-            RAFTHTTP_WORKERS; `wsgi` turns it on.
+            RAFTHTTP_WORKERS; `wsgi` turns it on. Under uvicorn, so does the blocking storage of
+            `limits`, unless this is False.
 
     Raises:
         ConfigError: an argument is out of bounds, or two exclude each other.

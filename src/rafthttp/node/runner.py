@@ -12,6 +12,7 @@ from contextlib import AsyncExitStack
 from dataclasses import replace
 from typing import Final
 
+from rafthttp.node import web_server
 from rafthttp.node.assembly import Arguments, Assembly, MemberSetup, NodeOfParts
 from rafthttp.node.coordination import Coordination
 from rafthttp.node.given_state import GivenState, SavedInitialState, TypedState
@@ -101,6 +102,17 @@ class Runner:
             return False
         return self.has_wsgi or (self.has_client and not self.has_mount and not self._was_started)
 
+    @property
+    def serves_test(self) -> bool:
+        """Whether a test or a test client has started the node on its event loop."""
+        return self.running is not None and self._caller is Caller.TEST
+
+    def should_spare_loop(self) -> bool:
+        """Return whether to have workers unasked, because calls may block this event loop."""
+        if not (web_server.blocks_loop and self.has_mount):
+            return False
+        return self._host.may_choose_workers() and web_server.is_plain_uvicorn()
+
     def leave_to_parent(self) -> None:
         """In a forked child, forget the parent's run, so that the node can be started here."""
         self.serving = self.running = self.worker = None
@@ -145,8 +157,7 @@ class Runner:
             raise RuntimeError(
                 f"node.{name} is in the member process, and this is a worker. Use node.leader,"
                 " node.health(), node.overview() or node.asgi in an ASGI worker, and Client(node)"
-                " in a WSGI worker; or run one ASGI worker, without workers=True or"
-                " RAFTHTTP_WORKERS"
+                " in a WSGI worker; or run one ASGI worker, with workers=False"
             )
 
     def parts(self) -> NodeParts:
@@ -219,6 +230,8 @@ class Runner:
     async def _start(self, stack: AsyncExitStack) -> None:
         """Start the parts, and the jobs. `stack` stops them in reverse order."""
         host, tasks = self._host, Supervisor(self._name, self._is_stopping)
+        if self._caller is Caller.WEB_SERVER and self.should_spare_loop():
+            _set(stack, host, "spares_loop")
         if host.uses_workers:
             host.check()
             if self._caller is Caller.WEB_SERVER:

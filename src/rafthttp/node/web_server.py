@@ -1,9 +1,11 @@
-"""What a worker can find out about its web server: whether there is one, and when it stops."""
+"""What a worker can find out about its web server: which one it is, and when it stops."""
 
 from __future__ import annotations
 
 import asyncio
+import socket
 import sys
+import traceback
 from collections.abc import Callable
 from contextlib import suppress
 from enum import Enum, auto
@@ -11,6 +13,7 @@ from types import FrameType
 from typing import Final
 
 from rafthttp.http.servers.descriptors.listening_socket import Listening, served_addresses
+from rafthttp.http.validation import split_address
 from rafthttp.raft.support.backoff import backoff
 
 _CHECK_SECONDS: Final = 0.1
@@ -19,6 +22,9 @@ _SEARCH_SECONDS: Final = (0.01, 5.0)
 
 _SERVERS: Final = ("uvicorn.", "hypercorn.", "granian.", "daphne.", "gunicorn.asgi.")
 _TESTS: Final = ("starlette.testclient.", "httpx.", "asgi_lifespan.", "_pytest.", "unittest.")
+
+blocks_loop = False
+"""Whether a library may wait for the cache on the server's event loop, as slowapi does."""
 
 
 class Caller(Enum):
@@ -52,6 +58,37 @@ def find_caller() -> Caller:
         return Caller.WEB_SERVER if served_addresses() else Caller.TEST
     except OSError:
         return Caller.WEB_SERVER
+
+
+def is_plain_uvicorn() -> bool:
+    """Return whether uvicorn runs the current task without TLS, and so can pass connections on."""
+    for frame, _ in traceback.walk_stack(sys._getframe()):
+        if str(frame.f_globals.get("__name__")).startswith(("uvicorn.", "uvicorn_worker.")):
+            config = getattr(frame.f_locals.get("self"), "config", None)
+            if hasattr(config, "is_ssl"):
+                return config is not None and not config.is_ssl
+    return False
+
+
+def has_forking_server() -> bool:
+    """Return whether this is gunicorn or uWSGI, whose port is open while a worker imports."""
+    return "gunicorn.arbiter" in sys.modules or "uwsgi" in sys.modules
+
+
+def is_served_here(address: str) -> bool:
+    """Return whether this process listens at an address, however that is spelled."""
+    host, port = split_address(address)
+    with suppress(OSError, UnicodeError):
+        served = (one.rpartition(":") for one in served_addresses())
+        bound = {ip for ip, _, number in served if number == str(port)}
+        for family, *_, (ip, *_) in socket.getaddrinfo(host, port) if bound else ():
+            if ip in bound:
+                return True
+            if not bound.isdisjoint(("0.0.0.0", "::")):  # noqa: S104 - only compared
+                with suppress(OSError), socket.socket(family) as probe:
+                    probe.bind((ip, 0))  # fails for the address of another machine
+                    return True
+    return False
 
 
 async def call_while_port_is_closed(port: int | None, end_streams: Callable[[], None]) -> None:

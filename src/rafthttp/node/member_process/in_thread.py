@@ -59,6 +59,11 @@ class MemberThread:
         self._pid = 0
         self._is_in_block = False
 
+    @property
+    def runs_unasked(self) -> bool:
+        """Whether `keep_running` has started the member."""
+        return self._run is not None and not self._is_in_block
+
     def keep_running(self) -> None:
         """Start the member for the rest of this process, unless it runs."""
         with self._mutex():

@@ -60,6 +60,7 @@ class Host:
 
     Attributes:
         workers: see above; `Node.wsgi` sets it.
+        spares_loop: whether the node has workers because calls may block its event loop.
         is_guest: whether this is a script, which attaches but neither starts nor replaces a member.
         runs_member: whether the member itself runs in this process.
         private_place: where it listens, if it runs on a thread.
@@ -94,6 +95,7 @@ class Host:
         self._follows_log: tuple[int, int] | None = None
         """The process ids of the worker and of the member whose lines it logs."""
         self.runs_member = False
+        self.spares_loop = False
         self.is_guest = False
         self.private_place: Place | None = None
         self.run_on_thread: Callable[[], None] = lambda: None
@@ -113,7 +115,17 @@ class Host:
             return False
         if self.workers is not None:
             return self.workers
-        return _is_on(os.environ.get("RAFTHTTP_WORKERS", ""), "RAFTHTTP_WORKERS")
+        return self.spares_loop or _is_on(_workers_variable(), "RAFTHTTP_WORKERS")
+
+    def may_choose_workers(self) -> bool:
+        """Return whether the node could have workers, and no setting decides that."""
+        if self.workers is not None or _workers_variable():
+            return False
+        try:
+            self.check()
+        except ConfigError:
+            return False
+        return True
 
     @property
     def is_wsgi_worker(self) -> bool:
@@ -310,6 +322,10 @@ class Host:
                         if not sock.recv(64):
                             break
             attached.clear()
+
+
+def _workers_variable() -> str:
+    return os.environ.get("RAFTHTTP_WORKERS", "").strip()
 
 
 def _is_on(text: str, name: str) -> bool:

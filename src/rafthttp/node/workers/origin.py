@@ -16,6 +16,9 @@ from rafthttp.raft.errors import ConfigError
 _nodes: Final[weakref.WeakValueDictionary[tuple[str, int], Any]] = weakref.WeakValueDictionary()
 """By the name of the module that has created them, and their number in it."""
 
+_all: Final[list[weakref.ref[Any]]] = []
+"""Also those that functions have created."""
+
 _entries: Final[list[str]] = []
 
 MAIN_NAMES: Final = ("__main__", "__mp_main__")
@@ -48,11 +51,15 @@ class Origin(msgspec.Struct, frozen=True):
     def note(cls, node: object) -> Origin:
         """Return the origin of a node, whose constructor calls this."""
         frame = sys._getframe(1)
-        while frame.f_back is not None and (
-            str(frame.f_globals.get("__name__")).partition(".")[0] in ("rafthttp", "typing")
-            or (frame.f_code.co_name == "__init__" and frame.f_locals.get("self") is node)
-        ):
+        while frame.f_back is not None:
+            module = f"{frame.f_globals.get('__name__')}."
+            if module.startswith("rafthttp.contrib."):  # the application's count must not change
+                return cls(module[:-1], "", 0, frame.f_code.co_name, time.time())
+            is_own = frame.f_code.co_name == "__init__" and frame.f_locals.get("self") is node
+            if not (is_own or module.startswith(("rafthttp.", "typing."))):
+                break
             frame = frame.f_back
+        _all.append(weakref.ref(node, _all.remove))
         names, name = frame.f_globals, frame.f_code.co_name
         file = os.path.realpath(names["__file__"]) if names.get("__file__") else ""
         module = str(names.get("__name__"))
@@ -108,6 +115,12 @@ def entry_module() -> str | None:
 def created_nodes() -> list[Any]:
     """Return the nodes that modules of this process have created at their top."""
     return list(_nodes.values())
+
+
+def all_nodes() -> list[Any]:
+    """Return the application's nodes in this process, the oldest first."""
+    # The constructor sets `asgi` last. It may have failed, or be running on another thread.
+    return [node for ref in _all.copy() if hasattr(node := ref(), "asgi")]
 
 
 def _plain(module: str) -> str:

@@ -21,7 +21,11 @@ from rafthttp.testing.hosts import roles
 
 def offer_copy() -> None:
     """Answer each connection on the running event loop, if this process has such a copy."""
-    nodes = [one for one in created_nodes() if one.path == "/raft" and one._host.uses_workers]
+    nodes = [
+        one
+        for one in created_nodes()
+        if one.path == "/raft" and (one._host.uses_workers or one._runner.should_spare_loop())
+    ]
     if not nodes:
         return
     listener = socket.create_server(("127.0.0.1", 0))

@@ -187,3 +187,13 @@ groups:
         annotations:
           summary: "A request has waited 5 minutes for the lock {{ $labels.name }} of {{ $labels.job }}"
           description: The dashboard names the holder. Exclude the names of locks for which long waits are normal.
+
+      # A member that starts counts old evictions again from its log, which increase() would take for new ones.
+      - alert: RaftCacheEvicts
+        expr: |
+          max by (job, name) (raft_cache_evictions_total)
+          > max by (job, name) (max_over_time(raft_cache_evictions_total[10m] offset 10m))
+        labels: {severity: warning}
+        annotations:
+          summary: "The cache's namespace {{ $labels.name }} of {{ $labels.job }} is full, and evicts keys before their time"
+          description: Raise its size_max. Exclude the names of namespaces that may lose keys, such as those for pages.

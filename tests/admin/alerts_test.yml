@@ -284,3 +284,14 @@ tests:
       - expr: count by (job) (ALERTS{alertname="RaftLockWaitsLong",alertstate="firing"})
         eval_time: 1h
         exp_samples: [{labels: '{job="bad"}', value: 1}]
+
+  - name: RaftCacheEvicts
+    interval: 1m
+    input_series:
+      - {series: 'raft_cache_evictions_total{job="bad",instance="a",name="x"}', values: '0x55 7x34'}
+      - {series: 'raft_cache_evictions_total{job="good",instance="a",name="x"}', values: '900x90'}
+      - {series: 'raft_cache_evictions_total{job="good",instance="restarted",name="x"}', values: '900x55 300 900x33'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftCacheEvicts",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]

@@ -233,6 +233,14 @@ async def hold(name):
 async def claim(names: list[str]):
     tasks.extend(asyncio.create_task(hold(name)) for name in names)
 
+@app.post("/cache")
+async def overfill(names: list[str]):
+    for name in names:
+        cache = node.cache.namespace(name, size_max=5000)
+        for key in "abc":
+            await cache.set(key, bytes(2000))
+        await cache.get_many(["a", "b", "c"])
+
 @app.delete("/claims")
 async def release():
     for task in tasks:
@@ -246,7 +254,7 @@ def assert_fits(page: Page, directory: Path, name: str) -> None:
         page.emulate_media(color_scheme=scheme)
         page.screenshot(path=directory / f"{name}-{width}.png", full_page=True)
         assert page.evaluate("document.documentElement.scrollWidth") == width
-        for card in ("#jobs", "#locks"):
+        for card in ("#jobs", "#locks", "#cache"):
             assert page.locator(card).evaluate("card => card.scrollWidth <= card.clientWidth")
 
 
@@ -293,6 +301,12 @@ def test_the_page_shows_jobs_and_locks_and_their_names_as_text(page: Page, tmp_p
         expect(locks.locator("th").filter(has_text="img")).to_have_text(shown)
         expect(locks.locator("th").filter(has_text="WWW")).to_have_text(re.compile(r"^W{191}…\w+$"))
         expect(page.locator("img")).to_have_count(0)
+        expect(page.locator("#cache")).to_be_hidden()
+        page.request.post(f"{url}/cache", data=[odd, "W" * 200, "sessions"])
+        expect(page.locator("#cache h2")).to_contain_text("6 keys in 3 namespaces, 13 kB")
+        odd_row = page.locator("#cache tbody tr").filter(has_text="img")
+        expect(odd_row.locator("span")).to_have_text([shown, "2", "4.4 kB", "2", "1", "1"])
+        expect(odd_row.locator("small")).to_have_text(["of 5 kB", "66% of reads"])
         page.request.post(f"{url}/claims", data=list(map(str, range(10))) * 2)
         expect(page.locator("#locks h2")).to_contain_text("14 locks. The first 10 are shown")
         assert_fits(page, tmp_path, "odd-names")

@@ -34,9 +34,9 @@ def admin_app(
 
         app.mount("/cluster", admin_app(node, token=os.environ["DASHBOARD_TOKEN"]))
 
-    It shows ids, addresses, figures, the names of jobs and locks, and the errors of jobs. It never
-    shows the application's state, and changes nothing. It must run on the event loop of the node,
-    and does not start the node.
+    It shows ids, addresses, figures, the names of jobs, locks and the cache's namespaces, and the
+    errors of jobs. It never shows the application's state or the cache's keys, and changes nothing.
+    It must run on the event loop of the node, and does not start the node.
 
     Args:
         node: the node to show.

@@ -93,11 +93,24 @@ class MemberCache:
                 f"the values of these keys have {size} bytes, and one call of the cache returns at"
                 f" most {_ANSWER_SIZE_BYTES_MAX}. Ask for fewer keys at a time"
             )
-        name, misses = get.namespace, found.count(None)
-        if name in self.hits or len(self.hits) < NAMESPACES_MAX:
-            self.hits[name] += len(found) - misses
-            self.misses[name] += misses
+        misses = found.count(None)
+        self.count(get.namespace, len(found) - misses, misses)
         return operations.encode_result((now_ns, found))
+
+    def count(self, name: str, hits: int, misses: int) -> None:
+        """Count reads. At the limit of names, one that the state lacks gives way to one it has."""
+        if name not in self.hits and len(self.hits) >= NAMESPACES_MAX:
+            spaces = self.state.namespaces
+            if name not in spaces:
+                return
+            unused = next(other for other in self.hits if other not in spaces)
+            del self.hits[unused], self.misses[unused]
+        self.hits[name] += hits
+        self.misses[name] += misses
+
+    def reads(self) -> dict[str, tuple[int, int]]:
+        """Return the hits and misses by namespace, on any thread."""
+        return {name: (hits, self.misses[name]) for name, hits in dict(self.hits).items()}
 
     async def _wait_active(self, seconds: float) -> None:
         if not self._fsm.cluster.schemas:

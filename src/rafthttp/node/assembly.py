@@ -276,6 +276,7 @@ class Assembly:
                     lambda: typed is not None and typed.fsm.rules.is_format_1,
                 ),
                 tasks,
+                None if typed is None else typed.cache,
             ),
             end_streams=self._end_responses,
             tasks=tasks,

@@ -170,6 +170,19 @@ function lockRow({ name, holder, holder_age, waiters, first_waiter, longest_wait
   );
 }
 
+function namespaceRow({ name, keys, size_bytes, size_bytes_max, hits, misses, evictions }) {
+  return html(
+    "tr",
+    {},
+    html("th", { scope: "row" }, ...lines(visible(name))),
+    cell("Keys", count(keys)),
+    cell("Size", size(size_bytes), size_bytes_max && `of ${size(size_bytes_max)}`),
+    cell("Hits", count(hits), hits && `${Math.floor((100 * hits) / (hits + misses))}% of reads`),
+    cell("Misses", count(misses)),
+    cell("Evictions", count(evictions)),
+  );
+}
+
 // Shows the rows of a card with its totals, or hides the card if it has no rows.
 function showCard(selector, rows, total, ...totals) {
   find(selector).hidden = !rows.length;
@@ -177,14 +190,16 @@ function showCard(selector, rows, total, ...totals) {
   show(`${selector} tbody`, ...rows);
 }
 
-function showJobsAndLocks({ jobs, locks, stale_warning, time }) {
+function showState({ jobs, locks, cache, stale_warning, time }) {
   const { total, failing, overdue } = jobs ?? {};
   const { held, awaited, waiters } = locks ?? {};
   const jobRows = jobs?.listed.map((job) => jobRow(job, time)) ?? [];
   const lockRows = locks?.listed.map(lockRow) ?? [];
+  const cacheRows = cache?.listed.map(namespaceRow) ?? [];
   showCard("#jobs", jobRows, total, `${count(total)} declared`, `${count(failing)} failing`, `${count(overdue)} overdue`);
   showCard("#locks", lockRows, awaited, `${count(held)} held`, `${counted(waiters, "waiter")} for ${counted(awaited, "lock")}`);
-  find("#stale").hidden = !(stale_warning && jobRows.length + lockRows.length);
+  showCard("#cache", cacheRows, cache?.total, `${counted(cache?.keys, "key")} in ${counted(cache?.total, "namespace")}`, size(cache?.size_bytes));
+  find("#stale").hidden = !(stale_warning && jobRows.length + lockRows.length + cacheRows.length);
   show("#stale", stale_warning);
 }
 
@@ -224,7 +239,7 @@ function showAll(overview) {
   showCluster(overview);
   showLoad(overview);
   show("#members", ...overview.servers.map((server) => memberRow(server, leader)));
-  showJobsAndLocks(overview);
+  showState(overview);
   showTimeline(overview);
   show("#leaders", ...overview.leaders.map((change) => leaderRow(change, overview.time)));
 }

@@ -41,6 +41,7 @@ _COLUMNS: Final = (
 )
 _JOB_COLUMNS: Final = ("job", "schedule", "runs on", "last run", "next run", "outcome")
 _LOCK_COLUMNS: Final = ("lock", "holder", "holder asked", "waiters", "first waiter", "longest wait")
+_CACHE_COLUMNS: Final = ("cache namespace", "keys", "size", "limit", "hits", "misses", "evictions")
 
 
 def status_options(parser: Parser) -> None:
@@ -85,13 +86,14 @@ def _lines(overview: dict[str, Any], options: Namespace) -> list[str]:
 
 
 def describe(overview: dict[str, Any], *, history: bool = False) -> Iterator[str]:
-    """Yield the headline, and tables of the members, the last leader or all, jobs and locks."""
+    """Yield the headline, and tables of members, the last leader or all, jobs, locks and cache."""
     yield f"{overview['headline']}. {overview['detail']}"
     yield from table(_COLUMNS, [_server(server) for server in overview["servers"]])
     leaders = [_leader(one) for one in overview["leaders"][: None if history else 1]]
     yield from table(("term", "leader", "since", "why"), leaders)
     # A member of an earlier release sends none of these fields.
     tables = [*_jobs(overview.get("jobs")), *_locks(overview.get("locks"))]
+    tables += _cache(overview.get("cache"))
     if tables and overview["stale_warning"]:
         yield from ("", overview["stale_warning"])
     yield from tables
@@ -165,6 +167,23 @@ def _lock(lock: dict[str, Any]) -> list[object]:
         lock["first_waiter"],
         "unknown" if wait is None else duration_text(wait),
     ]
+
+
+def _cache(cache: dict[str, Any] | None) -> Iterator[str]:
+    if cache is None:
+        return
+    yield from table(_CACHE_COLUMNS, [_namespace(one) for one in cache["listed"]])
+    if len(cache["listed"]) < cache["total"]:
+        shown = f"{len(cache['listed'])} of {cache['total']:,} namespaces"
+        size = f"{cache['keys']:,} keys, {size_text(cache['size_bytes'])}"
+        yield f"These are {shown}. In all: {size}, {cache['evictions']:,} evictions."
+
+
+def _namespace(one: dict[str, Any]) -> list[object]:
+    limit = one["size_bytes_max"]
+    sizes = size_text(one["size_bytes"]), None if limit is None else size_text(limit)
+    counts = [f"{one[key]:,}" for key in ("hits", "misses", "evictions")]
+    return [one["name"], f"{one['keys']:,}", *sizes, *counts]
 
 
 def _ask(options: Namespace) -> dict[str, Any]:

@@ -37,12 +37,15 @@ async def serve_question(node: ServedNode, sock: socket.socket, _: list[int]) ->
 
 
 def _take_report(parts: NodeParts, question: Question) -> None:
-    """Count a worker's commands as the member's own, so that every worker has the same metrics."""
+    """Count a worker's calls as the member's own, so that every worker has the same metrics."""
     parts.requests.commands += question.commands
     for outcome in Outcome:
         parts.requests.failures[outcome] += question.failures.get(outcome.value, 0)
     if parts.coordination is not None:
         parts.coordination.note_jobs(question.jobs)
+    if (cache := parts.monitor.cache) is not None:
+        for name, (hits, misses) in question.reads.items():
+            cache.count(name, hits, misses)
 
 
 async def _job_names(parts: NodeParts, _: Question) -> list[str]:

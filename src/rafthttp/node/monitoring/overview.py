@@ -6,7 +6,7 @@ The dashboard and the command line show these sentences. This module has no cloc
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from msgspec import Struct
@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from rafthttp.node.membership.health import ClusterHealth, ServerHealth
 from rafthttp.node.monitoring.jobs_and_locks import JobSummary, LockSummary
+from rafthttp.node.monitoring.namespaces import CacheSummary, Reads
 from rafthttp.node.monitoring.own_report import Report
 from rafthttp.node.settings import NO_ADDRESS
 from rafthttp.raft.runtime.reporting.leader_history import LeaderTerm
@@ -80,7 +81,8 @@ class Overview(Struct, frozen=True):
         leaders: the last 100 leaders, the newest first.
         jobs: from that server's copy of the state; None with an `FSM`.
         locks: likewise.
-        stale_warning: why `jobs` and `locks` may be out of date, if they may.
+        stale_warning: why `jobs`, `locks` and `cache` may be out of date, if they may.
+        cache: from the same copy, with the hits and misses of all members.
     """
 
     asked: str
@@ -97,6 +99,7 @@ class Overview(Struct, frozen=True):
     jobs: JobSummary | None = None
     locks: LockSummary | None = None
     stale_warning: str | None = None
+    cache: CacheSummary | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,12 +111,14 @@ class Heard:
         health: its view of all members at that time, if it led.
         time: when that report arrived.
         error: why there is no current report.
+        reads: of the cache, as they came with `report`.
     """
 
     report: Report | None = None
     health: ClusterHealth | None = None
     time: float = 0.0
     error: str | None = None
+    reads: Reads = field(default_factory=Reads)
 
 
 def make_overview(
@@ -189,14 +194,17 @@ def make_overview(
     )
 
 
-def with_summaries(overview: Overview, jobs: JobSummary, locks: LockSummary) -> Overview:
-    """Add the jobs and locks of the server that was asked. Warn if its copy may be out of date."""
+def with_summaries(
+    overview: Overview, jobs: JobSummary, locks: LockSummary, cache: CacheSummary | None = None
+) -> Overview:
+    """Add what the asked server has in its copy of the state. Warn if that may be out of date."""
     own = next((server for server in overview.servers if server.id == overview.asked), None)
     warning = None
     if own is None or not own.healthy:
         why = "not a member" if own is None else own.reason
-        warning = f"Jobs and locks may be out of date on {overview.asked}: {why}"
-    return replace(overview, jobs=jobs, locks=locks, stale_warning=warning)
+        what = "Jobs, locks and the cache" if cache and cache.total else "Jobs and locks"
+        warning = f"{what} may be out of date on {overview.asked}: {why}"
+    return replace(overview, jobs=jobs, locks=locks, stale_warning=warning, cache=cache)
 
 
 def _leader(reports: Mapping[str, Report]) -> tuple[int, str | None]:

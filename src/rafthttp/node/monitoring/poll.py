@@ -15,11 +15,14 @@ from typing import Final
 
 import msgspec
 
+from rafthttp.cache.member import MemberCache
 from rafthttp.http.incoming.handler import ForwardResponse
 from rafthttp.http.layer import Layer
 from rafthttp.node.coordination import Coordination
 from rafthttp.node.membership.health import ClusterHealth
+from rafthttp.node.monitoring.evictions import EvictionLog
 from rafthttp.node.monitoring.jobs_and_locks import summarize
+from rafthttp.node.monitoring.namespaces import CacheSummary, Reads, figures_of, summarize_cache
 from rafthttp.node.monitoring.overview import Heard, Overview, make_overview, with_summaries
 from rafthttp.node.monitoring.own_report import SAMPLE_SECONDS, Report, Reporter
 from rafthttp.raft.errors import RaftHttpError, ShutdownError
@@ -27,7 +30,7 @@ from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime.peers.reachability import root_cause
 from rafthttp.raft.runtime.reporting.leader_history import LeaderTerm
 from rafthttp.raft.support.supervisor import Supervisor
-from rafthttp.raft.types import Leader, ServerAddress
+from rafthttp.raft.types import Leader, ServerAddress, State
 
 REPORT: Final = "report"
 """The operation that requests a member's `_ReportAnswer`."""
@@ -51,6 +54,7 @@ class _ReportAnswer(msgspec.Struct):
     health: ClusterHealth | None
     clock: float
     terms: list[LeaderTerm]
+    reads: Reads = {}
 
 
 class Monitor:
@@ -62,6 +66,7 @@ class Monitor:
         address_of: returns the address at which to dial a member now.
         reporter: makes the reports of this node.
         tasks: owns the requests.
+        cache: of this node; None with an `FSM`.
     """
 
     def __init__(
@@ -71,7 +76,9 @@ class Monitor:
         address_of: Callable[[Leader], ServerAddress],
         reporter: Reporter,
         tasks: Supervisor,
+        cache: MemberCache | None,
     ) -> None:
+        self.cache = cache
         self._tasks = tasks
         self.reporter = reporter
         self._raft = raft
@@ -83,6 +90,9 @@ class Monitor:
         self._making = asyncio.Lock()
         self._last: tuple[float, Overview | None] = (float("-inf"), None)
         self._closed = False
+        self._evictions = EvictionLog(raft.id)
+        self._replays_to = raft.last_index
+        self._has_replayed = self._replays_to <= 1  # the first entry is a configuration
 
     async def run(self) -> None:
         """Measure the load, and copy each new leader's history, so that it outlives that leader."""
@@ -90,10 +100,18 @@ class Monitor:
         while True:
             await asyncio.sleep(SAMPLE_SECONDS)
             self.reporter.sample()
+            self._look_for_evictions()
             leader = raft.leader_with_id()
             if leader is not None and leader.id != raft.id and raft.current_term != copied_term:
                 copied_term = raft.current_term
                 self._request(leader)
+
+    def _look_for_evictions(self) -> None:
+        """Warn only on the leader, and not of what a start applies again from the log."""
+        if self.cache is not None:
+            warns = self._has_replayed and self._raft.state is State.LEADER
+            self._has_replayed = self._raft.applied_index >= self._replays_to
+            self._evictions.look(self.cache.state.namespaces, time.monotonic(), warns=warns)
 
     async def close(self) -> None:
         """End the requests in progress."""
@@ -103,7 +121,8 @@ class Monitor:
     def answer(self) -> ForwardResponse:
         """Answer a member that requests a report."""
         now, reporter = time.monotonic(), self.reporter
-        answer = _ReportAnswer(reporter.report(), reporter.health(), now, self._history.terms(now))
+        terms, reads = self._history.terms(now), {} if self.cache is None else self.cache.reads()
+        answer = _ReportAnswer(reporter.report(), reporter.health(), now, terms, reads)
         # msgspec's own encoders refuse the surrogates that the id of a member in Go may have.
         return ForwardResponse(200, json.dumps(msgspec.to_builtins(answer)).encode())
 
@@ -120,9 +139,17 @@ class Monitor:
                 overview = await self._make(wait, obstacle)
                 if coordination is not None:
                     state, jobs = coordination.cluster.state, coordination.job_status()
-                    overview = with_summaries(overview, *summarize(state, jobs, overview.time))
+                    summaries = summarize(state, jobs, overview.time)
+                    overview = with_summaries(overview, *summaries, self._cache_summary())
                 self._last = time.monotonic(), overview
             return overview
+
+    def _cache_summary(self) -> CacheSummary | None:
+        """Sum the reads of all members. One that does not answer counts with its last report."""
+        if self.cache is None:
+            return None
+        reads = [self.cache.reads(), *(one.reads for one in self._heard.values())]
+        return summarize_cache(figures_of(self.cache.state.namespaces, reads))
 
     async def _make(self, wait: float, obstacle: str | None) -> Overview:
         raft = self._raft
@@ -181,7 +208,7 @@ class Monitor:
             return None
         if answer.report.id != member.id:
             return f"another server, {answer.report.id}, answers at its address"
-        self._heard[member.id] = Heard(answer.report, answer.health, now)
+        self._heard[member.id] = Heard(answer.report, answer.health, now, reads=answer.reads)
         # By `sent_at`, the times are a little early. Otherwise the end of a term would move
         # forward each time that two servers pass it to each other.
         self._history.merge(answer.terms, sent_at - answer.clock)

@@ -21,6 +21,7 @@ from prometheus_client.metrics_core import (
 from prometheus_client.registry import Collector
 
 from rafthttp.node.monitoring.jobs_and_locks import JobSummary, LockSummary, summarize
+from rafthttp.node.monitoring.namespaces import figures_of
 from rafthttp.node.parts import NodeParts
 from rafthttp.node.runner import Runner
 from rafthttp.node.workers.host import Host
@@ -100,7 +101,7 @@ def plain_metrics(running: NodeParts) -> list[_PlainMetric]:
 
 
 def _metrics(running: NodeParts) -> list[Metric]:
-    parts = _gauges, _leader_gauges, _counters, _jobs_and_locks
+    parts = _gauges, _leader_gauges, _counters, _jobs_and_locks, _cache
     return [metric for part in parts for metric in part(running)]
 
 
@@ -208,6 +209,28 @@ def _lock_gauges(locks: LockSummary) -> Iterator[Metric]:
         yield GaugeMetricFamily(f"raft_{name}", text, value)
     long = {name: seconds for name, seconds in waits.items() if seconds >= _NAMED_WAIT_SECONDS}
     yield _gauge("lock_wait_seconds", "How long the first waiter has waited.", "name", long)
+
+
+def _cache(running: NodeParts) -> Iterator[Metric]:
+    """Yield all namespaces: a counter that came and went with a ranking would have gaps."""
+    cache = running.monitor.cache
+    figures = [] if cache is None else figures_of(cache.state.namespaces, [cache.reads()])
+    read = [(_label(one.name), one) for one in figures]
+    stored = [(label, one) for label, one in read if one.size_bytes_max is not None]
+    gauge, counter = GaugeMetricFamily, CounterMetricFamily
+    for kind, name, text, field, spaces in (
+        (gauge, "keys", "Keys in a namespace of the cache.", "keys", stored),
+        (gauge, "size_bytes", "What they count towards its limit.", "size_bytes", stored),
+        (gauge, "limit_bytes", "The size_max of a namespace.", "size_bytes_max", stored),
+        (counter, "evictions", "Keys that the limit has removed.", "evictions", stored),
+        (counter, "hits", "Keys that reads on this node have found.", "hits", read),
+        (counter, "misses", "Keys that reads on this node have not found.", "misses", read),
+    ):
+        if spaces:
+            family = kind(f"raft_cache_{name}", text, labels=["name"])
+            for label, one in spaces:
+                family.add_metric([label], getattr(one, field))
+            yield family
 
 
 def _label(text: str) -> str:

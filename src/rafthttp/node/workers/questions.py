@@ -63,6 +63,7 @@ class Question(msgspec.Struct, frozen=True):
         commands: how many commands the worker has called since its last report.
         failures: how many of them raised a `RaftError`, by its outcome.
         jobs: the status of the worker's jobs that the member's imports have not declared.
+        reads: the hits and misses in its copy of the cache since its last report, by namespace.
     """
 
     seconds: float | None = None
@@ -71,6 +72,7 @@ class Question(msgspec.Struct, frozen=True):
     commands: int = 0
     failures: dict[str, int] = {}
     jobs: list[JobStatus] = []
+    reads: dict[str, tuple[int, int]] = {}
 
 
 class Failure(msgspec.Struct, frozen=True):

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from rafthttp.node.coordination import Coordination
 from rafthttp.node.given_state import TypedState
 from rafthttp.node.membership.health import ClusterHealth
+from rafthttp.node.monitoring.namespaces import Reads
 from rafthttp.node.monitoring.overview import Overview
 from rafthttp.node.monitoring.readiness import READ_SECONDS
 from rafthttp.node.serving import Standing
@@ -33,7 +34,7 @@ from rafthttp.raft.types import Leader
 from rafthttp.state.jobs.jobs import Jobs
 
 _REPORT_SECONDS: Final = 1.0
-"""Between two reports of commands and jobs, and the timeout of one."""
+"""Between two reports of counts and jobs, and the timeout of one."""
 
 _REPLY_SECONDS: Final = 2.0
 """Added to the time that the member may work on a question. So its own error comes first."""
@@ -70,6 +71,8 @@ class WorkerParts:
         )
         self._counting = threading.Lock()
         self._reported = Counter[str]()
+        self._cache = typed.cache
+        self._reported_reads = typed.cache.reads()  # the cache outlives a stop
         self._members_jobs: tuple[int, frozenset[str]] = (0, frozenset())
         """The process id of a member, and the jobs that it has declared itself."""
 
@@ -143,12 +146,24 @@ class WorkerParts:
                 await self._send_report(self.take_counts(), min(seconds, _REPORT_SECONDS))
 
     def take_counts(self) -> Question:
-        """Return a question with the commands that the member has not counted, on any thread."""
+        """Return a question with the calls that the member has not counted, on any thread."""
         with self._counting:
             counts = Counter({one.value: self.requests.failures[one] for one in Outcome})
             counts["commands"] = self.requests.commands
             new, self._reported = counts - self._reported, counts
-        return Question(commands=new.pop("commands", 0), failures=dict(new))
+            reads = self._take_reads()
+        return Question(commands=new.pop("commands", 0), failures=dict(new), reads=reads)
+
+    def _take_reads(self) -> Reads:
+        before, self._reported_reads = self._reported_reads, self._cache.reads()
+        new: Reads = {}
+        for name, (hits, misses) in self._reported_reads.items():
+            old_hits, old_misses = before.get(name, (0, 0))
+            if hits < old_hits or misses < old_misses:  # it gave way to another name meanwhile
+                new[name] = hits, misses
+            elif hits > old_hits or misses > old_misses:
+                new[name] = hits - old_hits, misses - old_misses
+        return new
 
     def _note(self, status: MemberStatus | None) -> None:
         if status is not None and status.clock >= self.status.clock:

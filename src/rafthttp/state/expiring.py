@@ -16,8 +16,11 @@ from rafthttp.state.machine import StateMachine
 SLOT_NS: Final = 500_000_000
 """Keys whose deadlines are in the same interval of this length are removed together."""
 
-REMOVALS_MAX: Final = 2000
+REMOVALS_MAX: Final = 1000
 """Keys that one log entry removes: a few milliseconds of work."""
+
+_GROUP_KEYS_MAX: Final = 20_000
+"""Of one dictionary in `Deadlines`. A larger one pauses the process when it grows."""
 
 TTL_SECONDS_MAX: Final = 100 * 365 * 24 * 3600
 """A key with a longer ttl never expires."""
@@ -33,10 +36,12 @@ class Deadlines:
     Attributes:
         keys: by their slot, which is the deadline divided by `SLOT_NS`. No slot is empty.
         slots: all of them, the earliest last.
+        full: for a slot with very many keys, those that came before the ones in `keys`.
     """
 
     keys: dict[int, dict[str, None]] = field(default_factory=dict)
     slots: list[int] = field(default_factory=list)
+    full: dict[int, list[dict[str, None]]] = field(default_factory=dict)
 
     def add(self, key: str, deadline_ns: int) -> None:
         """Enter a key that has no deadline."""
@@ -45,15 +50,20 @@ class Deadlines:
         if keys is None:
             keys = self.keys[slot] = {}
             self.slots.insert(bisect_left(self.slots, -slot, key=neg), slot)
+        elif len(keys) >= _GROUP_KEYS_MAX:
+            self.full.setdefault(slot, []).append(keys)
+            keys = self.keys[slot] = {}
         keys[key] = None
 
     def remove(self, key: str, deadline_ns: int) -> None:
         """Undo `add`."""
         slot = deadline_ns // SLOT_NS
         keys = self.keys[slot]
+        if key not in keys:
+            keys = next(group for group in self.full[slot] if key in group)
         del keys[key]
         if not keys:
-            del self.keys[slot], self.slots[bisect_left(self.slots, -slot, key=neg)]
+            self._drop_empty(slot)
 
     def has_due(self, now_ns: int) -> bool:
         """Return whether the earliest slot has ended."""
@@ -64,8 +74,17 @@ class Deadlines:
         keys = self.keys[self.slots[-1]]
         key, _ = keys.popitem()
         if not keys:
-            del self.keys[self.slots.pop()]
+            self._drop_empty(self.slots[-1])
         return key
+
+    def _drop_empty(self, slot: int) -> None:
+        groups = [group for group in (*self.full.pop(slot, ()), self.keys[slot]) if group]
+        if not groups:
+            del self.keys[slot], self.slots[bisect_left(self.slots, -slot, key=neg)]
+            return
+        self.keys[slot] = groups.pop()
+        if groups:
+            self.full[slot] = groups
 
 
 class Expiring(StateMachine):

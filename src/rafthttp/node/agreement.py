@@ -270,8 +270,7 @@ class Agreement:
             except RaftError as error:  # the next leader begins again
                 self._swept, pause = swept, 0
                 _log.debug("%s: could not compare the whole state: %s", self._raft.id, error)
-            while divider.release():  # noqa: ASYNC110 - it works, and waits for nothing
-                await asyncio.sleep(0)
+            divider.release()
             await asyncio.sleep(pause)
             self._is_sweep_due.clear()  # the next round of questions decides again
 

@@ -2,11 +2,12 @@
 
 import copy
 import random
+import threading
 import weakref
 from collections import OrderedDict, deque
 from dataclasses import dataclass, field
 from datetime import datetime
-from itertools import count, pairwise
+from itertools import count
 from types import SimpleNamespace
 from typing import Any
 
@@ -16,6 +17,7 @@ from pydantic import BaseModel
 from sortedcontainers import SortedDict
 
 from harness.typed_members import Members
+from harness.waiting import until
 from rafthttp import StateMachine, command
 from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.replica import comparison
@@ -386,20 +388,20 @@ def test_entries_that_end_by_the_clock_miss_nothing(monkeypatch):
     assert sorted(positions) == list(range(300))
 
 
-def test_the_leader_lets_go_of_the_objects_in_small_steps():
+async def test_what_a_command_dropped_during_a_sweep_is_freed_on_another_thread():
     members = Members(Store)
-    members.first.state.content = items = [Item(0, [*range(30)]) for _ in range(300)]
-    items += [Item() for _ in range(20_000)]
-    rules, alive = members.first.fsm.rules, weakref.WeakSet(items)
+    state, threads = members.first.state, []
+    state.content = [Item(0, [*range(30)]) for _ in range(300)] + [Item() for _ in range(20_000)]
+    for position in range(len(state.content)):
+        weakref.finalize(state.content[position], lambda: threads.append(threading.get_ident()))
+    rules = members.first.fsm.rules
     divider = StateDivider(rules)
     while divider.next_parts(rules):
         pass
-    items.clear()
-    counts = [len(alive)]
-    while divider.release():
-        counts.append(len(alive))
-    assert not alive
-    assert max(before - after for before, after in pairwise(counts)) < counts[0] / 2
+    state.content = []
+    divider.release()
+    await until(lambda: len(threads) == 20_300)
+    assert threading.get_ident() not in threads
 
 
 @dataclass(unsafe_hash=True)

@@ -28,6 +28,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import Any, Final, TypeAlias
 
+from rafthttp.raft.support.object_graphs import discard
 from rafthttp.state.replica.active_rules import ActiveRules
 from rafthttp.state.replica.rules import Rules
 from rafthttp.state.values.checksums import Checksums, Opened, as_compared, opened
@@ -332,10 +333,6 @@ class _Objects:
     def __contains__(self, value: Any) -> bool:
         return id(value) in self._tables[id(value) >> 18]
 
-    def release(self) -> bool:
-        """Forget one table, and return whether there was one."""
-        return bool(self._tables and self._tables.popitem())
-
 
 class StateDivider:
     """Divides the state into parts, on the leader. Commands go on between two calls.
@@ -402,14 +399,14 @@ class StateDivider:
             reader.cut_off.clear()
         return parts
 
-    def release(self) -> bool:
-        """Let go of some objects at the end, and return whether to call this again.
+    def release(self) -> None:
+        """Let go of all objects at the end, without blocking the event loop.
 
-        To free the tables of a large state at once would block the event loop.
+        The tables of a large state are large, and so may be a container that a command has dropped.
         """
-        for _ in range(min(len(self._waiting), _STEP_OBJECTS)):
-            self._waiting.pop()
-        return bool(self._waiting) or self._met.release() or self._covered.release()
+        garbage = [self._waiting, self._met, self._covered]
+        self._waiting, self._met, self._covered = deque(), _Objects(), _Objects()
+        discard(garbage)
 
     def _queue(self, cut_off: list[tuple[Any, _Path]]) -> None:
         for value, path in cut_off:

@@ -36,6 +36,7 @@ FIGURES = (
     "workers",
     "snapshot",
     "large_state",
+    "expiry",
     "failover",
     "stalls",
     "idle",

@@ -67,6 +67,20 @@ def spread(values: Sequence[float], unit: str, digits: int = 3) -> str:
     return f"{median} ({min(values):.{digits}g}-{max(values):.{digits}g}, n={len(values)})"
 
 
+def times_line(what: str, values_ms: list[float], goal_ms: float | None = None) -> Line:
+    """Return the line for some times. All of them should be below the goal."""
+    measured = " / ".join(f"{one:,.0f}" if one >= 10 else f"{one:.2g}" for one in values_ms)
+    if goal_ms is None:
+        return Line(what, f"{measured} ms", data={"values_ms": values_ms})
+    is_met = max(values_ms) < goal_ms
+    return Line(what, f"{measured} ms", f"< {goal_ms:g} ms", is_met, {"values_ms": values_ms})
+
+
+def mib(size_bytes: int) -> str:
+    """Return a size in whole mebibytes."""
+    return f"{size_bytes / (1 << 20):,.0f} MiB"
+
+
 def summary(
     what: str, unit: str, ours: Sequence[float], others: Mapping[str, Sequence[float]]
 ) -> tuple[str, str, str]:

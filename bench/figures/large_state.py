@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from bench.figures.figure import Figure, Line, main
+from bench.figures.figure import Figure, Line, main, mib, times_line
 
 COUNTS: Final = (100_000, 1_000_000)
 QUICK_COUNTS: Final = (20_000,)
@@ -49,40 +49,32 @@ def measure(quick: bool, directory: Path | None) -> Figure:
 
 
 def _pause_lines(nested: dict[str, list[Run]], models: Sequence[Run]) -> Iterator[Line]:
-    yield _line(
+    yield times_line(
         "processor time of a tiny command beside nested dataclasses",
         [run["visit_ms"] for run in nested["dataclasses"]],
         VISIT_MS_GOAL,
     )
     waits = "longest command during a snapshot of models"
-    yield _line(f"{waits}, forked", [run["forked"]["wait_ms"] for run in models], WAIT_MS_GOAL)
-    yield _line(f"{waits}, without a fork", [run["own"]["wait_ms"] for run in models])
-    yield _line("the median command then", [run["own"]["median_wait_ms"] for run in models])
+    yield times_line(f"{waits}, forked", [run["forked"]["wait_ms"] for run in models], WAIT_MS_GOAL)
+    yield times_line(f"{waits}, without a fork", [run["own"]["wait_ms"] for run in models])
+    yield times_line("the median command then", [run["own"]["median_wait_ms"] for run in models])
     phases = {"forked": "saved in a fork", "own": "saved without a fork", "restart": "restored"}
     for kind, runs in nested.items():
         for phase, how in phases.items():
-            yield _line(
+            yield times_line(
                 f"longest block of the loop while nested {kind} are {how}",
                 [run[phase]["block_ms"] for run in runs],
                 BLOCK_MS_GOAL,
             )
-        yield _line(
+        yield times_line(
             "the longest garbage collection in these",
             [max(run[phase]["collection_ms"] for phase in phases) for run in runs],
         )
 
 
-def _line(what: str, values_ms: list[float], goal_ms: float | None = None) -> Line:
-    measured = " / ".join(f"{one:,.0f}" if one >= 10 else f"{one:.2g}" for one in values_ms)
-    if goal_ms is None:
-        return Line(what, f"{measured} ms", data={"values_ms": values_ms})
-    is_met = max(values_ms) < goal_ms
-    return Line(what, f"{measured} ms", f"< {goal_ms:g} ms", is_met, {"values_ms": values_ms})
-
-
 def _cost_lines(runs: dict[str, Run], count: int) -> Iterator[Line]:
     costs: dict[str, Callable[[Run], str]] = {
-        "memory": lambda run: _mib(run["state_bytes"]),
+        "memory": lambda run: mib(run["state_bytes"]),
         "restart": lambda run: f"{run['restart']['seconds']:.2g} s",
         "snapshot, forked": lambda run: _snapshot(run["forked"]),
         "snapshot without a fork": lambda run: _snapshot(run["own"]),
@@ -93,11 +85,7 @@ def _cost_lines(runs: dict[str, Run], count: int) -> Iterator[Line]:
 
 
 def _snapshot(taken: Run) -> str:
-    return f"{taken['seconds']:.2g} s, {_mib(taken['extra_bytes'])} more"
-
-
-def _mib(size_bytes: int) -> str:
-    return f"{size_bytes / (1 << 20):,.0f} MiB"
+    return f"{taken['seconds']:.2g} s, {mib(taken['extra_bytes'])} more"
 
 
 def _run(directory: Path | None, kind: str, count: int, *options: str) -> Run:

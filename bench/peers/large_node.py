@@ -10,11 +10,9 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import gc
 import json
 import os
 import time
-from collections.abc import Awaitable
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -22,6 +20,7 @@ from typing import Any, Final
 
 from pydantic import BaseModel
 
+from bench.peers.pauses import pauses
 from bench.peers.restart_node import memory_bytes
 from rafthttp import Node, StateMachine, command
 
@@ -73,40 +72,6 @@ class Seats(StateMachine):
     def visit(self) -> None:
         """Change one number."""
         self.visits += 1
-
-
-async def pauses(work: Awaitable[object]) -> dict[str, float]:
-    """Return how long some work took, and the longest block of the loop and the longest collection.
-
-    A block is the time by which a timer was late, without the collections in that time.
-    """
-    collected = collection_max = block_max = began_collecting = 0.0
-
-    def on_collection(phase: str, _: object) -> None:
-        nonlocal collected, collection_max, began_collecting
-        if phase == "start":
-            began_collecting = time.perf_counter()
-        else:
-            collected += (took := time.perf_counter() - began_collecting)
-            collection_max, began_collecting = max(collection_max, took), 0.0
-
-    def clock() -> float:
-        # This thread may get the global lock at the start of the callback that ends a collection.
-        return (began_collecting or time.perf_counter()) - collected
-
-    gc.callbacks.append(on_collection)
-    began, task = time.perf_counter(), asyncio.ensure_future(work)
-    while not task.done():
-        due = clock() + 0.001
-        await asyncio.sleep(0.001)
-        block_max = max(block_max, clock() - due)
-    gc.callbacks.remove(on_collection)
-    await task
-    return {
-        "seconds": time.perf_counter() - began,
-        "block_ms": block_max * 1e3,
-        "collection_ms": collection_max * 1e3,
-    }
 
 
 def memory_with_children_bytes() -> int:

@@ -156,8 +156,12 @@ async def test_a_node_with_these_settings_starts_and_looks_for_its_members(
     certificate = authority.issue_cert("127.0.0.1")
     certificate.cert_chain_pems[0].write_to_path("n1.pem")
     certificate.private_key_pem.write_to_path("n1.key")
-    with Terminal(tmp_path, {f"n{n}.example": f"10.0.0.{n}" for n in (1, 2, 3)}) as terminal:
+    with Terminal(tmp_path) as terminal:
         code = terminal.local(NODES[name])
+        monkeypatch.setenv("RAFTHTTP_ADDRESS", terminal.local("10.0.0.1:8000"))
+        monkeypatch.setenv("RAFTHTTP_MEMBERS", terminal.local("10.0.0.1:8000,10.0.0.2:8000"))
+    monkeypatch.setenv("RAFTHTTP_DATA_DIR", "data")
+    monkeypatch.setenv("RAFTHTTP_SECRET_FILE", "secret")
     page = await run_python(code, **NAMES, fsm=Counter(), Accounts=Counter)
     async with page.node:
         await until(lambda: "no answer from" in caplog.text, "the node logs why it waits")

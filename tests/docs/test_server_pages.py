@@ -44,9 +44,9 @@ def test_members_form_a_cluster_lose_a_disk_and_restart(tmp_path: Path) -> None:
             return json.loads(terminal.run(f"{curl} {host}/status"))["health"]
 
         health = wait_until(lambda: [one for one in map(health_of, HOSTS) if one])[0]
-        shown = json.loads(block("docs/how-to/operating/autopilot.md", "failure_tolerance"))
-        assert shown.keys() <= health.keys()
-        assert shown["servers"][0].keys() <= health["servers"][0].keys()
+        assert {"healthy", "failure_tolerance"} <= health.keys()
+        of_server = {"id", "healthy", "last_contact", "lag", "stable_for", "silent_for"}
+        assert of_server <= health["servers"][0].keys()
 
         terminal.directory = tmp_path / "2"
         terminal.servers[1].stop()

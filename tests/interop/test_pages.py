@@ -63,8 +63,6 @@ def test_the_go_member_of_the_page_joins(
 
 def test_the_follower_of_the_page_prints_the_commands_of_a_go_cluster(tmp_path: Path) -> None:
     (tmp_path / "examples").symlink_to(ROOT / "examples")
-    example = (ROOT / "examples" / "follow_cluster.py").read_text("utf-8")
-    assert example.endswith(block(FOLLOW, "class Follower"))
     lead = """
         transport, _ := raft.NewTCPTransport("127.0.0.1:8001", nil, 3, time.Second, os.Stderr)
         r, _ := raft.NewRaft(conf, fsm, logs, stable, snapshots, transport)

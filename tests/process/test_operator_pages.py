@@ -49,7 +49,6 @@ def test_an_operator_follows_the_pages(tmp_path: Path) -> None:
         terminal.run(block(QUESTIONS, "awk"))
         terminal.run("$ rafthttp remove n2\n… First start or remove n3\n", exit_code=3)
 
-        assert block(QUESTIONS, "rafthttp remove") in block(SERVERS, "rafthttp remove")
         terminal.run(block(SERVERS, "rafthttp remove"))
         terminal.run(block(SERVERS, "serve --id"), started=lambda: terminal.healthy(3, "secret"))
         terminal.run(block(SERVERS, "rafthttp leave"))

@@ -2,22 +2,21 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from harness.memory_cluster import Recorder
-from harness.pages import blocks
 from rafthttp.testing import Cluster
 
-PAGE = "docs/how-to/extending/test-your-state-machine.md"
 
-
-async def test_the_example_of_the_page_runs() -> None:
-    first, second = blocks(PAGE, "python")
-    names: dict[str, Any] = {"__name__": "page"}
-    exec(first + second, names)  # a page is run as it stands
-    await names["test_nothing_is_lost_with_the_leader"]()
+async def test_a_stopped_leader_is_replaced_and_catches_up_after_its_start() -> None:
+    async with Cluster(Recorder) as cluster:
+        old = await cluster.leader()
+        await old.apply(b"first")
+        await cluster.stop(old.id)
+        await (await cluster.leader()).apply(b"second")
+        await cluster.start(old.id)
+        await cluster.converged()
+        assert cluster.fsms[old.id].data == [b"first", b"second"]
 
 
 async def test_a_disconnected_leader_is_replaced_and_catches_up_afterwards() -> None:

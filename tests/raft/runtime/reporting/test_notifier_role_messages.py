@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from harness.pages import block
 from rafthttp.raft.core.ready import SoftState
 from rafthttp.raft.core.reasons import Reason, RoleCause
 from rafthttp.raft.runtime.reporting.notifier import Notifier, describe_role
@@ -93,14 +92,11 @@ def test_every_cause_has_a_description(cause: RoleCause) -> None:
     assert describe_role(N2, SoftState(FOLLOWER, 8, None, reason)).startswith("n2 stepped down")
 
 
-def test_the_page_about_lost_leadership_shows_real_lines() -> None:
-    silent = ((N1, 1200 * MS), (N3, 900 * MS))
-    lost = Reason(RoleCause.QUORUM_SILENT, LEADER, 7, time_ns=500 * MS, silent=silent)
+def test_a_new_leader_says_that_the_old_one_is_gone() -> None:
     won = Reason(RoleCause.LEADER_GONE, FOLLOWER, 7, N2)
-    assert block("docs/how-to/operating/troubleshoot.md", "stepped down").splitlines() == [
-        describe_role(N2, SoftState(FOLLOWER, 7, None, lost)),
-        describe_role(N3, SoftState(LEADER, 8, N3, won)),
-    ]
+    assert describe_role(N3, SoftState(LEADER, 8, N3, won)) == (
+        "n3 leads in term 8: its leader n2 closed its connections and cannot be dialled"
+    )
 
 
 def test_a_server_whose_id_is_its_address_is_named_once(caplog: pytest.LogCaptureFixture) -> None:

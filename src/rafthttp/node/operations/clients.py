@@ -25,7 +25,7 @@ from rafthttp.raft.errors import (
     VersionError,
     describe_error,
 )
-from rafthttp.state.builtin.cache.operations import Get, decode_operation
+from rafthttp.state.builtin.cache.operations import Get, decode_operation, encode
 from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.calls import Calls
 from rafthttp.state.encoding.callers import Caller, answer_in_format_1, caller_id
@@ -105,7 +105,7 @@ class ClientEndpoint:
         if not isinstance(operation, Get):
             if asked.request_id is None:
                 raise ValueError("a change of the cache needs a number in a session")
-            return _awaited(cache.change, asked.operation, seconds, asked.request_id)
+            return _awaited(cache.change, encode(operation), seconds, asked.request_id)
         try:
             if asked.is_stale and self._has_usable_copy() and cache.is_active:
                 return self._done(_response(cache.read_stale(operation)))

@@ -42,7 +42,7 @@ REFUSALS: Final = (KeyError, TypeError, OverflowError, EntryTooLargeError, Overl
 """What an operation raises before it changes anything. In an answer, the first is number 1."""
 
 
-class _Operation(Struct, array_like=True, tag=str.lower, gc=False):
+class _Operation(Struct, array_like=True, tag=str.lower, forbid_unknown_fields=True, gc=False):
     namespace: _Name
 
 

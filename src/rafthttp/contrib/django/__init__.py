@@ -1,0 +1,12 @@
+"""A cache back end for Django: `"BACKEND": "rafthttp.contrib.django.Cache"`."""
+
+try:
+    from rafthttp.contrib.django.backend import Cache
+except ModuleNotFoundError as error:
+    if (error.name or "").partition(".")[0] != "django":
+        raise
+    raise ModuleNotFoundError(
+        "rafthttp.contrib.django needs Django: pip install 'raft-http[django]'", name="django"
+    ) from error
+
+__all__ = ["Cache"]

@@ -1,0 +1,99 @@
+"""`Layout`: in which namespace, and under which name, the cluster keeps a key of Django."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Mapping
+from typing import Any, Final, NamedTuple
+
+from django.conf import settings
+
+from rafthttp.cache.arguments import checked_key
+from rafthttp.cache.requests import Requests
+from rafthttp.raft.errors import ConfigError
+
+_KINDS: Final = ("sessions", "counters", "pages", "other")
+_HASHED: Final = "sha256:"
+_PREFIX_LENGTH_MAX: Final = 100
+
+
+class Place(NamedTuple):
+    """Where a key is kept.
+
+    Attributes:
+        space: makes the requests for its namespace.
+        key: its name there.
+        is_stale: whether a copy that is behind may answer a read.
+        is_session: whether the key is a secret, which no log may show.
+        is_only_copy: whether it is a session that no database has.
+    """
+
+    space: Requests
+    key: str
+    is_stale: bool = False
+    is_session: bool = False
+    is_only_copy: bool = False
+
+    def __str__(self) -> str:
+        name = "a session" if self.is_session else f"the key {self.key!r:.200}"
+        return f"{name} in the namespace {self.space.name!r}"
+
+
+class Layout:
+    """The four namespaces of one alias. `Cache` documents the arguments.
+
+    Raises:
+        ConfigError: an argument is not valid.
+        TypeError: it has the wrong type.
+    """
+
+    def __init__(
+        self, key_prefix: object, namespace: Any = None, size_max: Any = None, stale: Any = False
+    ) -> None:
+        if namespace is None:
+            namespace = _default_namespace(key_prefix)
+        if not isinstance(namespace, str) or not namespace:
+            raise ConfigError(f"NAMESPACE is {namespace!r}; it must be text, such as 'shop'")
+        if not isinstance(stale, bool):
+            raise ConfigError(f"STALE is {stale!r}; it must be True or False")
+        sizes = size_max if isinstance(size_max, Mapping) else dict.fromkeys(_KINDS, size_max)
+        if unknown := [kind for kind in sizes if kind not in _KINDS]:
+            raise ConfigError(f"SIZE_MAX names {unknown[0]!r}; it may name {', '.join(_KINDS)}")
+        self.spaces = [Requests.of(f"{namespace}/{kind}", sizes.get(kind)) for kind in _KINDS]
+        self._stale = stale
+        # Those of REST framework and of django-ratelimit. An empty prefix would match every key.
+        ratelimit = getattr(settings, "RATELIMIT_CACHE_PREFIX", "rl:")
+        self._counters = ("throttle_", ratelimit or "rl:")
+
+    def place(self, given: str, made: str) -> Place:
+        """Return the place of a key, from its text before and after `KEY_FUNCTION`."""
+        sessions, counters, pages, other = self.spaces
+        key = _storable(made)
+        if given.startswith("django.contrib.sessions."):
+            is_only_copy = not given.startswith("django.contrib.sessions.cached_db")
+            return Place(sessions, key, is_session=True, is_only_copy=is_only_copy)
+        if given.startswith(("views.decorators.cache.", "template.cache.")):
+            return Place(pages, key, self._stale)
+        if given.startswith(self._counters):
+            return Place(counters, key)
+        return Place(other, key, self._stale)
+
+
+def hashed(text: str) -> str:
+    """Return a short key that stands for any text."""
+    return _HASHED + hashlib.sha256(text.encode(errors="surrogatepass")).hexdigest()
+
+
+def _storable(key: str) -> str:
+    try:
+        return hashed(key) if key.startswith(_HASHED) else checked_key(key)
+    except ConfigError:
+        return hashed(key)
+
+
+def _default_namespace(key_prefix: object) -> str:
+    # A prefix that is no `str` may have another text in each request, such as a tenant's name.
+    if not isinstance(key_prefix, str) or not key_prefix:
+        return "django"
+    is_long = len(key_prefix) > _PREFIX_LENGTH_MAX
+    return f"django:{hashed(key_prefix) if is_long else _storable(key_prefix)}"

@@ -1,0 +1,359 @@
+"""Django's back end, with a real member in the event loop of the test."""
+
+import asyncio
+import importlib
+import logging
+import pickle
+import random
+import sys
+from contextlib import asynccontextmanager
+from datetime import timedelta
+from functools import partial
+
+import pytest
+from django.conf import UserSettingsHolder, global_settings, settings
+from django.contrib.sessions.backends.cache import SessionStore
+from django.contrib.sessions.middleware import SessionMiddleware
+from django.core.cache.utils import make_template_fragment_key
+from django.core.exceptions import ImproperlyConfigured
+from django.http import HttpRequest, HttpResponse
+from django.utils.asyncio import async_unsafe
+from fastapi import FastAPI
+
+from harness.servers.in_process import address_of, loopback_listener, served
+from rafthttp import EntryTooLargeError, Node, TimedOutError
+from rafthttp.contrib import clients
+from rafthttp.contrib.django import Cache, plans
+from rafthttp.raft.transport.bounded_log import LINES_MAX, BoundedLog
+from rafthttp.state.builtin.cache.operations import Get
+
+pytestmark = pytest.mark.filterwarnings("ignore::django.core.cache.CacheKeyWarning")
+
+SESSION = "django.contrib.sessions.cachek3y5ecret"
+DB_SESSION = "django.contrib.sessions.cached_dbk3y5ecret"
+PAGE = "views.decorators.cache.cache_page..GET.1"
+TOO_LARGE = bytes(4 << 20)
+
+
+@pytest.fixture(autouse=True)
+def project(monkeypatch):
+    """Give a test its own settings, clients and limit for warnings."""
+    before, settings._wrapped = settings._wrapped, UserSettingsHolder(global_settings)
+    settings.SECRET_KEY = "first"
+    monkeypatch.setattr(clients, "_shared", type(clients._shared)())
+    monkeypatch.setattr(plans, "_log", BoundedLog(logging.getLogger("rafthttp.contrib.django")))
+    yield
+    settings._wrapped = before
+
+
+@asynccontextmanager
+async def lone_node():
+    listener = loopback_listener()
+    node = Node(address=address_of(listener))
+    async with served(node.mount(FastAPI()), listener):
+        yield node
+
+
+def cache_of(node, **params):
+    return Cache(node.address, params)
+
+
+def spy_on(cache, monkeypatch, before):
+    """Call `before` with each request of a back end."""
+
+    def spying(send, request):
+        before(request)
+        return send(request)
+
+    for handle in (cache._caches.blocking, cache._caches.on_loop):
+        monkeypatch.setattr(handle, "_send", partial(spying, handle._send))
+
+
+async def call_in_either_form(rng, cache, name, *args, **kwargs):
+    if rng.random() < 0.5:
+        return await getattr(cache, f"a{name}")(*args, **kwargs)
+    return await asyncio.to_thread(getattr(cache, name), *args, **kwargs)
+
+
+@async_unsafe
+def query():
+    return "rows"
+
+
+class LikeQuerySet:
+    @async_unsafe
+    def __reduce__(self):
+        return query, ()
+
+
+class Trap:
+    def __reduce__(self):
+        return pytest.fail, ("an untrusted value was unpickled",)
+
+
+async def test_random_calls_in_both_forms_agree_with_a_dictionary():
+    rng, model = random.Random(1), {}
+    keys = ["a", 7, "é", "\ud800", "x" * 2000, "x" * 2000 + "y", SESSION, PAGE, "rl:1"]
+    values = [None, True, 0, -5, 1 << 63, 1.5, "7", b"7", {"a": [1]}]
+
+    async with lone_node() as node:
+        call = partial(call_in_either_form, rng, cache_of(node))
+        for _ in range(200):
+            key, value, version = rng.choice(keys), rng.choice(values), rng.choice([1, 2])
+            at, timeout = (key, version), rng.choice([None, 60, 60.5, 0, -1])
+            has, old = at in model, model.get(at)
+            kept = {at: value} if timeout is None or timeout > 0 else {}
+            match rng.randrange(9):
+                case 0:
+                    await call("set", key, value, timeout, version)
+                    model.pop(at, None)
+                    model |= kept
+                case 1:
+                    assert await call("add", key, value, timeout, version) is not has
+                    model = kept | model
+                case 2:
+                    found = await call("get_or_set", key, partial(list, "v"), None, version)
+                    assert found == model.setdefault(at, ["v"])
+                case 3:
+                    assert await call("touch", key, timeout, version) is has
+                    if not kept:
+                        model.pop(at, None)
+                case 4:
+                    assert await call("delete", key, version) is has
+                    model.pop(at, None)
+                case 5 if type(old) is int and old < 1 << 63:
+                    model[at] -= 2
+                    assert await call("decr", key, 2, version) == model[at]
+                case 5:
+                    with pytest.raises(TypeError if has else ValueError):
+                        await call("incr", key, version=version)
+                case 6 if has:
+                    assert await call("incr_version", key, 3 - 2 * version, version) == 3 - version
+                    model[key, 3 - version] = model.pop(at)
+                case 7:
+                    data = {one: rng.choice(values) for one in rng.sample(keys, 3)}
+                    assert await call("set_many", data, version=version) == []
+                    model |= {(one, version): data[one] for one in data}
+                case 8:
+                    await call("delete_many", iter(some := rng.sample(keys, 2)), version)
+                    model = {k: v for k, v in model.items() if k[1] != version or k[0] not in some}
+            assert await call("has_key", key, version) is (at in model)
+            assert repr(await call("get", key, "none", version)) == repr(model.get(at, "none"))
+        expected = {key: model[key, 1] for key in keys if (key, 1) in model}
+        assert repr(await call("get_many", keys)) == repr(expected)
+
+
+async def test_timeouts_become_the_ttl_of_the_key():
+    async with lone_node() as node:
+        cache, raw = cache_of(node, TIMEOUT=50), node.cache.namespace("django/other")
+        await cache.aset("k", 1)
+        await cache.aincr("k")
+        assert 0 < await raw.ttl(":1:k") <= 50
+        await cache.atouch("k", timedelta(hours=1))
+        assert 3500 < await raw.ttl(":1:k") <= 3600
+        await cache_of(node, TIMEOUT=None).aset("k", 1)
+        assert await raw.ttl(":1:k") == float("inf")
+
+
+async def test_concurrent_calls_are_atomic_and_use_no_thread(monkeypatch):
+    async with lone_node() as node:
+        cache = cache_of(node)
+        monkeypatch.setattr("django.core.cache.backends.base.sync_to_async", None)
+        monkeypatch.setattr(plans, "sync_to_async", None)
+        assert sum(await asyncio.gather(*(cache.aadd("n", 0) for _ in range(10)))) == 1
+        counts = await asyncio.gather(*(cache.aincr("n") for _ in range(10)))
+        assert sorted(counts) == list(range(1, 11))
+        assert len(set(await asyncio.gather(*(cache.aget_or_set("o", n) for n in range(10))))) == 1
+
+
+async def test_a_value_whose_pickle_needs_the_database_works_in_the_async_forms():
+    async with lone_node() as node:
+        cache = cache_of(node)
+        await cache.aset("a", LikeQuerySet())
+        await cache.aadd("b", LikeQuerySet())
+        await cache.aset_many({"c": LikeQuerySet()})
+        assert await cache.aget("a") == "rows"
+        assert await cache.aget_many(["b", "c"]) == {"b": "rows", "c": "rows"}
+
+
+async def test_a_flood_of_pages_evicts_no_other_kind_of_key():
+    settings.RATELIMIT_CACHE_PREFIX = "limit/"
+    kept = dict.fromkeys([SESSION, DB_SESSION, "throttle_anon_1", "limit/1", "mine"], 1)
+    async with lone_node() as node:
+        cache = cache_of(node, OPTIONS={"SIZE_MAX": "8KiB"}, KEY_FUNCTION=lambda k, *_: k[::-1])
+        await cache.aset_many(kept)
+        flood = [f"{PAGE}{n}" for n in range(40)]
+        flood += [make_template_fragment_key("menu", [n]) for n in range(40)]
+        assert await cache.aset_many(dict.fromkeys(flood, "page")) == []
+        assert 0 < len(await cache.aget_many(flood)) < 40
+        assert await cache.aget_many(kept) == kept
+        spaces = node._typed.cache.state.namespaces
+        counts = [len(spaces[f"django/{kind}"].records) for kind in ("sessions", "counters")]
+        assert counts == [2, 2]
+
+
+async def test_clear_spares_other_prefixes_namespaces_and_programs():
+    data = dict.fromkeys([SESSION, PAGE, "rl:1", "mine"], 1)
+    async with lone_node() as node:
+        caches = [
+            cache_of(node),
+            cache_of(node, KEY_PREFIX="shop"),
+            cache_of(node, KEY_PREFIX="long" * 100),
+            cache_of(node, OPTIONS={"namespace": "default"}),
+        ]
+        await node.cache.set("mine", 1)
+        for cache in caches:
+            await cache.aset_many(data)
+        for cache in caches:
+            assert await cache.aget_many(data) == data
+            await cache.aclear()
+            assert await cache.aget_many(data) == {}
+        assert await node.cache.get("mine") == 1
+
+
+async def test_only_plain_reads_of_pages_and_other_keys_are_stale(monkeypatch):
+    async with lone_node() as node:
+        cache, requests = cache_of(node, OPTIONS={"stale": True}), []
+        spy_on(cache, monkeypatch, requests.append)
+        await cache.aget_many([SESSION, DB_SESSION, "rl:1", "throttle_1", PAGE, "mine"])
+        await cache.aget(SESSION)
+        stale = {one.operation.namespace for one in requests if one.is_stale}
+        assert stale == {"django/pages", "django/other"}
+        requests.clear()
+        await cache.aadd("mine", 1)
+        await cache.atouch("mine")
+        await cache.aincr_version("mine")
+        await cache_of(node).aget("mine")
+        assert not any(one.is_stale for one in requests)
+
+
+async def test_calls_for_many_keys_go_beyond_the_limits_of_one_call(monkeypatch):
+    monkeypatch.setattr("rafthttp.cache.arguments.KEYS_MAX", 8)
+    monkeypatch.setattr(plans, "KEYS_MAX", 8)
+    monkeypatch.setattr("rafthttp.cache.arguments.OPERATION_SIZE_BYTES_MAX", 5000)
+    monkeypatch.setattr("rafthttp.cache.member._ANSWER_SIZE_BYTES_MAX", 3000)
+    data = {f"k{n}": bytes(1000) for n in range(20)}
+    async with lone_node() as node:
+        cache = cache_of(node)
+        assert await cache.aset_many(data) == []
+        assert await cache.aget_many(data) == data
+        await cache.adelete_many(data)
+        assert await cache.aget_many(data) == {}
+
+
+@pytest.mark.parametrize(
+    ("value", "size_max"), [(TOO_LARGE, None), (bytes(9000), 8000)], ids=[0, 1]
+)
+async def test_a_value_that_is_too_large_is_not_cached_but_a_session_fails(value, size_max, caplog):
+    async with lone_node() as node:
+        cache = cache_of(node, OPTIONS={"SIZE_MAX": size_max})
+        await cache.aset_many(dict.fromkeys([PAGE, DB_SESSION, SESSION, "large"], "old"))
+        for key in (PAGE, DB_SESSION):
+            await cache.aset(key, value)
+            assert not await cache.aadd(key, value)
+        assert await cache.aset_many({"small": 1, "large": value}) == ["large"]
+        with pytest.raises(EntryTooLargeError):
+            await cache.aset(SESSION, value)
+        with pytest.raises(EntryTooLargeError):
+            await cache.aadd(f"{SESSION}2", value)
+        found = await cache.aget_many([PAGE, DB_SESSION, SESSION, "small", "large"])
+        assert found == {SESSION: "old", "small": 1}
+    assert "too large" in caplog.text
+    assert "k3y5ecret" not in caplog.text
+
+
+async def test_a_value_loads_with_the_secret_key_or_a_fallback(caplog):
+    async with lone_node() as node:
+        cache = cache_of(node)
+        await cache.aset("k", "old")
+        settings.SECRET_KEY = b"second"
+        for _ in range(2 * LINES_MAX):
+            assert await cache.aget("k") is None
+        assert caplog.text.count("SECRET_KEY_FALLBACKS") == LINES_MAX
+        settings.SECRET_KEY_FALLBACKS = ["other", "first"]
+        assert await cache.aget("k") == "old"
+        await cache.aset("k", "new")
+        settings.SECRET_KEY_FALLBACKS = []
+        assert await cache.aget("k") == "new"
+
+
+async def test_an_untrusted_value_is_missing_and_one_caller_replaces_it(caplog):
+    async with lone_node() as node:
+        cache, raw = cache_of(node), node.cache.namespace("django/other")
+        await cache.aset("trap", Trap())
+        await cache_of(node, OPTIONS={"NAMESPACE": "shop"}).aset("k", Trap())
+        await cache.aset("k", "good")
+        good, trap = await raw.get(":1:k"), pickle.dumps(Trap())
+        copies = [await raw.get(":1:trap"), await node.cache.namespace("shop/other").get(":1:k")]
+        for bad in [trap, "text", b"", good[:20], good[:36] + trap, *copies]:
+            await raw.set(":1:k", bad)
+            assert await cache.aget("k", "none") == "none"
+            assert await cache.aget_many(["k"]) == {}
+            assert not await cache.ahas_key("k")
+            assert not await cache.atouch("k")
+            with pytest.raises(ValueError, match="not found"):
+                await cache.aincr("k")
+            added = await asyncio.gather(*(cache.aadd("k", n) for n in range(4)))
+            assert sum(added) == 1
+            assert await cache.aget("k") == added.index(True)
+    assert "it has no signature" in caplog.text
+
+
+async def test_an_outage_fails_the_request_and_logs_nobody_out(monkeypatch):
+    def refuse_reads(request):
+        if is_down and isinstance(request.operation, Get):
+            raise TimedOutError("no quorum")
+
+    def view(request):
+        with pytest.raises(TimedOutError):
+            request.session.get("user")
+        return HttpResponse(status=503)
+
+    def visit():
+        nonlocal is_down
+        session = SessionStore()
+        session["user"] = "ann"
+        session.save()
+        is_down = True
+        request = HttpRequest()
+        request.COOKIES["sessionid"] = session.session_key
+        assert not SessionMiddleware(view)(request).cookies
+        with pytest.raises(TimedOutError):
+            SessionStore().create()
+        with pytest.raises(TimedOutError):  # it may have been deleted by a logout
+            session.save()
+        is_down = False
+        session.save()
+        assert SessionStore(session.session_key)["user"] == "ann"
+
+    settings.SESSION_ENGINE, is_down = SessionStore.__module__, False
+    async with lone_node() as node:
+        cache = cache_of(node)
+        monkeypatch.setattr(f"{SessionStore.__module__}.caches", {"default": cache})
+        spy_on(cache, monkeypatch, refuse_reads)
+        await asyncio.to_thread(visit)
+
+
+@pytest.mark.parametrize(
+    ("options", "text"),
+    [
+        ({"MAX_ENTRIES": 5}, "no option MAX_ENTRIES. Its OPTIONS are NAMESPACE, SIZE_MAX, STALE"),
+        ({"STALE": "false"}, "True or False"),
+        ({"NAMESPACE": ""}, "must be text"),
+        ({"SIZE_MAX": "much"}, "size_max"),
+        ({"SIZE_MAX": {"page": "1GiB"}}, "sessions, counters, pages, other"),
+        ({"timeout": 0}, "above 0"),
+    ],
+)
+def test_a_wrong_option_is_named(options, text):
+    with pytest.raises(ImproperlyConfigured, match=text):
+        Cache("", {"OPTIONS": options})
+
+
+def test_without_django_the_import_names_the_extra(monkeypatch):
+    for name in list(sys.modules):
+        if name.startswith(("django.", "rafthttp.contrib.django")):
+            monkeypatch.delitem(sys.modules, name)
+    monkeypatch.setitem(sys.modules, "django", None)
+    with pytest.raises(ImportError, match=r"pip install 'raft-http\[django\]'"):
+        importlib.import_module("rafthttp.contrib.django")

@@ -28,6 +28,7 @@ from rafthttp import ConfigError, Node, RaftError
 from rafthttp.contrib import clients
 from rafthttp.contrib import limits as adapter
 from rafthttp.http import Role, TLSFiles, read_secrets, role_key, write_secret
+from rafthttp.node import web_server
 
 SCHEMES = ["rafthttp", "async+rafthttp"]
 STRATEGIES = ["fixed-window", "moving-window", "sliding-window-counter"]
@@ -59,8 +60,9 @@ def storage_at(scheme: str, address: str, query: str = "", **options: Any) -> Aw
 
 @pytest.fixture(autouse=True)
 def own_clients(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let the clients of a test end with it."""
-    monkeypatch.setattr(clients, "_shared", type(clients._shared)())
+    """Let the clients of a test, and what a blocking storage notes, end with it."""
+    monkeypatch.setattr(clients, "_shared", [])
+    monkeypatch.setattr(web_server, "blocks_loop", False)
 
 
 @asynccontextmanager
@@ -241,6 +243,13 @@ def test_tls_can_be_switched_on_by_text(monkeypatch: pytest.MonkeyPatch) -> None
     monkeypatch.setattr(adapter, "caches_for", lambda _, **more: made.append(more["tls"]))
     storage_from_string("async+rafthttp://a:443?tls=true")
     assert isinstance(made[0], TLSFiles)
+
+
+def test_only_the_blocking_storage_may_block_the_loop() -> None:
+    storage_from_string("async+rafthttp://")
+    assert not web_server.blocks_loop
+    storage_from_string("rafthttp://")
+    assert web_server.blocks_loop
 
 
 def test_a_missing_extra_is_named(monkeypatch: pytest.MonkeyPatch) -> None:

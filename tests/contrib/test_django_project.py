@@ -19,6 +19,7 @@ async def test_sessions_pages_and_limits_are_shared_and_survive_the_loss_of_a_ho
         hosts = list(cluster.members)
         await visit("session?user=ann", hosts[:1])
         assert [one.text for one in await visit("session", hosts)] == ["ann"] * 3
+        assert [one.text for one in await visit("on-loop", hosts)] == ["ann"] * 3
         (page,) = {one.raise_for_status().text for one in await visit("page", hosts)}
         for path in ("throttled", "limited"):
             assert [one.status_code for one in await visit(path, hosts)] == [200] * 3

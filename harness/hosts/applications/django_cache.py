@@ -14,6 +14,7 @@ from django.views.decorators.cache import cache_page
 
 from rafthttp import Node
 
+node: Node[Any] = Node()
 urlpatterns: list[Any] = []
 
 
@@ -25,6 +26,10 @@ def session(request: Any) -> HttpResponse:
 
 def process_id(request: HttpRequest) -> HttpResponse:
     return HttpResponse(str(os.getpid()))
+
+
+async def on_loop(request: Any) -> HttpResponse:
+    return HttpResponse(request.session.get("user", "nobody"))
 
 
 def application() -> object:
@@ -48,8 +53,9 @@ def application() -> object:
 
     urlpatterns[:] = [
         path("session", session),
+        path("on-loop", on_loop),
         path("page", cache_page(600)(process_id)),
         path("throttled", api_view()(process_id)),
         path("limited", ratelimit(key="ip", rate="4/10000d")(process_id)),
     ]
-    return Node().mount(get_asgi_application())
+    return node.mount(get_asgi_application())

@@ -109,7 +109,7 @@ class Runner:
 
     def should_spare_loop(self) -> bool:
         """Return whether to have workers unasked, because calls may block this event loop."""
-        if not (web_server.blocks_loop and self.has_mount):
+        if not (self.has_mount and (web_server.blocks_loop or web_server.has_django_cache())):
             return False
         return self._host.may_choose_workers() and web_server.is_plain_uvicorn()
 

@@ -70,6 +70,16 @@ def is_plain_uvicorn() -> bool:
     return False
 
 
+def has_django_cache() -> bool:
+    """Return whether Django's settings name the cache, which an async view may call blocking.
+
+    `cache_page` does so. Django imports a back end only at its first use, after the node's start.
+    """
+    settings = getattr(sys.modules.get("django.conf"), "settings", None)
+    caches = settings.CACHES.values() if settings is not None and settings.configured else ()
+    return any(str(one.get("BACKEND")).startswith("rafthttp.contrib.django.") for one in caches)
+
+
 def has_forking_server() -> bool:
     """Return whether this is gunicorn or uWSGI, whose port is open while a worker imports."""
     return "gunicorn.arbiter" in sys.modules or "uwsgi" in sys.modules

@@ -16,7 +16,7 @@ from rafthttp.raft.errors import RaftHttpError
 
 
 class _Unread(MutableMapping[str, Any]):
-    def __init__(self, place: Place, error: RaftHttpError) -> None:
+    def __init__(self, place: Place, error: Exception) -> None:
         self.place = place
         self.error = error
 
@@ -36,7 +36,7 @@ class SessionReads:
         """Return a session, `default`, or an object that raises the error of the read."""
         try:
             session = yield from plans.get(place, default)
-        except RaftHttpError as error:
+        except (RaftHttpError, RuntimeError) as error:  # the second: it would block its own node
             session = self._failed = _Unread(place, error)
         else:
             self._failed = None

@@ -306,7 +306,7 @@ def test_the_page_shows_jobs_and_locks_and_their_names_as_text(page: Page, tmp_p
         expect(page.locator("#cache h2")).to_contain_text("6 keys in 3 namespaces, 13 kB")
         odd_row = page.locator("#cache tbody tr").filter(has_text="img")
         expect(odd_row.locator("span")).to_have_text([shown, "2", "4.4 kB", "2", "1", "1"])
-        expect(odd_row.locator("small")).to_have_text(["of 5 kB", "66% of reads"])
+        expect(odd_row.locator("small")).to_have_text(["of 5 kB", "66 % of reads"])
         page.request.post(f"{url}/claims", data=list(map(str, range(10))) * 2)
         expect(page.locator("#locks h2")).to_contain_text("14 locks. The first 10 are shown")
         assert_fits(page, tmp_path, "odd-names")

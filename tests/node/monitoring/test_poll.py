@@ -1,5 +1,7 @@
 """What a member concludes from an answer that is not the report it asked for."""
 
+import json
+
 import pytest
 
 from harness.servers.typed_nodes import Empty
@@ -23,6 +25,16 @@ async def test_a_member_that_knows_no_reports_counts_as_heard(node, status, erro
         monitor = node._runner.running.monitor
         assert monitor._receive(OTHER, ForwardResponse(status, b"why\n"), 0.0) == error
         assert ("n2" in monitor._heard) is (error is None)
+
+
+async def test_the_report_of_a_release_without_the_cache_is_kept(node):
+    async with node:
+        monitor = node._runner.running.monitor
+        answer = json.loads(monitor.answer().body)
+        del answer["reads"]
+        answer["report"]["id"] = "n2"
+        monitor._receive(OTHER, ForwardResponse(200, json.dumps(answer).encode()), 0.0)
+        assert (monitor._heard["n2"].report.id, monitor._heard["n2"].reads) == ("n2", {})
 
 
 async def test_the_report_of_another_server_is_not_kept(node):

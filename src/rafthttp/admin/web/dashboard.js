@@ -177,7 +177,7 @@ function namespaceRow({ name, keys, size_bytes, size_bytes_max, hits, misses, ev
     html("th", { scope: "row" }, ...lines(visible(name))),
     cell("Keys", count(keys)),
     cell("Size", size(size_bytes), size_bytes_max && `of ${size(size_bytes_max)}`),
-    cell("Hits", count(hits), hits && `${Math.floor((100 * hits) / (hits + misses))}% of reads`),
+    cell("Hits", count(hits), hits && `${Math.floor((100 * hits) / (hits + misses))} % of reads`),
     cell("Misses", count(misses)),
     cell("Evictions", count(evictions)),
   );

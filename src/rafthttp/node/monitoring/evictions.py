@@ -53,7 +53,8 @@ class EvictionLog:
     def _warn(self, name: str, count: int, limit: int) -> None:
         _log.warning(
             "%s: the cache's namespace %r is full, and evicts keys before their time (%d more)."
-            " If they must stay, as sessions must, raise its size_max, which is %d bytes",
+            " If they must stay, as sessions must, raise its size_max, which is %d bytes"
+            " (SIZE_MAX in Django's OPTIONS)",
             *(self._node_id, name, count, limit),
             extra=event("cache_evicts", namespace=name, evictions=count, size_bytes_max=limit),
         )

@@ -74,7 +74,8 @@ def checked_size(size: int | str) -> int:
 
 def checked_integer(number: object) -> int:
     """Return an amount as a plain `int`, or raise `TypeError` or `OverflowError`."""
-    if isinstance(number, bool) or not isinstance(number, SupportsIndex):
+    # `int` comes first, because the test for a protocol is slow.
+    if isinstance(number, bool) or not isinstance(number, (int, SupportsIndex)):
         raise TypeError(f"{number!r:.100} must be an integer, not {type(number).__name__}")
     plain = int(operator.index(number))
     records.integer_value(plain)

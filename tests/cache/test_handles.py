@@ -178,3 +178,14 @@ async def test_a_node_that_cannot_have_a_cache_says_why():
         await Node().cache.get("key", stale=True)
     with pytest.raises(TypeError, match="the cache needs a StateMachine"):
         await Node(EmptyFSM()).cache.get("key")
+
+
+async def test_a_write_wakes_nothing_that_waits_for_a_lock_or_a_job(tmp_path):
+    async with Node(data_dir=tmp_path) as node:
+        await node.cache.set("first", 1)
+        waiters = node._typed.fsm.cluster_waiters
+        before = waiters.changes
+        for number in range(20):
+            await node.cache.set("key", number)
+            await node._typed.cache.clock.catch_up(5)
+        assert waiters.changes - before < 10  # a comparison of the copies also wakes them

@@ -43,6 +43,8 @@ from rafthttp.state.values.table import Table
 
 _S = TypeVar("_S", bound=StateMachine)
 
+_CACHE_COMMANDS: Final = frozenset({"raft.change_cache", "raft.trim_cache"})
+
 
 class TypedFSM(FSM, Generic[_S]):
     """Runs two state machines on one log: the application's, and the library's own.
@@ -57,7 +59,7 @@ class TypedFSM(FSM, Generic[_S]):
         application: this process's copy of the application's state.
         cluster: this process's copy of the library's state.
         waiters: tasks that wait for a change of either.
-        cluster_waiters: tasks that wait for a change of `cluster`.
+        cluster_waiters: tasks that wait for a change of `cluster`. The cache does not wake them.
         digest: of what this program knows, to compare it with that of other members.
         rules: by which entries are applied now.
         history: the last commands.
@@ -296,7 +298,8 @@ class TypedFSM(FSM, Generic[_S]):
             if self.inspector is not None:
                 self.inspector.after_command(method.label, log.index)
         else:
-            self._has_cluster_changed = True
+            if method.name not in _CACHE_COMMANDS:
+                self._has_cluster_changed = True
             data = b""
             if method.name == COMPARE:
                 history.cover(checksum_of(self.rules, values[0]))

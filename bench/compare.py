@@ -66,6 +66,7 @@ class Table(NamedTuple):
         goals: by number of clients, with the load on the leader.
         follower_goals: the same on a follower; without them, no follower is measured.
         p99_goal: if given, the p99 with the most clients is compared, too.
+        seconds: of each sample.
     """
 
     title: str
@@ -75,11 +76,12 @@ class Table(NamedTuple):
     size_bytes: int = 64
     follower_goals: Goals | None = None
     p99_goal: float | None = None
+    seconds: float = 1.0
 
-    def loads(self, seconds: float) -> list[tuple[Load, float | None]]:
+    def loads(self) -> list[tuple[Load, float | None]]:
         """Return each load with its goal."""
         return [
-            (Load(clients, seconds, self.size_bytes, on_follower), goals[clients])
+            (Load(clients, self.seconds, self.size_bytes, on_follower), goals[clients])
             for clients in self.goals
             for on_follower, goals in ((False, self.goals), (True, self.follower_goals))
             if goals is not None
@@ -103,6 +105,11 @@ def _view(
         follower_goals={clients: follower for clients, (_, follower) in goals.items()},
         p99_goal=p99_goal,
     )
+
+
+def _adapter(title: str, kind: str, goal: float | None) -> Table:
+    """Compare a call of Django's cache or of `limits` with the same call of its Redis back end."""
+    return _view(title, seats.calls(kind), {1: (goal, goal)})._replace(seconds=0.5)
 
 
 _memory = partial(ours.make, fsync=False)
@@ -142,9 +149,15 @@ MAIN_TABLES = (
     ),
     _view("a route reads an item", seats.requests("seat_read.lua"), {1: (1.0, 0.65)}),
     _view("a route takes and releases a lock", seats.locks, {1: (0.8, None)}),
+    _adapter("Django's cache, `set`", "set", 0.4),
+    _adapter("Django's cache, `get`", "get", 0.3),
+    _adapter("Django's cache, a stale `get`", "stale_get", 1.0),
+    _adapter("`limits` on the cache, `hit`", "fixed-window", 0.4),
 )
 TABLES = (
     *MAIN_TABLES,
+    _adapter("`limits`, `hit` of a moving window", "moving-window", 0.4),
+    _adapter("`limits`, `hit` of a sliding window counter", "sliding-window-counter", 0.4),
     Table(
         "a FastAPI route that stores nothing, against one that books in Redis",
         partial(seats.members, work=seats.requests("nothing.lua")),
@@ -195,7 +208,7 @@ def compare_all(arguments: argparse.Namespace, sections: report.Sections) -> Non
         if arguments.only not in title:
             continue
         print(title, flush=True)
-        builds, loads = ours.builds(table.maker), table.loads(seconds=1.0)
+        builds, loads = ours.builds(table.maker), table.loads()
         try:
             found = compare(title, builds, table.peer, loads, pairs, arguments.directory)
         except (MissingPeerError, FailedSampleError, TimeoutError) as error:

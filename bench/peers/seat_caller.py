@@ -1,9 +1,10 @@
 """Make one blocking call after the other, as a view does, and print the `Sample` as JSON.
 
-    python -m bench.peers.seat_caller command|query|stale URL SECONDS
+    python -m bench.peers.seat_caller KIND URL SECONDS
 
-It calls the member at URL through a `Client`. With `REDIS_PORT` in the environment, it calls that
-Redis through redis-py instead.
+It calls the member at URL. With `REDIS_PORT` in the environment, it calls that Redis instead. The
+kinds `command`, `query` and `stale` use a `Client` or redis-py. `set`, `get` and `stale_get` use
+Django's cache. The name of a strategy of `limits`, such as `fixed-window`, uses its `hit`.
 """
 
 from __future__ import annotations
@@ -14,43 +15,83 @@ import sys
 import time
 from collections.abc import Callable
 from dataclasses import asdict
-from typing import Any
+from typing import Any, TypeAlias
 
-from bench.peers.base import Sample
+from bench.peers.base import Sample, wait_until
 from bench.peers.seat_state import Seats
 from rafthttp import Client
 
 _SEATS = 4096
 _WARM_UP_CALLS = 200
+_USER = "ann"
+_REDIS_PORT = os.environ.get("REDIS_PORT")
+_REDIS_URL = f"redis://127.0.0.1:{_REDIS_PORT}"
+
+Calls: TypeAlias = tuple[Callable[[str], object], Callable[[str], object]]
+"""A write of a key, and a read that returns `_USER` afterwards."""
 
 
-def _calls(url: str) -> dict[str, Callable[[str], object]]:
-    if "REDIS_PORT" in os.environ:
+def _client(kind: str, url: str) -> Calls:
+    if _REDIS_PORT:
         from redis import Redis
 
-        port = int(os.environ["REDIS_PORT"])
-        redis: Any = Redis(host="127.0.0.1", port=port, decode_responses=True)
-        return {
-            "command": lambda seat: redis.set(seat, "ann"),
-            "query": redis.get,
-            "stale": redis.get,
-        }
+        redis: Any = Redis(host="127.0.0.1", port=int(_REDIS_PORT), decode_responses=True)
+        return lambda seat: redis.set(seat, _USER), redis.get
     client = Client([url])
-    return {
-        "command": lambda seat: client.call(Seats.assign, seat, "ann"),
-        "query": lambda seat: client.call(Seats.user_of, seat),
-        "stale": lambda seat: client.call_stale(Seats.user_of, seat),
+    ask = client.call_stale if kind == "stale" else client.call
+    return (
+        lambda seat: client.call(Seats.assign, seat, _USER),
+        lambda seat: ask(Seats.user_of, seat),
+    )
+
+
+def _django(kind: str, url: str) -> Calls:
+    from django.conf import settings
+    from django.core.cache import caches
+
+    ours = {
+        "BACKEND": "rafthttp.contrib.django.Cache",
+        "LOCATION": url,
+        "OPTIONS": {"STALE": kind == "stale_get"},
     }
+    redis = {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": _REDIS_URL}
+    settings.configure(SECRET_KEY="bench", CACHES={"default": redis if _REDIS_PORT else ours})
+    cache = caches["default"]
+    return lambda seat: cache.set(seat, _USER), cache.get
+
+
+def _limiter(strategy: str, url: str) -> Callable[[str], object]:
+    import limits
+
+    import rafthttp.contrib.limits  # noqa: F401 - it registers its scheme
+
+    uri = _REDIS_URL if _REDIS_PORT else url.replace("http://", "rafthttp://")
+    limiter = limits.strategies.STRATEGIES[strategy](limits.storage.storage_from_string(uri))
+    limit = limits.parse("1000/minute")
+
+    def hit(user: str) -> None:
+        if not limiter.hit(limit, user):
+            raise RuntimeError("a hit was refused, and may have written nothing")
+
+    return hit
+
+
+def _prepared(kind: str, url: str) -> tuple[Callable[[str], object], int]:
+    """Return a call, and the number of keys to use it with. A read finds each of them."""
+    if "window" in kind:
+        return _limiter(kind, url), _SEATS
+    write, read = (_django if kind in ("set", "get", "stale_get") else _client)(kind, url)
+    for number in range(_WARM_UP_CALLS):
+        write(str(number))
+    wait_until(lambda: read(str(_WARM_UP_CALLS - 1)) == _USER, "a read of the last write")
+    return (write, _SEATS) if kind in ("command", "set") else (read, _WARM_UP_CALLS)
 
 
 def main(kind: str, url: str, seconds: float) -> Sample:
-    """Measure calls of one kind. The queries ask for seats that are taken."""
-    calls = _calls(url)
-    call, seats = calls[kind], _SEATS if kind == "command" else _WARM_UP_CALLS
+    """Measure calls of one kind."""
+    call, seats = _prepared(kind, url)
     for number in range(_WARM_UP_CALLS):
-        calls["command"](str(number))
         call(str(number))
-    assert calls["query"]("0") == "ann"
     latencies: list[float] = []
     begin = time.perf_counter()
     while (started := time.perf_counter()) < begin + seconds:

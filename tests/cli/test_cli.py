@@ -137,6 +137,8 @@ def test_serve_takes_every_setting_of_security_from_the_environment(
         (("kv", "get", "k", "--url", "127.0.0.1:1 x:y"), "'x:y' is not HOST:PORT"),
         (("kv", "get", "k", "--url", "127.0.0.1:1", "--timeout", "-1"), "--timeout is -1"),
         (("kv", "put", "k", "v", "--file", "f"), "not both"),
+        (("kv", "put", "k", "v", "--ttl", "0"), "--ttl is 0.0; it must be above 0"),
+        (("kv", "put", "k", "v", "--ttl", "soon"), "--ttl is 'soon'"),
         (("kv", "put", "k", "--file", "/does/not/exist"), "cannot read"),
         (("cluster", "--nodes", "0"), "--nodes"),
         (("cluster", "--port", "65535"), "not 3 ports"),

@@ -27,6 +27,7 @@ OPERATIONS: Final = [
     "PUT /kv/{key}",
     "DELETE /kv/{key}",
     "GET /kv",
+    "POST /kv/{key}",
     "POST /sessions",
     "GET /status",
     "GET /healthz",

@@ -91,9 +91,10 @@ def is_done(response: httpx.Response) -> bool:
 
     It answers a write with 204 or 412, a new session with 201, and a read with 200 or 404.
     """
-    if response.request.method == "POST":
+    request = response.request
+    if request.method == "POST" and "ttl" not in request.url.params:
         return response.status_code == 201
-    if response.request.method != "GET":
+    if request.method != "GET":
         return response.status_code == 204 or (response.status_code == 412 and _is_ours(response))
     return response.status_code == 200 or _is_no_such_key(response)
 
@@ -108,6 +109,11 @@ def error_text(response: httpx.Response, url: str) -> str:
     status = response.status_code
     answer = _json(response)
     error = answer.get("error") if _is_object(answer) else None
+    if status == 405 and "ttl" in response.request.url.params and _is_ours(response):
+        return (
+            f"{url} runs an earlier release of raft-http, whose keys cannot expire. A ttl can be"
+            " used soon after the last member was started with this release"
+        )
     is_key_missing = status == 404  # the service sends it for reads only, where it is not an error
     if isinstance(error, str) and not is_key_missing:
         return error

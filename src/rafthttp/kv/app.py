@@ -24,10 +24,10 @@ from rafthttp.admin.app import PROBES, admin_routes
 from rafthttp.admin.status import status
 from rafthttp.http import Tokens
 from rafthttp.kv.bodies import Bodies
-from rafthttp.kv.consistency import read_state
-from rafthttp.kv.keys import Keys
+from rafthttp.kv.keys import Keys, ttl_in
 from rafthttp.kv.model import BadRequestError
 from rafthttp.kv.openapi import DESCRIPTION
+from rafthttp.kv.reads import read_page
 from rafthttp.kv.refusals import REFUSED, refusal
 from rafthttp.kv.state import KeyValues
 from rafthttp.kv.watch import Watches
@@ -120,17 +120,16 @@ async def _status(node: Node[KeyValues], request: Request) -> Response:
 
 async def _list_or_watch(node: Node[KeyValues], watches: Watches, request: Request) -> ASGIApp:
     """Return a page of the keys with a prefix, in order; or the stream of their changes."""
-    query = request.query_params
+    query, raw = request.query_params, request.scope["query_string"]
+    ttl_in(request.method, raw)  # refuses any
     prefix = query.get("prefix", "")
     if "watch" in query:
         last = request.headers.get("last-event-id")
         after = _number("Last-Event-ID", last, 0, 2**64 - 1) if last else None
         return partial(watches.serve, prefix, after)
     limit = _number("limit", query.get("limit", str(LIST_LIMIT_DEFAULT)), 1, LIST_LIMIT_MAX)
-    state = await read_state(node, request.scope["query_string"])
-    found = state.page(prefix, query.get("after", ""), limit + 1)
-    keys = [{"key": info.key, "size": info.size} for info in found[:limit]]
-    following = keys[-1]["key"] if len(found) > limit else None
+    found, following = await read_page(node, raw, prefix, query.get("after", ""), limit)
+    keys = [{"key": info.key, "size": info.size} for info in found]
     return JSONLine({"prefix": prefix, "keys": keys, "next": following})
 
 

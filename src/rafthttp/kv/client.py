@@ -25,7 +25,7 @@ from rafthttp.kv import answers
 from rafthttp.kv.answers import IdRefusedError, ServiceError
 from rafthttp.kv.consistency import Consistency
 from rafthttp.kv.idempotency import HEADER, render
-from rafthttp.kv.model import Event, KeyInfo, check_key, etag
+from rafthttp.kv.model import Event, KeyInfo, check_key, check_ttl, etag
 from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.support.inputs import parse_choice
@@ -151,6 +151,7 @@ class KVClient:
         *,
         if_match: str | None = None,
         if_none_match: str | None = None,
+        ttl: Duration | None = None,
     ) -> bool:
         """Store a value. Return False, and change nothing, if a condition does not hold.
 
@@ -159,13 +160,19 @@ class KVClient:
             value: its new value.
             if_match: the `etag` that the present value must have; `*` if the key must exist.
             if_none_match: the `etag` that it must not have; `*` if the key must not exist.
+            ttl: seconds after which the key expires; by default it does not, even if it had a ttl.
+                The service refuses a ttl until all members run a release that has it.
 
         Raises:
-            ValueError: the key is empty or too long.
+            ValueError: the key is empty or too long, or `ttl` is not above 0.
             ServiceError: the service refused, or no node answered in time. Its `outcome` says
                 whether the value may have been stored.
         """
-        return await self._write("PUT", key, value, if_match, if_none_match)
+        if ttl is None:
+            return await self._write("PUT", key, value, if_match, if_none_match)
+        # A node of an earlier release refuses a POST. With a PUT, it would keep the key for ever.
+        params = {"ttl": str(float(check_ttl(ttl)))}
+        return await self._write("POST", key, value, if_match, if_none_match, params)
 
     async def get(
         self,
@@ -216,8 +223,10 @@ class KVClient:
 
         If a node fails, the watch resumes on another one, and no event is lost or repeated. The
         first event is a `reset`, unless `after` is the index of an event that is recent enough.
+        With `after`, keys that expired together with that event may be reported again.
         """
         params = {"watch": "", "prefix": prefix}
+        reported: set[str | None] = set()  # of keys that expired together, until the last has come
         while True:
             headers = {} if after is None else {"Last-Event-ID": str(after)}
             response = await self._request("GET", "/kv", params=params, headers=headers)
@@ -230,9 +239,17 @@ class KVClient:
                     *whole, rest = (rest + chunk).split(b"\n\n")
                     for text in whole:
                         last, _, data = text.removeprefix(b"id: ").partition(b"\ndata: ")
-                        after = answers.decode(int, response, last)
-                        if data:
-                            yield answers.decode(Event, response, data)
+                        before, after = after, answers.decode(int, response, last)
+                        if not data:
+                            continue
+                        event = answers.decode(Event, response, data)
+                        if not event.expired or after != before:
+                            reported.clear()
+                        elif event.key in reported:
+                            continue
+                        else:
+                            reported.add(event.key)
+                        yield event
             except httpx.RequestError:
                 pass  # the next request raises if no node answers
             finally:
@@ -277,6 +294,7 @@ class KVClient:
         content: bytes | None,
         match: str | None,
         none_match: str | None,
+        params: dict[str, str] | None = None,
     ) -> bool:
         """Send a write so that it is applied once. Return whether its conditions held."""
         path, conditions = _key_path(key), {"If-Match": match, "If-None-Match": none_match}
@@ -287,7 +305,7 @@ class KVClient:
             headers[HEADER] = render(request_id)
             try:
                 response = await self._request(
-                    method, path, content=content, headers=headers, deadline=deadline
+                    method, path, params=params, content=content, headers=headers, deadline=deadline
                 )
             except IdRefusedError as error:
                 if error.outcome is Outcome.UNKNOWN:

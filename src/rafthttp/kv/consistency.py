@@ -32,14 +32,18 @@ class Consistency(StrEnum):
 
 def read_state(node: Node[KeyValues], query: bytes) -> Awaitable[KeyValues]:
     """Return the state, as up to date as a query string requests; or raise `BadRequestError`."""
-    if not query:
-        return node.read()
+    if query and consistency_in(query) is Consistency.STALE:
+        return _read_stale(node)
+    return node.read()
+
+
+def consistency_in(query: bytes) -> Consistency:
+    """Return the consistency that a query string requests, or raise `BadRequestError`."""
     fields = dict(parse_qsl(query.decode("latin-1"), keep_blank_values=True))
     try:
-        consistency = Consistency(fields.get("consistency", Consistency.LINEARIZABLE))
+        return Consistency(fields.get("consistency", Consistency.LINEARIZABLE))
     except ConfigError:
         raise BadRequestError(f"consistency must be `{'` or `'.join(Consistency)}`") from None
-    return _read_stale(node) if consistency is Consistency.STALE else node.read()
 
 
 async def _read_stale(node: Node[KeyValues]) -> KeyValues:

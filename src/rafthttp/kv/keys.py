@@ -10,9 +10,9 @@ from __future__ import annotations
 import re
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeAlias
-from urllib.parse import unquote_to_bytes
+from urllib.parse import parse_qsl, unquote_to_bytes
 
-from rafthttp import Node
+from rafthttp import Node, SessionRequest
 from rafthttp.admin.access import (
     CLIENT,
     App,
@@ -30,8 +30,10 @@ from rafthttp.kv.model import (
     BadRequestError,
     Condition,
     check_key,
+    check_ttl,
     etag,
 )
+from rafthttp.kv.reads import clock_of, read_expiring
 from rafthttp.kv.refusals import REFUSED, NoSuchKeyError, refusal
 from rafthttp.kv.state import KeyValues
 
@@ -41,7 +43,9 @@ _BAD_ESCAPE: Final = re.compile(rb"%(?![0-9A-Fa-f]{2})")
 _IDEMPOTENCY_KEY: Final = HEADER.lower().encode("ascii")
 _OPTIONS: Final = frozenset({_IDEMPOTENCY_KEY, b"if-match", b"if-none-match"})
 _ETAG: Final = re.compile(r'(?:W/)?"[^"]*"|\*')  # RFC 9110 §8.8.3
-_METHODS: Final = ("GET", "HEAD", "PUT", "DELETE")
+_METHODS: Final = ("GET", "HEAD", "PUT", "POST", "DELETE")
+# A POST is a PUT that must have a ttl. Earlier releases refuse it, but ignore the ttl of a PUT.
+_STORING: Final = ("PUT", "POST")
 
 _Answer: TypeAlias = tuple[int, list[tuple[bytes, bytes]], bytes]
 """Status, headers and body."""
@@ -66,7 +70,7 @@ class Keys:
             await error_response(405, text, headers={"Allow": allow})(scope, receive, send)
             return
         try:
-            value = await self._bodies.read(scope, receive) if method == "PUT" else b""
+            value = await self._bodies.read(scope, receive) if method in _STORING else b""
         except REFUSED as error:
             status, headers, body = self._refuse(error)
         else:
@@ -88,15 +92,20 @@ class Keys:
         """Carry a request out, and release its body."""
         try:
             key = check_key(_key_of(scope))
-            if scope["method"] == "PUT":
+            method, query = scope["method"], scope["query_string"]
+            if (query or method == "POST") and (ttl := ttl_in(method, query)) is not None:
+                return await self._put_with_ttl(scope, key, value, ttl)
+            if method == "PUT":
                 _refuse_part(scope)
                 await self._write(scope, KeyValues.put, key, value)
                 return 204, [(b"etag", etag(value).encode())], b""
-            if scope["method"] == "DELETE":
+            if method == "DELETE":
                 await self._write(scope, KeyValues.delete, key)
                 return 204, [], b""
-            state = await read_state(self._node, scope["query_string"])
-            return _answer_read(scope, state.values.get(key))
+            state = await read_state(self._node, query)
+            if key in state.expires_at:
+                return _answer_read(scope, *await read_expiring(self._node, query, key))
+            return _answer_read(scope, state.values.get(key), None)
         except REFUSED as error:
             return self._refuse(error)
         finally:
@@ -107,27 +116,64 @@ class Keys:
         return response.status_code, response.raw_headers, bytes(response.body)
 
     def _write(self, scope: Scope, command: Callable[..., None], *args: object) -> Awaitable[None]:
-        """Call a command with the condition and the `Idempotency-Key` of a request.
-
-        A key counts together with the name of the client that chose it, so that no client can get
-        or block the answers to another. The id of a session is random, and only the client that
-        opened the session knows it.
-        """
+        """Call a command with the condition and the `Idempotency-Key` of a request."""
         if not (options := _options(scope)):
             return self._node.call(command, *args)
-        condition, request_id = _condition(options), parse(options.get(_IDEMPOTENCY_KEY, ()))
+        condition, request_id = _condition(options), _request_id(scope, options)
         if request_id is None:
             return self._node.call(command, *args, condition)
-        if isinstance(request_id, str):
-            request_id = f"{scope.get(CLIENT, '')}:{request_id}"  # names have no colon
         return self._node.call_once(request_id, command, *args, condition)
 
+    async def _put_with_ttl(self, scope: Scope, key: str, value: bytes, ttl: float) -> _Answer:
+        _refuse_part(scope)
+        options, ttl_ns = _options(scope), max(round(ttl * 10**9), 1)
+        args = key, value, ttl_ns, _condition(options)
+        await clock_of(self._node).call(KeyValues.put_with_ttl, args, _request_id(scope, options))
+        return 204, [(b"etag", etag(value).encode()), _expires_in(ttl_ns)], b""
 
-def _answer_read(scope: Scope, value: bytes | None) -> _Answer:
+
+def ttl_in(method: str, query: bytes) -> float | None:
+    """Return the seconds of a request's `ttl`, if it has one; or raise `BadRequestError`."""
+    text = query.decode("latin-1")
+    may_have = "%" in text or "ttl" in text.lower()  # spares stale reads a second parsing
+    fields = parse_qsl(text, keep_blank_values=True) if may_have else []
+    given = [text for name, text in fields if name.lower() == "ttl"]
+    if not given:
+        if method == "POST":
+            raise BadRequestError("a POST needs a ttl; use PUT for a key that does not expire")
+        return None
+    if method not in _STORING:
+        raise BadRequestError(f"a {method} takes no ttl; a key gets its ttl with its value")
+    if len(given) > 1:
+        raise BadRequestError("the request has ttl more than once")
+    return check_ttl(given[0])
+
+
+def _expires_in(left_ns: int) -> tuple[bytes, bytes]:
+    """Return the header with the seconds that a key has left, rounded up to milliseconds."""
+    return b"expires-in", b"%d.%03d" % divmod(-(-left_ns // 10**6), 1000)
+
+
+def _request_id(scope: Scope, options: dict[bytes, list[str]]) -> str | SessionRequest | None:
+    """Return what the `Idempotency-Key` of a request stands for.
+
+    A key counts together with the name of the client that chose it, so that no client can get
+    or block the answers to another. The id of a session is random, and only the client that
+    opened the session knows it.
+    """
+    request_id = parse(options.get(_IDEMPOTENCY_KEY, ()))
+    if isinstance(request_id, str):
+        return f"{scope.get(CLIENT, '')}:{request_id}"  # names have no colon
+    return request_id
+
+
+def _answer_read(scope: Scope, value: bytes | None, left_ns: int | None) -> _Answer:
     if value is None:
         raise NoSuchKeyError("there is no such key")
     tag = etag(value)
     headers = [(b"etag", tag.encode()), (b"cache-control", b"no-store")]
+    if left_ns is not None:
+        headers.append(_expires_in(left_ns))
     if condition := _condition(_options(scope)):
         Condition(condition.match, []).check(value)
         if tag in condition.none_match or "*" in condition.none_match:

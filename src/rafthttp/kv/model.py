@@ -1,4 +1,4 @@
-"""What the key-value service and its client both know: keys, conditions and events."""
+"""What the key-value service and its client both know: keys, ttls, conditions and events."""
 
 from __future__ import annotations
 
@@ -6,9 +6,14 @@ import hashlib
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+import msgspec
+
+from rafthttp.raft.support.durations import Duration, seconds_of
+
 # Long enough for any path in a file system (PATH_MAX is 4096). Percent-encoded, a key takes up to
 # three times as many bytes, which is below the 64 KiB that HTTP servers allow for a request line.
 KEY_SIZE_BYTES_MAX: Final = 4096
+_TTL_YEARS_MAX: Final = 100
 
 
 class BadRequestError(ValueError):
@@ -39,16 +44,24 @@ class Event:
     """One event of a watch.
 
     Attributes:
-        index: position in the log, after which a watch can resume on any node.
+        index: position in the log, after which a watch can resume on any node. Of keys that
+            expire together, all but the last have the position before them.
         type: `put`, `delete`, or `reset` if earlier changes are not known: read the keys again.
         key: the key that was written or deleted.
         value: the value of a `put`, if it has at most 64 KiB.
+        expired: whether the cause of a `delete` is the key's ttl.
     """
 
     index: int
     type: str
     key: str | None = None
     value: bytes | None = None
+    expired: bool = False
+
+    def to_json(self) -> bytes:
+        """Return the event as a watch sends it, with `expired` only if that is true."""
+        fields = {"index": self.index, "type": self.type, "key": self.key, "value": self.value}
+        return msgspec.json.encode(self if self.expired else fields)
 
 
 class Condition(NamedTuple):
@@ -70,6 +83,20 @@ class Condition(NamedTuple):
 def etag(value: bytes) -> str:
     """Return the ETag of a value: its SHA-256, in quotes."""
     return f'"{hashlib.sha256(value).hexdigest()}"'
+
+
+def check_ttl(ttl: Duration) -> float:
+    """Return a ttl in seconds, or raise `BadRequestError`; or `TypeError` for another type."""
+    try:
+        seconds = seconds_of(ttl, "ttl")
+    except ValueError as error:
+        raise BadRequestError(str(error)) from None
+    if isinstance(ttl, bool) or not 0 < seconds <= _TTL_YEARS_MAX * 365 * 24 * 3600:
+        raise BadRequestError(
+            f"ttl is {ttl!s:.100}; it must be above 0 seconds, and at most {_TTL_YEARS_MAX} years."
+            " Leave it out for a key that does not expire"
+        )
+    return seconds
 
 
 def check_key(key: str) -> str:

@@ -58,6 +58,30 @@ _LEADER: Final[dict[str, Any]] = {
 _KEYS_OR_EVENTS: Final = _json("Keys", "A page of keys; or events, each with an `Event` as data.")
 _KEYS_OR_EVENTS["content"]["text/event-stream"] = {}
 
+_EXPIRES_IN: Final = {
+    "Expires-In": {"schema": {"type": "number"}, "description": "Seconds, if the key has a ttl."}
+}
+
+
+def _store(summary: str, *, needs_ttl: bool) -> dict[str, Any]:
+    ttl = _parameter(
+        "ttl", "query", "The key expires after so many seconds, or a time such as `2h`."
+    )
+    return {
+        "summary": summary,
+        "parameters": [{**ttl, "required": needs_ttl, "example": "30"}, _IDEMPOTENCY_KEY],
+        "requestBody": {"required": True, "content": _BYTES},
+        "responses": {
+            "204": {
+                "description": "Stored; `ETag` is the SHA-256 of the value.",
+                "headers": _EXPIRES_IN,
+            },
+            "413": _error("The value is over the entry limit."),
+            **_WRITE_FAILURES,
+        },
+    }
+
+
 _PATHS: Final[dict[str, Any]] = {
     "/kv/{key}": {
         "parameters": [_KEY, *_CONDITIONS],
@@ -67,6 +91,7 @@ _PATHS: Final[dict[str, Any]] = {
             "responses": {
                 "200": {
                     "description": "The value; `ETag` is its SHA-256.",
+                    "headers": _EXPIRES_IN,
                     "content": _BYTES,
                 },
                 "304": {"description": "The value has an ETag of `If-None-Match`."},
@@ -75,16 +100,8 @@ _PATHS: Final[dict[str, Any]] = {
                 **_FAILURES,
             },
         },
-        "put": {
-            "summary": "Store the body.",
-            "parameters": [_IDEMPOTENCY_KEY],
-            "requestBody": {"required": True, "content": _BYTES},
-            "responses": {
-                "204": {"description": "Stored; `ETag` is the SHA-256 of the value."},
-                "413": _error("The value is over the entry limit."),
-                **_WRITE_FAILURES,
-            },
-        },
+        "put": _store("Store the body.", needs_ttl=False),
+        "post": _store("Store the body with a ttl. Earlier releases refuse it.", needs_ttl=True),
         "delete": {
             "summary": "Delete a key. A missing key is not an error.",
             "parameters": [_IDEMPOTENCY_KEY],
@@ -146,6 +163,14 @@ _PATHS: Final[dict[str, Any]] = {
     },
 }
 
+_EVENT: Final = _object(
+    index=_COUNT,
+    type={"enum": ["reset", "put", "delete"]},
+    key={"type": ["string", "null"]},
+    value={"type": ["string", "null"], "contentEncoding": "base64"},
+)
+_EVENT["properties"]["expired"] = {"const": True, "description": "The key's ttl has deleted it."}
+
 _SCHEMAS: Final[dict[str, Any]] = {
     "Error": _object(
         error=_TEXT,
@@ -153,12 +178,7 @@ _SCHEMAS: Final[dict[str, Any]] = {
         leader=_LEADER,
     ),
     "Session": _object(session={"type": "string", "pattern": "^[0-9a-f]{32}$"}),
-    "Event": _object(
-        index=_COUNT,
-        type={"enum": ["reset", "put", "delete"]},
-        key={"type": ["string", "null"]},
-        value={"type": ["string", "null"], "contentEncoding": "base64"},
-    ),
+    "Event": _EVENT,
     "Keys": _object(
         prefix=_TEXT,
         keys={"type": "array", "items": _object(key=_TEXT, size=_COUNT)},

@@ -7,7 +7,6 @@ from contextlib import aclosing, suppress
 from functools import lru_cache
 from typing import Any, Final
 
-import msgspec
 from starlette.responses import StreamingResponse
 from starlette.types import Receive, Scope, Send
 
@@ -22,6 +21,9 @@ _CONFIRM_SECONDS: Final = 3.0
 _VALUE_SIZE_BYTES_MAX: Final = 64 << 10
 _SHARED_EVENTS_MAX: Final = 16
 """The last events are encoded once for all watches."""
+_EXPIRE: Final = KeyValues.expire.__name__
+_TYPES: Final = {None: "reset", KeyValues.put_with_ttl.__name__: "put"}
+"""The types of events that are not named after their commands."""
 _HEADERS: Final = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}  # the latter for nginx
 
 
@@ -58,7 +60,9 @@ async def _events(node: Node[KeyValues], prefix: str, after: int | None) -> Asyn
     so that it can resume although none of its keys has changed.
     """
 
-    def has_prefix(_: str, arguments: Mapping[str, Any]) -> bool:
+    def has_prefix(command: str, arguments: Mapping[str, Any]) -> bool:
+        if command == _EXPIRE:
+            return any(key.startswith(prefix) for key in arguments["keys"])
         key: str | None = arguments.get("key")
         return key is None or key.startswith(prefix)
 
@@ -66,7 +70,12 @@ async def _events(node: Node[KeyValues], prefix: str, after: int | None) -> Asyn
         changes = node.changes(after, progress=_CONFIRM_SECONDS, where=has_prefix)
         async with aclosing(changes):
             async for change in changes:
-                event = _event(change)
+                if change.command == _EXPIRE:
+                    assert after is not None, "a watch without an index begins with a reset"
+                    event = _expiries(change, prefix, after)
+                else:
+                    event = _event(change)
+                after = change.index
                 del change  # or a watch that stalls or waits would keep a large value alive
                 yield event
 
@@ -77,9 +86,28 @@ def _event(change: Change) -> bytes:
     key, value = change.arguments.get("key"), change.arguments.get("value")
     if value is not None and len(value) > _VALUE_SIZE_BYTES_MAX:
         value = None
-    return _encoded(change.index, change.command or "reset", key, value)
+    return _encoded(change.index, _TYPES.get(change.command, change.command), key, value)
 
 
 @lru_cache(maxsize=_SHARED_EVENTS_MAX)
 def _encoded(index: int, kind: str, key: str | None, value: bytes | None) -> bytes:
-    return b"id: %d\ndata: %b\n\n" % (index, msgspec.json.encode(Event(index, kind, key, value)))
+    return b"id: %d\ndata: %b\n\n" % (index, Event(index, kind, key, value).to_json())
+
+
+def _expiries(change: Change, prefix: str, before: int) -> bytes:
+    """Return an event for each key with the prefix that a log entry has removed.
+
+    They have the type `delete`, which watchers of every release know. All but the last have the id
+    that was sent `before`, so that a watch that is cut among them resumes with the whole entry.
+    """
+    keys = tuple(key for key in change.arguments["keys"] if key.startswith(prefix))
+    *others, last = _expiry_ends(keys)
+    begin = b'id: %d\ndata: {"index":%d,'
+    return (begin % (before, before)).join([b"", *others]) + begin % ((change.index,) * 2) + last
+
+
+@lru_cache(maxsize=_SHARED_EVENTS_MAX)
+def _expiry_ends(keys: tuple[str, ...]) -> tuple[bytes, ...]:
+    """Return what follows the index in the event of each key."""
+    events = (Event(0, "delete", key, expired=True).to_json() for key in keys)
+    return tuple(event.partition(b",")[2] + b"\n\n" for event in events)

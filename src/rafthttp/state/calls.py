@@ -63,6 +63,7 @@ class Calls:
         kwargs: Mapping[str, Any],
         timeout: float | None = None,
         key: str | SessionRequest | None = None,
+        varying: Mapping[str, Any] | None = None,
     ) -> Any:
         """Call a command on every copy of the state, or a query on this process's copy.
 
@@ -73,6 +74,7 @@ class Calls:
             timeout: seconds for all attempts together.
             key: of a request that the application's client may repeat. A repetition of a command
                 gets the first answer.
+            varying: further keyword arguments, which may differ in such a repetition.
 
         Raises:
             RequestReusedError: the same `key` came with another command or other arguments.
@@ -85,10 +87,11 @@ class Calls:
         fsm = self._fsm
         if not fsm.cluster.schemas:
             await self.wait_active(seconds)
+        sent = kwargs if varying is None else {**kwargs, **varying}
         try:  # as `encode`, which would cost every command a coroutine
-            method, entry = fsm.encode(function, args, kwargs, self._may_wait)
+            method, entry = fsm.encode(function, args, sent, self._may_wait)
         except VersionError:
-            method, entry = await self.encode(function, args, kwargs, seconds)
+            method, entry = await self.encode(function, args, sent, seconds)
         if method.is_query:
             await self.read_index(timeout=seconds)
             return fsm.result(method, fsm.answer_query(method, entry))

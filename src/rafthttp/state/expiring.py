@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from operator import neg
 from typing import Any, Final, TypeAlias
@@ -21,6 +21,9 @@ REMOVALS_MAX: Final = 1000
 
 _GROUP_KEYS_MAX: Final = 20_000
 """Of one dictionary in `Deadlines`. A larger one pauses the process when it grows."""
+
+REMOVAL_SIZE_BYTES_MAX: Final = 256 << 10
+"""Of the keys in one log entry, for a command that names those that it removes."""
 
 TTL_SECONDS_MAX: Final = 100 * 365 * 24 * 3600
 """A key with a longer ttl never expires."""
@@ -69,6 +72,14 @@ class Deadlines:
         """Return whether the earliest slot has ended."""
         return bool(self.slots) and self.slots[-1] < now_ns // SLOT_NS
 
+    def due(self, now_ns: int) -> Iterator[str]:
+        """Iterate over the keys of the slots that have ended, the earliest slot first."""
+        for slot in reversed(self.slots):
+            if slot >= now_ns // SLOT_NS:
+                return
+            for group in (*self.full.get(slot, ()), self.keys[slot]):
+                yield from group
+
     def take(self) -> str:
         """Remove a key of the earliest slot, and return it."""
         keys = self.keys[self.slots[-1]]
@@ -110,10 +121,10 @@ class Expiring(StateMachine):
         """Return whether there is something to remove at this time."""
         raise NotImplementedError
 
-    def removal(self, least_ns: int) -> Removal:
+    def removal(self, least_ns: int, size_bytes_max: int = REMOVAL_SIZE_BYTES_MAX) -> Removal:
         """Return the command that advances the clock, and removes up to `REMOVALS_MAX` keys.
 
         After it has advanced the clock, the command may raise `LookupError` to say that its keys
-        have changed since.
+        have changed since. If it names keys, they have at most `size_bytes_max`, or it names one.
         """
         raise NotImplementedError

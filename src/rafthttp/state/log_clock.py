@@ -8,14 +8,15 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
-from rafthttp.raft.errors import CommandError, Outcome, RaftError
+from rafthttp.raft.errors import CommandError, EntryTooLargeError, Outcome, RaftError
 from rafthttp.raft.runtime.clock import boot_ns
 from rafthttp.state.calls import Calls
-from rafthttp.state.expiring import SLOT_NS, Expiring
+from rafthttp.state.expiring import REMOVAL_SIZE_BYTES_MAX, SLOT_NS, Expiring
+from rafthttp.state.sessions.envelope import SessionRequest
 
 _REMOVAL_SECONDS: Final = 2.0
 """For one attempt to remove keys; more than an election takes."""
@@ -44,6 +45,8 @@ class LogClock:
         """The most that the machine's clock was ever seen to be ahead of `_slow_ns`."""
         self._ahead_ns = 0
         """How far this host's time of day was ahead of the log at the last `catch_up`."""
+        self._removal_size_bytes = REMOVAL_SIZE_BYTES_MAX
+        """Is halved until a removal fits into a log entry."""
 
     def least_ns(self) -> int:
         """Return a time that has surely come: one from the log, plus what has passed since."""
@@ -55,6 +58,14 @@ class LogClock:
         """Return the time that an entry would probably have now."""
         return max(self.least_ns(), time.time_ns() - self._ahead_ns)
 
+    async def call(
+        self, function: Callable[..., Any], args: Sequence[Any], key: str | SessionRequest | None
+    ) -> Any:
+        """Call a command that has the argument `least_ns`. The rest is as for `Calls.call`."""
+        return await self._calls.call(
+            function, args, {}, None, key, varying={"least_ns": self.least_ns()}
+        )
+
     async def catch_up(self, seconds: float) -> None:
         """Write an entry that advances the clock, and wait until this copy has it.
 
@@ -65,15 +76,27 @@ class LogClock:
             RaftError: always definite, as no key that is alive has changed.
         """
         began_ns, ends = time.time_ns(), time.monotonic() + seconds
-        function, args = self._machine.removal(self.least_ns())
         try:
             with suppress(LookupError):
-                await self._calls.call(function, args, {}, seconds)
+                await self._remove(seconds)
             await self._calls.read_index(timeout=max(ends - time.monotonic(), seconds / 10))
         except RaftError as error:
             error.outcome = Outcome.DEFINITE
             raise
         self._ahead_ns = max(began_ns - self._machine.clock_ns, 0)
+
+    async def _remove(self, seconds: float) -> None:
+        while True:
+            size_bytes = self._removal_size_bytes
+            function, args = self._machine.removal(self.least_ns(), size_bytes)
+            try:
+                await self._calls.call(function, args, {}, seconds)
+            except EntryTooLargeError:
+                if not size_bytes:
+                    raise
+                self._removal_size_bytes = size_bytes // 2
+            else:
+                return
 
     async def remove_expired(self, leads: Callable[[], bool]) -> None:
         """Remove expired keys whenever this member leads, until cancelled."""

@@ -11,8 +11,6 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeVar
 
-import msgspec
-
 from rafthttp.cli.options import (
     DEFAULT_URL,
     add_timeout,
@@ -23,6 +21,7 @@ from rafthttp.cli.options import (
     one_of,
     read_tls,
     read_token,
+    seconds,
 )
 from rafthttp.cli.output import (
     CommandFailedError,
@@ -31,6 +30,7 @@ from rafthttp.cli.output import (
 from rafthttp.cli.parser import Parser
 from rafthttp.http.address_lists import parse_urls, split_list
 from rafthttp.kv.consistency import Consistency
+from rafthttp.kv.model import BadRequestError, check_ttl
 
 if TYPE_CHECKING:
     from rafthttp.kv.client import KVClient, ServiceError
@@ -65,6 +65,9 @@ def put_options(parser: Parser) -> None:
     parser.argument(*_KEY)
     parser.argument("value", "VALUE", "by default it is read from stdin", required=False)
     parser.option("--file", "FILE", "read the value from a file", file_path)
+    parser.option(
+        "--ttl", "SECONDS", "let the key expire after this time, such as 30 or 2h", seconds
+    )
     parser.option(*_IF_MATCH)
     parser.option("--if-none-match", "ETAG", "only if it has another; '*' if the key is new")
     add_client_options(parser)
@@ -75,6 +78,10 @@ def put(options: Namespace) -> None:
     value, file = options.value, options.file
     if value is not None and file is not None:
         raise CommandFailedError("give VALUE or --file, not both", ExitCode.USAGE)
+    try:
+        ttl = None if options.ttl is None else check_ttl(options.ttl)
+    except BadRequestError as error:
+        raise CommandFailedError(f"--{error}", ExitCode.USAGE) from None
     if value is not None:
         data = value.encode("utf-8", "surrogateescape")
     elif file is not None:
@@ -85,7 +92,7 @@ def put(options: Namespace) -> None:
     else:
         data = sys.stdin.buffer.read()
     conditions = {"if_match": options.if_match, "if_none_match": options.if_none_match}
-    _write(options, lambda client: client.put(options.key, data, **conditions))
+    _write(options, lambda client: client.put(options.key, data, ttl=ttl, **conditions))
 
 
 def delete_options(parser: Parser) -> None:
@@ -120,7 +127,7 @@ def watch(options: Namespace) -> None:
     async def follow(client: KVClient) -> None:
         async with aclosing(client.watch(options.prefix or "", after=options.after)) as events:
             async for event in events:
-                sys.stdout.buffer.write(msgspec.json.encode(event) + b"\n")
+                sys.stdout.buffer.write(event.to_json() + b"\n")
                 sys.stdout.buffer.flush()
 
     with_client(options, follow)

@@ -45,8 +45,8 @@ class CacheState(Expiring):
         """Return whether `trim_cache` would remove a key (`Expiring.has_removal`)."""
         return any(space.needs_trim(now_ns) for space in self.namespaces.values())
 
-    def removal(self, least_ns: int) -> Removal:
-        """Return the call of `trim_cache` (`Expiring.removal`)."""
+    def removal(self, least_ns: int, size_bytes_max: int = 0) -> Removal:
+        """Return the call of `trim_cache`, which names no keys (`Expiring.removal`)."""
         return CacheState.trim_cache, (least_ns,)
 
     def _add(self, name: str, space: Namespace) -> None:

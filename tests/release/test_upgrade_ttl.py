@@ -1,0 +1,60 @@
+"""The key-value service accepts a ttl once all members have it, and never ignores a client's."""
+
+import asyncio
+import json
+import signal
+
+import httpx
+import pytest
+
+from harness.release_clusters import KeyValueCluster
+from harness.releases import LAST_WITH_FORMAT_1, build
+from harness.waiting import TIMEOUT_SECONDS
+from rafthttp import Outcome
+from rafthttp.kv.client import KVClient, ServiceError
+
+pytestmark = [pytest.mark.slow, pytest.mark.process]
+
+
+async def check_client_is_refused(member):
+    async with KVClient(member, discover=False) as client:
+        with pytest.raises(ServiceError, match="earlier release") as raised:
+            await client.put("brief", b"", ttl=1)
+        assert raised.value.outcome is Outcome.DEFINITE
+        assert await client.get("brief") is None
+
+
+async def watch_expiry(cluster, earlier, today):
+    member = cluster.members[0]
+    watcher = await asyncio.create_subprocess_exec(
+        *earlier.command("rafthttp", "kv", "watch", "brief"),
+        env=cluster.environment(earlier, member),
+        stdout=asyncio.subprocess.PIPE,
+    )
+    try:
+        async with asyncio.timeout(TIMEOUT_SECONDS):
+            await watcher.stdout.readline()
+            cluster.command_line(today, member, "kv", "put", "brief", "v", "--ttl", "50ms")
+            return [json.loads(await watcher.stdout.readline())["type"] for _ in range(2)]
+    finally:
+        watcher.send_signal(signal.SIGINT)
+        await watcher.communicate()
+
+
+@pytest.mark.parametrize("commit", [LAST_WITH_FORMAT_1], ids=lambda commit: commit[:7])
+def test_a_ttl_is_refused_until_the_last_member_is_upgraded(commit, today, tmp_path):
+    earlier = build(commit)
+    with KeyValueCluster(tmp_path, 2) as cluster:
+        first, second = cluster.members
+        cluster.start(earlier)
+        cluster.write(3)
+        cluster.start(today, first)
+        cluster.write(3)
+        asyncio.run(check_client_is_refused(second))
+        url = f"http://{first}/kv/brief?ttl=1"
+        refused = httpx.put(url, trust_env=False, timeout=TIMEOUT_SECONDS)
+        assert refused.status_code == 503
+        assert "not all members" in refused.json()["error"]
+        cluster.start(today, second)
+        assert asyncio.run(watch_expiry(cluster, earlier, today)) == ["put", "delete"]
+        cluster.check_copies()

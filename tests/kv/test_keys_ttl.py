@@ -4,6 +4,7 @@ import asyncio
 import time
 from contextlib import aclosing
 from datetime import timedelta
+from types import SimpleNamespace
 
 import httpx
 import pytest
@@ -134,6 +135,32 @@ async def test_long_keys_are_removed_although_log_entries_are_small(services):
             await node.call(KeyValues.put_with_ttl, f"{number:4096}", b"", HOUR_NS)
         await node.call(KeyValues.expire, [], node.state.clock_ns + 2 * HOUR_NS)
         await until(lambda: not node.state.values, "all are removed")
+
+
+@pytest.mark.usefixtures("short_slots")
+async def test_writes_to_expired_keys_do_not_keep_an_earlier_one_from_being_removed(
+    services, monkeypatch
+):
+    async with services() as (member,):
+        node, clock = member.node, reads.clock_of(member.node)
+        call = clock._calls.call
+
+        async def overtaken(function, args, *rest):
+            if function is KeyValues.expire and "busy" in args[0]:
+                await call(KeyValues.put_with_ttl, ("busy", b"", HOUR_NS), {})
+                try:
+                    return await call(function, args, *rest)
+                finally:
+                    await call(KeyValues.expire, ([], node.state.clock_ns + 2 * HOUR_NS), {})
+            return await call(function, args, *rest)
+
+        for key in ("quiet", "busy"):
+            await node.call(KeyValues.put_with_ttl, key, b"", HOUR_NS)
+        monkeypatch.setattr(
+            clock, "_calls", SimpleNamespace(call=overtaken, read_index=node.read_index)
+        )
+        await node.call(KeyValues.expire, [], node.state.clock_ns + 2 * HOUR_NS)
+        await until(lambda: "quiet" not in node.state.values, "the quiet key is removed")
 
 
 class Cut(KVClient):

@@ -46,7 +46,7 @@ class LogClock:
         self._ahead_ns = 0
         """How far this host's time of day was ahead of the log at the last `catch_up`."""
         self._removal_size_bytes = REMOVAL_SIZE_BYTES_MAX
-        """Is halved until a removal fits into a log entry."""
+        """For the keys that the next removal names."""
 
     def least_ns(self) -> int:
         """Return a time that has surely come: one from the log, plus what has passed since."""
@@ -86,16 +86,21 @@ class LogClock:
         self._ahead_ns = max(began_ns - self._machine.clock_ns, 0)
 
     async def _remove(self, seconds: float) -> None:
+        """Call one removal. After one that fails, the next names fewer keys.
+
+        Otherwise steady writes to some expired keys could keep the others from being removed.
+        """
         while True:
             size_bytes = self._removal_size_bytes
             function, args = self._machine.removal(self.least_ns(), size_bytes)
             try:
                 await self._calls.call(function, args, {}, seconds)
-            except EntryTooLargeError:
-                if not size_bytes:
-                    raise
+            except (EntryTooLargeError, LookupError) as error:
                 self._removal_size_bytes = size_bytes // 2
+                if isinstance(error, LookupError) or not size_bytes:
+                    raise
             else:
+                self._removal_size_bytes = min(2 * size_bytes + 1, REMOVAL_SIZE_BYTES_MAX)
                 return
 
     async def remove_expired(self, leads: Callable[[], bool]) -> None:

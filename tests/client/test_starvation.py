@@ -22,7 +22,7 @@ class Cluster:
 
     def __init__(self):
         self.errors = dict.fromkeys((LOCAL, OWN, OTHER), TimedOutError("no leader"))
-        self.worker = SimpleNamespace(shared_address=OWN)
+        self.worker = SimpleNamespace(shared_address=OWN, delays_member=False)
         self.tasks = Supervisor("client")
 
     def client(self):
@@ -81,3 +81,27 @@ async def test_a_member_that_alone_has_no_leader_is_seldom_made_way_for(cluster,
         await until(lambda: not cluster.tasks.tasks)
     assert caplog.text.count("no worker of this host is free") == 1
     assert client.refusal() is None
+
+
+async def test_a_command_that_may_be_applied_goes_on_while_another_host_may_answer(
+    cluster, monkeypatch
+):
+    monkeypatch.setattr(starvation, "_OWN_READS", 10**9)
+    client = cluster.client()
+    client.suspect()
+    await until(client.refusal)
+    assert client.refusal(Outcome.UNKNOWN) is None
+    monkeypatch.setattr(starvation, "_OWN_READS", 0)
+    await until(lambda: client.refusal(Outcome.UNKNOWN))
+    await cluster.tasks.close()
+
+
+@pytest.mark.parametrize("other", [None, SILENT])
+async def test_a_blocked_loop_makes_way_for_its_member_unless_others_answer(cluster, other):
+    cluster.worker.delays_member = True
+    cluster.errors.update({LOCAL: NoMemberError("it has ended"), OTHER: other})
+    client = cluster.client()
+    client.suspect()
+    await until(lambda: client.is_refusing or not cluster.tasks.tasks)
+    assert client.is_refusing is (other is not None)
+    await cluster.tasks.close()

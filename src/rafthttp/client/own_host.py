@@ -121,6 +121,11 @@ class OwnHost:
         return ServerAddress(self.address)
 
     @property
+    def delays_member(self) -> bool:
+        """Whether this host has no member, and a call that waits keeps the next from starting."""
+        return self._blocks_worker and not self._has_member
+
+    @property
     def runs_here(self) -> bool:
         """Whether the node runs in this process. A test's node then hides the real member."""
         return self._running_here() is not None

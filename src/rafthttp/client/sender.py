@@ -305,7 +305,8 @@ class Sender:
         if failed is not None:
             note(failed.address, failed.error)
         while (left := deadline - loop.time()) > (_ATTEMPT_SECONDS_MIN if failures.reasons else 0):
-            if starvation is not None and (refusal := starvation.refusal()) is not None:
+            refusal = None if starvation is None else starvation.refusal(failures.outcome)
+            if refusal is not None:
                 raise_final(refusal, failures.outcome)
             if (address := next(members, None)) is None:
                 if failures.refusal is not None:

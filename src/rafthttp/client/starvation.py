@@ -6,6 +6,9 @@
 
 So a worker that has waited in vain knocks at its own address. If nobody takes that request, and its
 member still cannot read, it refuses its calls for a time. The backlog then drains.
+
+An ASGI worker whose calls block its event loop does the same. It also needs that loop to replace a
+member that has ended.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ from weakref import WeakKeyDictionary
 
 from rafthttp.client.order import LOCAL, NoMemberError
 from rafthttp.node.operations.client_format import ClientRequest, Look, Wait
-from rafthttp.raft.errors import OverloadedError, RaftError
+from rafthttp.raft.errors import Outcome, OverloadedError, RaftError
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import ServerAddress
 
@@ -63,6 +66,11 @@ class Worker(Protocol):
         """The member's address, if a call that waits may keep this process from accepting there."""
         ...
 
+    @property
+    def delays_member(self) -> bool:
+        """Whether this host has no member, and a call that waits keeps the next from starting."""
+        ...
+
 
 class Starvation:
     """Decides for one client. All methods run on its event loop.
@@ -91,13 +99,18 @@ class Starvation:
         self._watch: asyncio.Task[None] | None = None
         self._due = -math.inf
         """From then on, calls are refused even though other hosts could answer them."""
+        self._has_no_reader = False
+        """Whether the other members could not read either, during this refusal."""
 
-    def refusal(self) -> StarvedError | None:
-        """Return the error for a call that may not wait."""
+    def refusal(self, outcome: Outcome = Outcome.DEFINITE) -> StarvedError | None:
+        """Return the error for a call that may not wait.
+
+        A command whose `outcome` is unknown so far goes on while another host may give its answer.
+        """
         if not self.is_refusing:
             return None
         self.suspect()
-        return StarvedError(_CAUSE)
+        return StarvedError(_CAUSE) if outcome is Outcome.DEFINITE or self._has_no_reader else None
 
     def suspect(self) -> None:
         """Note that an attempt has failed, and begin to find out whether calls may wait."""
@@ -123,6 +136,8 @@ class Starvation:
             asked = others if turn >= _OWN_READS else ()
             if await self._why_no_read(asked, _KNOCK_SECONDS) is None:
                 break
+            self._has_no_reader = turn >= _OWN_READS
+        self._has_no_reader = False
         if _refused_until.pop(self._node, None) is not None:
             _log.info("the calls of this worker wait for their answers again")
 
@@ -142,8 +157,11 @@ class Starvation:
         """Return the error of this host's member, after neither it nor `others` could read.
 
         Returns:
-            None if one could. Also if this host has no member, because none needs its port then.
+            None if one could. Also if this host has no member, because none needs its port then;
+            unless this worker must be free to start one.
         """
+        if self._worker.delays_member:
+            others = [one for one in self._addresses if one != self._worker.shared_address]
         end = time.monotonic() + seconds
         async with asyncio.TaskGroup() as group:
             reads = [
@@ -151,7 +169,9 @@ class Starvation:
             ]
             for read in asyncio.as_completed(reads):
                 if await read is None or (
-                    reads[0].done() and isinstance(reads[0].result(), NoMemberError)
+                    reads[0].done()
+                    and isinstance(reads[0].result(), NoMemberError)
+                    and not self._worker.delays_member
                 ):
                     for other in reads:
                         other.cancel()

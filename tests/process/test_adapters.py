@@ -1,0 +1,78 @@
+"""Limits and sessions through `rafthttp.contrib`, in real web servers."""
+
+import itertools
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+
+import pytest
+
+from harness.hosts import Hosts, gunicorn, kill, single
+from harness.waiting import wait_until
+
+pytestmark = pytest.mark.process
+
+DJANGO = {"DJANGO_SETTINGS_MODULE": "limited_django"}
+SLOWAPI = single(app="limited_fastapi:app")
+
+WITH_TEST_CLIENT = """
+from fastapi.testclient import TestClient
+from limited_fastapi import app
+with TestClient(app) as client:
+    print(*(client.get("/limited").status_code for _ in range(4)), client.get("/visits").text)
+"""
+
+
+def ask_while_the_leader_is_killed(hosts):
+    """Return the replies to requests at all hosts, which go on until 100 were refused."""
+    replies, refused = [], []
+
+    def ask(host):
+        while len(refused) < 100:
+            replies.append(reply := host.request("GET", "/limited"))
+            assert reply.status in (200, 429, 503), reply  # after 503, nothing was counted
+            assert len(replies) < 50_000
+            if reply.status == 429:
+                refused.append(reply)
+
+    with ThreadPoolExecutor(15) as pool:
+        member, term = hosts.leader().member(), hosts.term()
+        asking = [pool.submit(ask, host) for host in [*hosts] * 5]
+        wait_until(lambda: len(replies) >= 300 or asking[0].done())
+        kill(member)
+        assert len(replies) < 1000
+        for one in asking:
+            one.result()
+    assert hosts.term() > term
+    return replies
+
+
+def test_twelve_workers_share_a_limit_and_sessions_while_the_leader_is_killed(tmp_path):
+    server = gunicorn("--preload", app="limited_wsgi:application", workers=4)
+    with Hosts(tmp_path, server, variables=DJANGO) as hosts:
+
+        def cookie_of(user, host):
+            return {"Cookie": f"sessionid={host.request('POST', f'/login/{user}').value()}"}
+
+        early = cookie_of("ann", hosts.leader())
+        replies = ask_while_the_leader_is_killed(hosts)
+        admitted = [reply.value() for reply in replies if reply.status == 200]
+        assert (len(admitted), len(set(admitted))) == (1000, 12)
+        for host in hosts:
+            host.wait_ready()
+        for one, other in itertools.permutations(hosts, 2):
+            assert other.request("GET", "/user", None, cookie_of(one.id, one)).value() == one.id
+            assert other.request("GET", "/user", None, early).value() == "ann"
+
+
+def test_slowapi_needs_no_setting_under_uvicorn_and_under_the_test_client(tmp_path):
+    server = replace(SLOWAPI, variables={"LIMIT": "3/hour"})
+    with Hosts(tmp_path, server, size=1, has_settings=False, starts=False) as (host,):
+        host.start()
+        host.wait_for_output("Uvicorn running")
+        assert [host.request("GET", "/limited").status for _ in range(4)] == [200, 200, 200, 429]
+        assert host.request("GET", "/visits").value() == 1
+        tested = host.run("-c", WITH_TEST_CLIENT)
+        assert tested.stdout == "200 200 200 429 1\n", tested.stderr
+        kill(host.member())  # the blocked loop must get free to start the next one
+        assert host.request("GET", "/limited", timeout=8).status in (200, 503)
+        wait_until(lambda: host.request("GET", "/limited").status == 200)

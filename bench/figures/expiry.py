@@ -192,13 +192,15 @@ def _pause_lines(phase: str, members: list[Found], goal_ms: float | None = None)
         yield times("longest tiny write", "wait_ms", goal_ms)
 
 
-def _growth(phases: Phases, phase: str) -> list[int]:
+def _growth(phases: Phases, phase: str, name: str = "memory_bytes") -> list[int]:
     pairs = zip(phases["start"], phases[phase], strict=True)
-    return [after["memory_bytes"] - before["memory_bytes"] for before, after in pairs]
+    return [after[name] - before[name] for before, after in pairs]
 
 
 def _memory(phases: Phases, phase: str) -> str:
-    return f"{mib(max(_growth(phases, phase)))}, of {mib(max(_growth(phases, 'fill')))}"
+    left, full = (mib(max(_growth(phases, one))) for one in (phase, "fill"))
+    objects, all_objects = (max(_growth(phases, one, "objects")) for one in (phase, "fill"))
+    return f"{left} of {full}; {objects:,} objects of {all_objects:,}"
 
 
 def _key_line(phases: Phases, count: int) -> Line:

@@ -82,6 +82,7 @@ async def report() -> dict[str, Any]:
         "term": node.raft.current_term,
         "index": node.raft.applied_index,
         "memory_bytes": memory_bytes("VmRSS"),
+        "objects": sys.getallocatedblocks(),
         "keys": len(space.records) if space else 0,
         "counted_bytes": space.size_bytes if space else 0,
         "evictions": space.evictions if space else 0,

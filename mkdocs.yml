@@ -60,6 +60,7 @@ nav:
       - how-to/building/use-workers.md
       - how-to/building/use-a-client.md
       - how-to/building/run-a-job.md
+      - how-to/building/replace-redis.md
       - how-to/building/retry-safely.md
       - how-to/building/test-your-application.md
       - how-to/building/release-a-change.md

@@ -1,0 +1,63 @@
+"""The page "Replace Redis", block by block."""
+
+import re
+from datetime import timedelta
+
+import pytest
+
+from harness.pages import Terminal, block, run_python
+from rafthttp import Node
+
+PAGE = "docs/how-to/building/replace-redis.md"
+
+DJANGO_VIEW = """
+from django.http import HttpResponse
+
+def visit(request):
+    request.session["visits"] = request.session.get("visits", 0) + 1
+    return HttpResponse(str(request.session["visits"]))
+
+urlpatterns = [path("", visit)]
+"""
+
+
+async def test_the_calls_return_what_their_comments_say():
+    code = block(PAGE, "node.cache.set")
+    async with Node() as node:
+        results = []
+        noting = re.sub(
+            r"^(await .*?\))(  # .*)?$", r"results.append(\1)", code, flags=re.MULTILINE
+        )
+        await run_python(noting, node=node, timedelta=timedelta, results=results)
+    assert results == [None, "hello", 1, True, {"/": b"<html>"}]
+
+
+@pytest.mark.slow
+@pytest.mark.process
+def test_a_new_django_project_keeps_its_sessions_in_the_cache(tmp_path):
+    with Terminal(tmp_path) as terminal:
+        terminal.run("$ django-admin startproject shop .")
+        for name, text in (
+            ("settings", block(PAGE, "CACHES")),
+            ("wsgi", block(PAGE, "node.wsgi(application)")),
+            ("urls", DJANGO_VIEW),
+        ):
+            with (tmp_path / f"shop/{name}.py").open("a") as file:
+                file.write(f"\n{text}")
+        terminal.run("$ gunicorn shop.wsgi --workers 2 --bind 127.0.0.1:8000")
+        terminal.ready("127.0.0.1:8000", path="/raft/healthz")
+        for visits in (1, 2, 3):
+            terminal.run(f"$ curl -b jar -c jar http://127.0.0.1:8000/\n{visits}\n")
+
+
+@pytest.mark.slow
+@pytest.mark.process
+def test_the_flask_application_admits_three_requests(tmp_path):
+    view = '\napp.add_url_rule("/", "index", lambda: "welcome")\n'
+    (tmp_path / "shop.py").write_text(block(PAGE, "flask_limiter") + view)
+    with Terminal(tmp_path) as terminal:
+        terminal.run("$ gunicorn shop:app --workers 2 --bind 127.0.0.1:8000")
+        terminal.ready("127.0.0.1:8000", path="/raft/healthz")
+        answers = [terminal.run("$ curl http://127.0.0.1:8000/") for _ in range(4)]
+    assert ["welcome" in one for one in answers] == [True, True, True, False]
+    assert "429 Too Many Requests" in answers[-1]

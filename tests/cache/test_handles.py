@@ -19,9 +19,12 @@ from rafthttp import (
     Node,
     ShutdownError,
     StateMachine,
+    VersionError,
 )
 from rafthttp.cache import AsyncCache, Cache
 from rafthttp.http.security.roles import Role, role_key
+from rafthttp.state.builtin.cache.operations import Delete
+from rafthttp.state.builtin.state import ClusterState
 
 MIB = 1 << 20
 
@@ -189,3 +192,12 @@ async def test_a_write_wakes_nothing_that_waits_for_a_lock_or_a_job(tmp_path):
             await node.cache.set("key", number)
             await node._typed.cache.clock.catch_up(5)
         assert waiters.changes - before < 10  # a comparison of the copies also wakes them
+
+
+async def test_an_operation_of_a_later_version_is_not_written(monkeypatch):
+    monkeypatch.setattr(Delete, "since", ClusterState.version + 1)
+    async with Node() as node:
+        await node.cache.set("key", 1)
+        with pytest.raises(VersionError, match="not all members know it yet"):
+            await node.cache.delete("key")
+        assert await node.cache.get("key") == 1

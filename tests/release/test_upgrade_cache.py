@@ -22,7 +22,7 @@ def test_calls_are_refused_until_the_last_member_is_upgraded(today, tmp_path, mo
         cluster.start(today, new, undecided)
         cluster.snapshot(undecided)
         cluster.start(release, undecided)  # the way back is still open
-        for member, text in ((new, "the cache is new"), (old, "a member has no cache")):
+        for member, text in ((new, "the cache is new"), (old, "a member does not know")):
             with Client([member]) as client:
                 cache = client.cache
                 for call, options in ((cache.incr, {}), (cache.get, {"stale": True})):

@@ -20,7 +20,7 @@ class Cache:
 
     A key is text of up to 1,024 characters. A value is `bytes` or `str` of up to 4 MiB, or an `int`
     of 64 bits. A `ttl` is seconds or a `timedelta`. With None the key never expires, and with 0 or
-    less it expires at once. A call for many keys takes up to 10,000 of them and 8 MiB.
+    less it expires at once. A call takes up to 10,000 keys and 8 MiB, and returns up to 32 MiB.
 
     Each call is atomic in the cluster, and is applied once. Each can raise the errors below.
 
@@ -28,6 +28,7 @@ class Cache:
         RaftError: its `outcome` says whether a change may still be applied.
         VersionError: not all members have a release with the cache. Nothing was done.
         EntryTooLargeError: a value or a call is too large. Nothing was done.
+        OverloadedError: a write would make the 1,001st namespace with keys. Nothing was done.
         ConfigError: a key is too long. Nothing was done.
         TypeError: a key or a value has another type. Nothing was done.
     """
@@ -45,13 +46,13 @@ class Cache:
         """Return the cache with the keys of another namespace. Nothing is sent.
 
         Beyond its limit, a namespace evicts the keys that were written longest ago. It never evicts
-        those of another namespace. Up to 1,000 namespaces may have keys.
+        those of another namespace.
 
         Args:
             name: text of up to 200 characters. Namespaces do not nest.
             size_max: the limit, such as `"256MiB"`. A key counts as its own size, that of its value
-                and 200 bytes. Each write sets this limit. Without one, the namespace keeps its
-                limit, which is 64 MiB at first.
+                and 200 bytes. The namespace gets this limit when a key is stored. Without one, it
+                keeps its limit, which is 64 MiB at first.
         """
         return Cache(self._send, Requests.of(name, size_max))
 
@@ -84,7 +85,7 @@ class Cache:
         self._run(self._requests.store_many(values, ttl, True))
 
     def add(self, key: str, value: Value, ttl: Duration | None = None) -> bool:
-        """Store a value if the key is missing, and return whether it was."""
+        """Store a value if the key is missing, and return whether it was stored."""
         return self._run(self._requests.store(key, value, ttl, False))
 
     def add_many(self, values: Mapping[str, Value], ttl: Duration | None = None) -> list[str]:
@@ -177,7 +178,7 @@ class AsyncCache:
         await self._run(self._requests.store_many(values, ttl, True))
 
     async def add(self, key: str, value: Value, ttl: Duration | None = None) -> bool:
-        """Store a value if the key is missing, and return whether it was."""
+        """Store a value if the key is missing, and return whether it was stored."""
         return await self._run(self._requests.store(key, value, ttl, False))
 
     async def add_many(self, values: Mapping[str, Value], ttl: Duration | None = None) -> list[str]:

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from rafthttp.raft.errors import EntryTooLargeError, VersionError
 from rafthttp.state.builtin.cache import operations
-from rafthttp.state.builtin.cache.operations import Get
+from rafthttp.state.builtin.cache.operations import Change, Get
 from rafthttp.state.builtin.cache.records import NAMESPACES_MAX, deadline_of
 from rafthttp.state.builtin.cache.state import CacheState
 from rafthttp.state.calls import Calls
@@ -35,40 +35,38 @@ class MemberCache:
     def __init__(self, fsm: TypedFSM[Any], calls: Calls) -> None:
         self._fsm = fsm
         self._calls = calls
-        self._change = fsm.method(CacheState.change_cache)
         self.state: CacheState = fsm.cluster
         self.clock = LogClock(fsm.cluster, calls)
         self.hits = Counter[str]()
         self.misses = Counter[str]()
 
-    @property
-    def is_active(self) -> bool:
-        """Whether this copy shows that every member has the cache."""
-        return self._change.name in self._fsm.rules.of[self._change.prefix].commands
+    def answer_stale(self, operation: Get | Change) -> bytes | None:
+        """Answer a read at once, if possible. This process's clocks decide what has expired."""
+        if not (isinstance(operation, Get) and self._is_active(operation)):
+            return None
+        now_ns = self.clock.estimate_ns()
+        return self._answer(operation, now_ns, self._find(operation, now_ns))
 
-    async def change(
-        self, operation: bytes, seconds: float, number: SessionRequest | None = None
+    async def answer(
+        self, operation: Get | Change, seconds: float, number: SessionRequest | None = None
     ) -> bytes:
-        """Apply an encoded `operations.Change` once. A client gives its `number` in a session.
+        """Read linearizably, or apply a change once. A client gives its `number` in a session.
 
         Raises:
-            RaftError: its `outcome` says whether the change may still be applied.
+            RaftError: its `outcome` says whether a change may still be applied.
         """
-        if not self.is_active:
-            await self._wait_active(seconds)
-        fsm = self._fsm
-        method, entry = fsm.encode(CacheState.change_cache, (self.clock.least_ns(), operation), {})
-        answer: bytes = fsm.result(
-            method, await self._calls.replicate(entry, seconds, number, None)
-        )
+        if not self._is_active(operation):
+            await self._wait_active(operation, seconds)
+        if isinstance(operation, Get):
+            return await self._read(operation, seconds)
+        args = self.clock.least_ns(), operations.encode(operation)
+        method, entry = self._fsm.encode(CacheState.change_cache, args, {})
+        applied = await self._calls.replicate(entry, seconds, number, None)
+        answer: bytes = self._fsm.result(method, applied)
         return answer
 
-    async def read(self, get: Get, seconds: float) -> bytes:
-        """Read keys linearizably, or raise a definite `RaftError`."""
-        if self.is_active:
-            await self._calls.read_index(timeout=seconds)
-        else:
-            await self._wait_active(seconds)
+    async def _read(self, get: Get, seconds: float) -> bytes:
+        await self._calls.read_index(timeout=seconds)
         now_ns, clock_ns = self.clock.estimate_ns(), self.state.clock_ns
         found = self._find(get, clock_ns)
         if any(record is not None and deadline_of(record) <= now_ns for record in found):
@@ -76,11 +74,6 @@ class MemberCache:
             now_ns = self.state.clock_ns
             found = self._find(get, now_ns)
         return self._answer(get, now_ns, found)
-
-    def read_stale(self, get: Get) -> bytes:
-        """Read keys at once. This process's clocks decide which of them have expired."""
-        now_ns = self.clock.estimate_ns()
-        return self._answer(get, now_ns, self._find(get, now_ns))
 
     def _find(self, get: Get, now_ns: int) -> list[bytes | None]:
         space = self.state.namespaces.get(get.namespace)
@@ -112,13 +105,17 @@ class MemberCache:
         """Return the hits and misses by namespace, on any thread."""
         return {name: (hits, self.misses[name]) for name, hits in dict(self.hits).items()}
 
-    async def _wait_active(self, seconds: float) -> None:
+    def _is_active(self, operation: Get | Change) -> bool:
+        """Return whether this copy shows that every member knows an operation."""
+        return bool(self._fsm.rules.active) and self.state._active_version >= operation.since
+
+    async def _wait_active(self, operation: Get | Change, seconds: float) -> None:
         if not self._fsm.cluster.schemas:
             await self._calls.wait_active(seconds)
         await self._calls.read_index(timeout=seconds)
-        if not self.is_active:
+        if not self._is_active(operation):
             raise VersionError(
-                "the cache is new, and not all members of the cluster have it yet. Nothing was"
-                " done. It can be used soon after the last member was started with this release of"
+                "this call of the cache is new, and not all members know it yet. Nothing was done."
+                " It can be used soon after the last member was started with this release of"
                 " raft-http"
             )

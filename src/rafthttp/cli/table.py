@@ -23,7 +23,7 @@ class Command(NamedTuple):
 COMMANDS: Final = {
     "dev": Command("commands.dev", "Run your application as several processes, to try failures."),
     "secret": Command("commands.secret", "Make a new random secret for the members of a cluster."),
-    "status": Command("commands.status", "Show the leader, servers, jobs and locks."),
+    "status": Command("commands.status", "Show the leader, servers, jobs, locks and cache."),
     "transfer": Command("commands.members", "Let another voter lead."),
     "leave": Command("commands.members", "Make a running member leave its cluster."),
     "remove": Command("commands.members", "Remove a server that is lost for good."),

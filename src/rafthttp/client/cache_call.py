@@ -31,10 +31,10 @@ class CacheCall:
         return True
 
     def old_request(self) -> NoReturn:
-        """Raise `VersionError`: a member that cannot read the request has no cache."""
+        """Raise `VersionError`, as the request has no earlier form."""
         raise VersionError(
-            "a member has no cache, because it runs an earlier release of raft-http or a bare FSM."
-            " Nothing was done. Upgrade all members first"
+            "a member does not know this call of the cache, because it runs an earlier release of"
+            " raft-http or a bare FSM. Nothing was done. Upgrade all members first"
         )
 
     def explain(self, error: EntryTooLargeError | CommandError) -> Exception:

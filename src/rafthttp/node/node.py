@@ -56,7 +56,6 @@ from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.support.refusals import refusable
 from rafthttp.raft.transport.protocols import ServerAddressProvider
 from rafthttp.raft.types import Index, Leader, ServerAddress, ServerID
-from rafthttp.state.builtin.cache.operations import Get
 from rafthttp.state.calls import Calls
 from rafthttp.state.changes import Change
 from rafthttp.state.jobs.jobs import Jobs
@@ -132,8 +131,8 @@ class Node(Generic[M]):
         call_timeout: seconds for a command or a read with all its attempts; by default `timeout`.
         workers: whether the web server may have any number of workers. The member then runs in a
             process of its own, which imports the module that creates this node. By default from
-            RAFTHTTP_WORKERS; `wsgi` turns it on. Under uvicorn, so does the blocking storage of
-            `limits`, unless this is False.
+            RAFTHTTP_WORKERS; `wsgi` turns it on. Under uvicorn, so do Django's cache back end and
+            the blocking storage of `limits`, unless this is False.
 
     Raises:
         ConfigError: an argument is out of bounds, or two exclude each other.
@@ -774,13 +773,10 @@ class Node(Generic[M]):
         if self._typed is None:
             raise TypeError("the cache needs a StateMachine; an FSM has no place for it in its log")
         self._for_call()
-        cache, operation, runner = self._typed.cache, request.operation, self._runner
-        if not isinstance(operation, Get):
-            return await cache.change(request.data, self._call_timeout)
-        is_worker = runner.running is None
-        if request.is_stale and cache.is_active and (is_worker or has_usable_copy(runner.parts)):
-            return cache.read_stale(operation)
-        return await cache.read(operation, self._call_timeout)
+        cache, runner = self._typed.cache, self._runner
+        is_stale = request.is_stale and (runner.running is None or has_usable_copy(runner.parts))
+        answer = cache.answer_stale(request.operation) if is_stale else None
+        return answer or await cache.answer(request.operation, self._call_timeout)
 
     def _typed_calls(self) -> Calls:
         if self._typed is None:

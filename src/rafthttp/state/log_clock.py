@@ -49,7 +49,7 @@ class LogClock:
         """For the keys that the next removal names."""
 
     def least_ns(self) -> int:
-        """Return a time that has surely come: one from the log, plus what has passed since."""
+        """Return a lower bound of the present time: one from the log, plus the time since."""
         now_ns = _slow_ns()
         self._offset_ns = offset_ns = max(self._offset_ns, self._machine.clock_ns - now_ns)
         return now_ns + offset_ns

@@ -25,7 +25,7 @@ from rafthttp.raft.errors import (
     VersionError,
     describe_error,
 )
-from rafthttp.state.builtin.cache.operations import Get, decode_operation, encode
+from rafthttp.state.builtin.cache.operations import Get, decode_operation
 from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.calls import Calls
 from rafthttp.state.encoding.callers import Caller, answer_in_format_1, caller_id
@@ -101,17 +101,16 @@ class ClientEndpoint:
         return self._answer(asked, seconds, request.client or "a client")
 
     def _use_cache(self, asked: messages.UseCache, seconds: float) -> Awaitable[ForwardResponse]:
-        cache, operation = self._cache, decode_operation(asked.operation)
-        if not isinstance(operation, Get):
-            if asked.request_id is None:
-                raise ValueError("a change of the cache needs a number in a session")
-            return _awaited(cache.change, encode(operation), seconds, asked.request_id)
+        operation = decode_operation(asked.operation)
+        if asked.request_id is None and not isinstance(operation, Get):
+            raise ValueError("a change of the cache needs a number in a session")
         try:
-            if asked.is_stale and self._has_usable_copy() and cache.is_active:
-                return self._done(_response(cache.read_stale(operation)))
+            is_stale = asked.is_stale and self._has_usable_copy()
+            if is_stale and (answer := self._cache.answer_stale(operation)):
+                return self._done(_response(answer))
         except RaftError as error:
             return self._done(_response(error))
-        return _awaited(cache.read, operation, seconds)
+        return _awaited(self._cache.answer, operation, seconds, asked.request_id)
 
     def _done(self, response: ForwardResponse) -> asyncio.Future[ForwardResponse]:
         future: asyncio.Future[ForwardResponse] = self._loop.create_future()

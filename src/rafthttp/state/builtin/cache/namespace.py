@@ -34,8 +34,8 @@ class Namespace:
         evictions: how many keys the limit has removed before their time.
         records: by their keys, in the order of the last write.
         deadlines: of the keys that have one.
-        oldest: the first keys of `records`, the first one last. A dictionary finds its first key
-            only behind all that were deleted, so that is done for many keys at a time.
+        oldest: the next keys to evict, in reverse order. To find the first key of `records`, Python
+            skips all keys that were deleted before it. So many are looked up at once.
     """
 
     size_bytes_max: int = SIZE_BYTES_DEFAULT

@@ -1,12 +1,16 @@
 """The operations of the cache, as clients send them and as the log has them, and their answers.
 
 An operation is msgpack `[kind, namespace, field, ...]`. Its answer is `[0, result]`, or the number
-of an exception and its text. A new kind or field needs a higher `ClusterState.version`.
+of an exception and its text.
+
+To add a call to the cache, write a class here and add it to `Change`. Raise `ClusterState.version`,
+and set the class's `since` to it. Then add its request and its methods to `rafthttp.cache`. Never
+change the fields or the effect of an existing class, because logs have it.
 """
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Final, TypeAlias
+from typing import Annotated, Any, ClassVar, Final, TypeAlias
 
 from msgspec import Meta, Struct, msgpack
 
@@ -44,6 +48,9 @@ REFUSALS: Final = (KeyError, TypeError, OverflowError, EntryTooLargeError, Overl
 
 class _Operation(Struct, array_like=True, tag=str.lower, forbid_unknown_fields=True, gc=False):
     namespace: _Name
+
+    since: ClassVar[int] = 5
+    """No member writes it before this version of `ClusterState` is active."""
 
 
 class Get(_Operation):

@@ -55,7 +55,7 @@ class CacheState(Expiring):
             if empty is None:
                 raise OverloadedError(
                     f"the cache has {NAMESPACES_MAX} namespaces with keys, which is its limit, and"
-                    " nothing was changed. Put what tells them apart into the keys"
+                    " nothing was changed. Use fewer namespaces, and prefixes in the keys"
                 )
             del self.namespaces[empty]
         self.namespaces[name] = space

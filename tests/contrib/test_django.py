@@ -9,6 +9,7 @@ import sys
 from contextlib import asynccontextmanager
 from datetime import timedelta
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 from django.conf import UserSettingsHolder, global_settings, settings
@@ -23,7 +24,7 @@ from fastapi import FastAPI
 from harness.servers.in_process import address_of, loopback_listener, served
 from rafthttp import EntryTooLargeError, Node, TimedOutError
 from rafthttp.contrib import clients
-from rafthttp.contrib.django import Cache, plans
+from rafthttp.contrib.django import Cache, backend, plans
 from rafthttp.raft.transport.bounded_log import LINES_MAX, BoundedLog
 from rafthttp.state.builtin.cache.operations import Get
 
@@ -357,3 +358,32 @@ def test_without_django_the_import_names_the_extra(monkeypatch):
     monkeypatch.setitem(sys.modules, "django", None)
     with pytest.raises(ImportError, match=r"pip install 'raft-http\[django\]'"):
         importlib.import_module("rafthttp.contrib.django")
+
+
+@pytest.mark.parametrize(("engine", "is_only_copy"), [("cache", True), ("cached_db", False)])
+def test_the_sessions_of_an_engine_with_its_own_prefix_are_sessions(
+    engine, is_only_copy, monkeypatch
+):
+    base = importlib.import_module(f"django.contrib.sessions.backends.{engine}").SessionStore
+    store = type("SessionStore", (base,), {"cache_key_prefix": "shop.login."})
+    monkeypatch.setitem(sys.modules, "shop_sessions", SimpleNamespace(SessionStore=store))
+    settings.SESSION_ENGINE = "shop_sessions"
+    place = Cache("", {"OPTIONS": {"STALE": True}})._place("shop.login.k3y", None)
+    assert (place.space.name, place.is_stale) == ("django/sessions", False)
+    assert place.is_only_copy is is_only_copy
+
+
+def test_aliases_that_share_their_keys_are_named_once(caplog):
+    ours = {"BACKEND": "rafthttp.contrib.django.Cache"}
+    settings.CACHES = {"default": ours, "pages": {**ours, "KEY_PREFIX": "p"}, "sessions": ours}
+    backend._warn_of_shared_keys.cache_clear()
+    for _ in range(2):
+        Cache("", {})
+    (line,) = caplog.messages
+    assert "'default' and 'sessions' share their keys" in line
+
+
+@pytest.mark.parametrize("location", ["redis://127.0.0.1:6379/1", ["rediss://cache:6379"]])
+def test_a_location_that_is_left_from_redis_is_named(location):
+    with pytest.raises(ImproperlyConfigured, match="still that of Redis"):
+        Cache(location, {})

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import logging
+import re
 from collections.abc import Iterable, Mapping
 from datetime import timedelta
+from functools import cache
 from typing import Any, Final, TypeVar
 
+from django.conf import settings
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 from django.core.exceptions import ImproperlyConfigured
 
@@ -18,6 +22,8 @@ from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.durations import Duration
 
 _T = TypeVar("_T")
+
+_log: Final = logging.getLogger("rafthttp.contrib.django")
 
 _LAYOUT_OPTIONS: Final = ("NAMESPACE", "SIZE_MAX", "STALE")
 _CLIENT_OPTIONS: Final = ("KEY_FILE", "TLS", "PATH", "HEADERS", "TIMEOUT")
@@ -61,12 +67,17 @@ class Cache(BaseCache):
                 f"CACHES: rafthttp.contrib.django.Cache has no option {', '.join(unknown)}. Its"
                 f" OPTIONS are {', '.join(known)}"
             )
+        if re.search(r"(?i)\b(rediss?|valkeys?|unix)://", str(location)):
+            raise ImproperlyConfigured(
+                "CACHES: LOCATION is still that of Redis. Remove it, or list the members there"
+            )
         try:
             self._layout = Layout(self.key_prefix, **_arguments(options, _LAYOUT_OPTIONS))
             self._caches = caches_for(location, **_arguments(options, _CLIENT_OPTIONS))
         except (ConfigError, TypeError, OverflowError) as error:
             raise ImproperlyConfigured(f"CACHES: {error}") from error
         self._sessions = SessionReads()
+        _warn_of_shared_keys()
 
     def _run(self, plan: Plan[_T]) -> _T:
         return plans.run(self._caches.blocking, plan)
@@ -236,3 +247,21 @@ class Cache(BaseCache):
 
 def _arguments(options: Mapping[str, Any], names: Iterable[str]) -> dict[str, Any]:
     return {name.lower(): options[name] for name in names if name in options}
+
+
+@cache
+def _warn_of_shared_keys() -> None:
+    """Name aliases that share their namespaces. With Redis, each had its number in `LOCATION`."""
+    first: dict[str, str] = {}
+    for alias, params in settings.CACHES.items():
+        if str(params.get("BACKEND")).startswith("rafthttp.contrib.django."):
+            options = {str(name).upper(): one for name, one in params.get("OPTIONS", {}).items()}
+            space = options.get("NAMESPACE") or params.get("KEY_PREFIX") or ""
+            other = first.setdefault(repr((params.get("LOCATION") or "", space)), alias)
+            if other != alias:
+                _log.warning(
+                    "CACHES: %r and %r share their keys and limits, and clear() on one empties"
+                    " both. Give each its own KEY_PREFIX",
+                    other,
+                    alias,
+                )

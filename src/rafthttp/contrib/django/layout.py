@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import sys
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
@@ -72,6 +73,12 @@ class Layout:
         if given.startswith("django.contrib.sessions."):
             is_only_copy = not given.startswith("django.contrib.sessions.cached_db")
             return Place(sessions, key, is_session=True, is_only_copy=is_only_copy)
+        # A project's own engine may have another prefix. Django imports it before its first use.
+        store = getattr(sys.modules.get(settings.SESSION_ENGINE), "SessionStore", None)
+        prefix = getattr(store, "cache_key_prefix", None)
+        if prefix and isinstance(prefix, str) and given.startswith(prefix):
+            has_table = hasattr(store, "get_model_class")
+            return Place(sessions, key, is_session=True, is_only_copy=not has_table)
         if given.startswith(("views.decorators.cache.", "template.cache.")):
             return Place(pages, key, self._stale)
         if given.startswith(self._counters):

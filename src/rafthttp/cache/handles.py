@@ -51,8 +51,8 @@ class Cache:
         Args:
             name: text of up to 200 characters. Namespaces do not nest.
             size_max: the limit, such as `"256MiB"`. A key counts as its own size, that of its value
-                and 200 bytes. The namespace gets this limit when a key is stored. Without one, it
-                keeps its limit, which is 64 MiB at first.
+                and 200 bytes. Writes set this limit, but lower it only once none has named the
+                higher one for an hour. Without one, the namespace keeps its limit, at first 64 MiB.
         """
         return Cache(self._send, Requests.of(name, size_max))
 

@@ -179,3 +179,25 @@ def test_too_many_namespaces_are_refused_until_one_is_empty(monkeypatch):
     second.clear()
     third.set("key", 3)
     assert [one.get("key") for one in (first, second, third)] == [1, None, 3]
+
+
+def test_a_write_of_an_earlier_release_does_not_lower_a_limit_that_was_raised():
+    copies, keys = Copies(), [f"{number:04}" for number in range(50)]
+    earlier, later = (copies.cache.namespace("a", size_max=count * 204) for count in (10, 100))
+    later.set_many(dict.fromkeys(keys, b""))
+    for copies.seconds, count in ((3599, 50), (3600, 9)):
+        earlier.set("last", b"")
+        assert len(earlier.get_many(keys)) == count
+
+
+def test_keys_with_long_ttls_share_few_slots_and_are_removed_soon_after_their_deadline():
+    rng, copies = random.Random(0), Copies()
+    ttls = {str(number): 2 ** rng.uniform(14, 20) for number in range(1500)}
+    for key, ttl in ttls.items():
+        copies.cache.set(key, 1, ttl)
+    space = copies.state.namespaces["default"]
+    assert len(space.deadlines.slots) <= 7 * 64
+    for copies.seconds in range(0, 1 << 21, 1 << 15):
+        copies.trim()
+        assert all(ttls[key] * 65 / 64 > copies.seconds for key in space.records)
+        assert all(key in space.records for key, ttl in ttls.items() if ttl > copies.seconds)

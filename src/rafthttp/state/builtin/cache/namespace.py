@@ -14,8 +14,14 @@ from rafthttp.state.builtin.cache.records import (
     VALUE_AT,
     cost_of,
     deadline_of,
+    record_of,
+    removal_time_of,
 )
 from rafthttp.state.expiring import Deadlines
+
+_LOWERING_NS: Final = 3600 * 10**9
+"""A limit falls only after no write has named it for so long. During a release that raises it, a
+write of the earlier release would otherwise evict keys."""
 
 _OLDEST_SHARE: Final = 64
 """`oldest` is filled with this part of all keys, and at least so many."""
@@ -25,11 +31,12 @@ _OLDEST_SHARE: Final = 64
 class Namespace:
     """The keys of one namespace.
 
-    Beyond its limit it drops expired keys, and then those that were written longest ago. Reads are
-    not in the log, so they cannot count.
+    Beyond its limit it drops keys that are due for removal, and then those that were written
+    longest ago. Reads are not in the log, so they cannot count.
 
     Attributes:
         size_bytes_max: the limit.
+        asked_ns: when a write last named that limit.
         size_bytes: the sum of `cost_of` for all keys.
         evictions: how many keys the limit has removed before their time.
         records: by their keys, in the order of the last write.
@@ -39,11 +46,17 @@ class Namespace:
     """
 
     size_bytes_max: int = SIZE_BYTES_DEFAULT
+    asked_ns: int = 0
     size_bytes: int = 0
     evictions: int = 0
     records: dict[str, bytes] = field(default_factory=dict)
     deadlines: Deadlines = field(default_factory=Deadlines)
     oldest: dict[str, None] = field(default_factory=dict)
+
+    def ask_for_limit(self, size_bytes_max: int, now_ns: int) -> None:
+        """Take the limit that a write names, unless other writes still name a higher one."""
+        if size_bytes_max >= self.size_bytes_max or now_ns >= self.asked_ns + _LOWERING_NS:
+            self.size_bytes_max, self.asked_ns = size_bytes_max, now_ns
 
     def find(self, key: str, now_ns: int) -> bytes | None:
         """Return the record of a key, unless it is missing or has expired."""
@@ -72,16 +85,16 @@ class Namespace:
             self._drop_one(now_ns)
         for key, value, deadline_ns in items:
             if deadline_ns > now_ns:
-                records[key] = deadline_ns.to_bytes(VALUE_AT) + value
+                records[key] = record = record_of(value, deadline_ns, now_ns)
                 if deadline_ns != NEVER:
-                    self.deadlines.add(key, deadline_ns)
+                    self.deadlines.add(key, removal_time_of(record))
         self.size_bytes += size
 
     def remove(self, key: str) -> int:
         """Remove a key that has a record, and return its deadline."""
-        deadline_ns = deadline_of(self._pop(key))
+        deadline_ns = deadline_of(record := self._pop(key))
         if deadline_ns != NEVER:
-            self.deadlines.remove(key, deadline_ns)
+            self.deadlines.remove(key, removal_time_of(record))
         return deadline_ns
 
     def clear(self) -> None:

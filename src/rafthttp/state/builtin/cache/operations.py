@@ -61,7 +61,7 @@ class Get(_Operation):
 
 class _Change(_Operation):
     size_bytes_max: _Count
-    """The limit of the namespace from now on; 0 leaves it as it is."""
+    """For `Namespace.ask_for_limit`; 0 leaves the limit as it is."""
 
 
 class Store(_Change):

@@ -1,12 +1,15 @@
 """What the cache keeps for a key, and its limits. All of this is part of the stored format.
 
 A *value* is one byte that names its kind, and the content. A *record* is the deadline in eight
-bytes, and the value. So a key is no object that the garbage collector would have to follow.
+bytes, one byte for `removal_time_of`, and the value. So a key is no object that the garbage
+collector would have to follow.
 """
 
 from __future__ import annotations
 
 from typing import Final
+
+from rafthttp.state.expiring import SLOT_NS
 
 BYTES: Final = b"b"
 TEXT: Final = b"t"
@@ -14,7 +17,8 @@ INTEGER: Final = b"i"
 MOVING_WINDOW: Final = b"m"
 SLIDING_WINDOW: Final = b"s"
 
-VALUE_AT: Final = 8
+_SHIFT_AT: Final = 8
+VALUE_AT: Final = 9
 NEVER: Final = (1 << 64) - 1
 """The deadline of a key without a ttl."""
 
@@ -35,9 +39,23 @@ INTEGER_MIN: Final = -(1 << 63)
 INTEGER_MAX: Final = (1 << 63) - 1
 
 
+def record_of(value: bytes, deadline_ns: int, now_ns: int) -> bytes:
+    """Return the record for a value that is written now."""
+    shift = ((deadline_ns - now_ns) // (128 * SLOT_NS)).bit_length()
+    return (deadline_ns << 8 | shift).to_bytes(VALUE_AT) + value
+
+
+def removal_time_of(record: bytes) -> int:
+    """Return the deadline, rounded up by at most a 64th of the ttl, for `Deadlines`.
+
+    So it has a few thousand slots at most. Otherwise each session could have its own.
+    """
+    return (deadline_of(record) // SLOT_NS | (1 << record[_SHIFT_AT]) - 1) * SLOT_NS
+
+
 def deadline_of(record: bytes) -> int:
     """Return the time at which a record expires, in nanoseconds since 1970."""
-    return int.from_bytes(record[:VALUE_AT])
+    return int.from_bytes(record[:_SHIFT_AT])
 
 
 def cost_of(key: str, value_size: int) -> int:

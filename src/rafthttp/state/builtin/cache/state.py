@@ -23,14 +23,15 @@ class CacheState(Expiring):
         now_ns = self.advance_clock(least_ns)
         known = self.namespaces.get(change.namespace)
         space = known or Namespace()
-        limit = space.size_bytes_max
-        space.size_bytes_max = change.size_bytes_max or limit
+        limit = space.size_bytes_max, space.asked_ns
+        if change.size_bytes_max:
+            space.ask_for_limit(change.size_bytes_max, now_ns)
         try:
             result = change.apply(space, now_ns)
             if known is None and space.records:
                 self._add(change.namespace, space)
         except operations.REFUSALS as error:
-            space.size_bytes_max = limit
+            space.size_bytes_max, space.asked_ns = limit
             return operations.encode_refusal(error)
         return operations.encode_result(result)
 

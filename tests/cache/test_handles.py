@@ -4,6 +4,7 @@ import asyncio
 import inspect
 import itertools
 import math
+from contextlib import closing
 from datetime import timedelta
 from decimal import Decimal
 from enum import IntEnum, StrEnum
@@ -14,15 +15,18 @@ from harness.servers.typed_nodes import Empty, EmptyFSM, TypedNodes
 from rafthttp import (
     AsyncClient,
     Client,
+    Config,
     ConfigError,
     EntryTooLargeError,
     Node,
     ShutdownError,
     StateMachine,
     VersionError,
+    recover_cluster,
 )
 from rafthttp.cache import AsyncCache, Cache
 from rafthttp.http.security.roles import Role, role_key
+from rafthttp.raft import FileSnapshotStore, SqliteStore
 from rafthttp.state.builtin.cache.operations import Delete
 from rafthttp.state.builtin.state import ClusterState
 
@@ -201,3 +205,14 @@ async def test_an_operation_of_a_later_version_is_not_written(monkeypatch):
         with pytest.raises(VersionError, match="not all members know it yet"):
             await node.cache.delete("key")
         assert await node.cache.get("key") == 1
+
+
+async def test_the_data_of_a_node_without_a_class_can_be_recovered(tmp_path):
+    async with Node(data_dir=tmp_path) as node:
+        await node.cache.set("key", "kept")
+        members = node.raft.get_configuration().configuration
+    with closing(SqliteStore.open(tmp_path, None)) as store:
+        snapshots = FileSnapshotStore(tmp_path / "snapshots")
+        await recover_cluster(Config(store.node_id), StateMachine, store, snapshots, members)
+    async with Node(data_dir=tmp_path) as node:
+        assert await node.cache.get("key") == "kept"

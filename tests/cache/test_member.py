@@ -10,6 +10,7 @@ from harness.server_simulator.application import Hosts
 from harness.server_simulator.runs import simulated
 from harness.servers.typed_nodes import Empty
 from rafthttp import Outcome, RaftError, State
+from rafthttp.state import log_clock
 
 YEAR = 365 * 24 * 3600
 
@@ -237,5 +238,22 @@ def test_without_a_quorum_only_a_stale_read_is_answered():
             await cluster.use(alone, lambda cache: cache.get("a"))
         assert raised.value.outcome is Outcome.DEFINITE
         assert await cluster.use(alone, lambda cache: cache.get("a", stale=True)) is None
+
+    simulate(scenario)
+
+
+def test_members_warn_once_when_a_leader_has_moved_the_log_ahead(monkeypatch):
+    skews = []
+    monkeypatch.setattr(log_clock, "_report_skew", skews.append)
+
+    async def scenario(cluster):
+        leader = await cluster.leader()
+        await cluster.use(leader, lambda cache: cache.set("a", 1))
+        await asyncio.sleep(1)
+        assert not skews
+        cluster.set_date(leader, 120)
+        await cluster.use(leader, lambda cache: cache.set("a", 1))
+        await asyncio.sleep(2)
+        assert [round(skew_ns / 10**10) for skew_ns in skews] == [-12, -12]
 
     simulate(scenario)

@@ -33,10 +33,6 @@ log; this leaves room for default content."""
 _T = TypeVar("_T")
 
 
-class NoState(StateMachine):
-    """The state of an application that only uses the cache, locks and jobs."""
-
-
 class GivenState(NamedTuple):
     """The state machine of a node.
 
@@ -62,7 +58,7 @@ class GivenState(NamedTuple):
             TypeError: the class cannot be used; the text says why, and what to write.
         """
         if isinstance(given, type) and issubclass(given, StateMachine):
-            typed: TypedFSM[Any] = TypedFSM(NoState if given is StateMachine else given)
+            typed: TypedFSM[Any] = TypedFSM(given)
             return cls(typed.application, ForkingFSM(typed), typed, applies_once=True)
         if isinstance(given, StateMachine):
             name = type(given).__name__

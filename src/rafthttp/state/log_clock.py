@@ -7,6 +7,7 @@ an entry, so that the log decides again.
 from __future__ import annotations
 
 import asyncio
+import logging
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -17,6 +18,11 @@ from rafthttp.raft.runtime.clock import boot_ns
 from rafthttp.state.calls import Calls
 from rafthttp.state.expiring import REMOVAL_SIZE_BYTES_MAX, SLOT_NS, Expiring
 from rafthttp.state.sessions.envelope import SessionRequest
+
+_log = logging.getLogger("rafthttp.node")
+
+_SKEW_NS_MAX: Final = 10 * 10**9
+"""A clock that differs more from the log is reported."""
 
 _REMOVAL_SECONDS: Final = 2.0
 """For one attempt to remove keys; more than an election takes."""
@@ -105,10 +111,25 @@ class LogClock:
 
     async def remove_expired(self, leads: Callable[[], bool]) -> None:
         """Remove expired keys whenever this member leads, until cancelled."""
+        is_reported = False
         while True:
             now_ns = self.estimate_ns()  # on a follower too, for `least_ns` after an election
+            skew_ns = time.time_ns() - now_ns
+            if abs(skew_ns) > _SKEW_NS_MAX and not is_reported:
+                _report_skew(skew_ns)
+            is_reported = abs(skew_ns) > _SKEW_NS_MAX / (2 if is_reported else 1)
             if self._machine.has_removal(now_ns) and leads():
                 with suppress(RaftError, CommandError):  # the next look finds the keys again
                     await self.catch_up(_REMOVAL_SECONDS)
                     continue
             await asyncio.sleep((SLOT_NS - now_ns % SLOT_NS) / 1e9 + 0.001)
+
+
+def _report_skew(skew_ns: int) -> None:
+    _log.warning(
+        "The clock of this host is %d s %s the time in the log, by which keys expire. A leader"
+        " whose clock is ahead expires keys early, and the log then stays ahead. Check the clocks"
+        " of all members",
+        abs(skew_ns) // 10**9,
+        "ahead of" if skew_ns > 0 else "behind",
+    )

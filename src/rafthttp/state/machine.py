@@ -275,3 +275,7 @@ def _annotated_names(kind: type) -> Any:
 
         return annotationlib.get_annotations(kind, format=annotationlib.Format.FORWARDREF)
     return vars(kind).get("__annotations__", ())
+
+
+class NoState(StateMachine):
+    """Stands for `StateMachine` itself, in an application that has no state of its own."""

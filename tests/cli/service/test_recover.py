@@ -113,7 +113,7 @@ def test_a_recovery_prints_the_old_and_the_new_members(
     assert out.startswith(plan + "Recovered: a snapshot at entry 4 (")
     assert re.search(
         r" 4 entries replayed\.\nThe cluster has a new id: [0-9a-f]{32}\n"
-        r"Start it with `rafthttp serve` as before\.\n$",
+        r"Start it as before\.\n$",
         out,
     )
     assert state(data_dir) == (members("n1"), 1)

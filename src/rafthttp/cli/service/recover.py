@@ -92,7 +92,7 @@ def recover(options: Namespace) -> None:
             " id. Delete the data of the others, and let them join."
         )
     else:
-        out("Start it with `rafthttp serve` as before.")
+        out("Start it as before.")
 
 
 def _check_address(address: str, name: str) -> None:

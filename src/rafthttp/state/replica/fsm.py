@@ -28,7 +28,7 @@ from rafthttp.state.encoding.methods import (
     decode_call,
 )
 from rafthttp.state.encoding.schema import digest, schemas_in
-from rafthttp.state.machine import StateMachine
+from rafthttp.state.machine import NoState, StateMachine
 from rafthttp.state.replica import inspection
 from rafthttp.state.replica.active_rules import ACTIVATE, ActiveRules
 from rafthttp.state.replica.comparison import COMPARE, checksum_of
@@ -74,7 +74,8 @@ class TypedFSM(FSM, Generic[_S]):
     """
 
     def __init__(self, application: type[_S]) -> None:
-        self.application = application()
+        chosen: Any = NoState if application is StateMachine else application
+        self.application: _S = chosen()
         self.cluster = ClusterState()
         self.waiters = Waiters()
         self.cluster_waiters = Waiters()

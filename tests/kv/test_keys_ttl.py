@@ -50,6 +50,9 @@ async def test_a_ttl_is_read_as_people_type_it_and_bad_ones_are_refused(services
             put = await client.put(f"/kv/a?ttl={text}", content=b"v")
             assert (put.status_code, float(put.headers["expires-in"])) == (204, seconds)
             assert 0 < float((await client.head("/kv/a")).headers["expires-in"]) <= seconds
+        for method, name in [("PUT", "TTL"), ("PUT", "Ttl"), ("POST", "tTL"), ("PUT", "%54TL")]:
+            await client.request(method, f"/kv/{name}?{name}=30")
+            assert 0 < float((await client.head(f"/kv/{name}")).headers["expires-in"]) <= 30
         for ttl in (timedelta(hours=2), "2h", 7200):
             assert await typed.put("a", b"v", ttl=ttl)
             assert member.node.state.expires_at["a"] - member.node.state.clock_ns == 2 * HOUR_NS
@@ -180,7 +183,7 @@ class Cut(KVClient):
 
 
 async def test_a_watch_that_is_cut_among_expired_keys_loses_none(services):
-    keys = ["k1", "other", "k2", 'k"3,\n\n', "k4"]
+    keys = ["k1", "other", "k2", 'k3",\n\n', "k4"]
     wanted = [key for key in keys if key != "other"]
     async with (
         services() as (member,),

@@ -2,8 +2,11 @@
 
 import asyncio
 import json
+import math
+import random
 import signal
 import tracemalloc
+from collections import Counter
 from contextlib import AsyncExitStack, aclosing
 from pathlib import Path
 from typing import Any
@@ -15,6 +18,8 @@ from harness.servers.processes import command, serve_cluster
 from harness.waiting import PROMPT_SECONDS_MAX, TIMEOUT_SECONDS, until
 from rafthttp.kv import watch
 from rafthttp.kv.client import KVClient
+from rafthttp.kv.state import KeyValues
+from rafthttp.state import changes
 
 
 async def test_the_stream_is_as_the_documentation_shows(services: Any, http: Any) -> None:
@@ -205,3 +210,80 @@ async def test_watches_copy_no_large_value(services: Any) -> None:
             assert tracemalloc.get_traced_memory()[1] < 12 * len(value)
         finally:
             tracemalloc.stop()
+
+
+async def expiry_events(node, keys, prefixes):
+    """Let one entry remove keys while watches wait. Return the keys that each of them reports."""
+
+    async def follow(prefix):
+        found = []
+        async with aclosing(watch._events(node, prefix, after)) as events:
+            async for text in events:
+                for line in text.splitlines():
+                    if line.startswith(b"data:"):
+                        found.append(json.loads(line[5:])["key"])
+                        if found[-1] == prefix + "end":
+                            return found[:-1]
+        pytest.fail("the watch has ended early")
+
+    hour_ns = 3600 * 10**9
+    await asyncio.gather(*[node.call(KeyValues.put_with_ttl, key, b"", hour_ns) for key in keys])
+    after, groups = node._typed.fsm.history.index, node._typed.changes._readers
+    async with asyncio.timeout(TIMEOUT_SECONDS), asyncio.TaskGroup() as group:
+        tasks = [group.create_task(follow(prefix)) for prefix in prefixes]
+        await until(
+            lambda: sum(len(one._waiting) for one in groups.values()) == len(tasks),
+            "the watches wait",
+        )
+        await node.call(KeyValues.expire, keys, node.state.clock_ns + hour_ns)
+        await asyncio.gather(*[node.call(KeyValues.delete, one + "end") for one in prefixes])
+    return [[key for key in task.result() if not key.endswith("end")] for task in tasks]
+
+
+async def test_an_expiry_in_any_order_reaches_exactly_the_watches_of_its_keys(services):
+    rng = random.Random(0)
+
+    def text(least):
+        return "".join(rng.choices("ab/\xe9\uffff\U0010ffff", k=rng.randint(least, 3)))
+
+    async with services() as (member,):
+        for count in (0, 1, 5, 80):
+            keys = list(dict.fromkeys(text(1) for _ in range(count)))
+            prefixes = ["", *keys[:5], *[text(0) for _ in range(20)]]
+            assert await expiry_events(member.node, keys, prefixes) == [
+                sorted(key for key in keys if key.startswith(prefix)) for prefix in prefixes
+            ]
+
+
+async def test_a_watch_looks_at_few_keys_of_an_expiry_and_copies_none(services, monkeypatch):
+    work = Counter()
+
+    def counted(name):
+        def method(*args):
+            work["looks"] += 1
+            return getattr(str, name)(*args)
+
+        return method
+
+    class Key(str):
+        __slots__ = ()
+        __lt__, __getitem__, startswith = map(counted, ("__lt__", "__getitem__", "startswith"))
+
+    unpack, copy, ends = changes.unpack, changes._copy, watch._expiry_ends
+
+    def unpack_counted_keys(data):
+        values = unpack(data)
+        if "keys" in values:
+            values["keys"] = list(map(Key, values["keys"]))
+        return values
+
+    monkeypatch.setattr(changes, "unpack", unpack_counted_keys)
+    monkeypatch.setattr(changes, "_copy", lambda *args: work.update(["copies"]) or copy(*args))
+    monkeypatch.setattr(watch, "_expiry_ends", lambda keys: ends(tuple(map(str, keys))))
+    keys = [f"{number:03}/" for number in range(512)]
+    prefixes = [*keys[::16], *[f"{number}/other" for number in range(32)]]
+    async with services() as (member,):
+        found = await expiry_events(member.node, keys[::-1], prefixes)
+    assert found == [[key] for key in keys[::16]] + 32 * [[]]
+    assert len(keys) <= work["looks"] <= len(keys) + len(prefixes) * 4 * math.log2(len(keys))
+    assert work["copies"] == 0

@@ -94,6 +94,20 @@ async def test_readers_share_bytes_but_nothing_that_they_could_change(copy):
     assert first[0] is second[0]
 
 
+async def test_arguments_are_prepared_once_and_only_for_readers_that_ask_for_it(copy):
+    def in_order(name, arguments):
+        prepared.append(name)
+        arguments["value"].sort()
+        return arguments
+
+    prepared = []
+    tasks = await copy.waiting([copy.reader(prepare=one) for one in (in_order, None, in_order)])
+    copy.call(Files.put, 1, [2, 1])
+    values = [change.arguments["value"] for change in await asyncio.gather(*tasks)]
+    assert (values, prepared) == ([[1, 2], [2, 1], [1, 2]], ["put"])
+    assert values[0] is not values[2]
+
+
 async def test_a_command_is_decoded_once_and_wakes_only_readers_that_want_it(copy, monkeypatch):
     decoded, decode = [], changes.decode_call
     monkeypatch.setattr(changes, "decode_call", lambda data: decoded.append(1) or decode(data))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
 from collections.abc import AsyncIterator, Mapping
 from contextlib import aclosing, suppress
 from functools import lru_cache
@@ -62,12 +63,15 @@ async def _events(node: Node[KeyValues], prefix: str, after: int | None) -> Asyn
 
     def has_prefix(command: str, arguments: Mapping[str, Any]) -> bool:
         if command == _EXPIRE:
-            return any(key.startswith(prefix) for key in arguments["keys"])
+            keys: tuple[str, ...] = arguments["keys"]
+            first = bisect_left(keys, prefix)
+            return first < len(keys) and keys[first].startswith(prefix)
         key: str | None = arguments.get("key")
         return key is None or key.startswith(prefix)
 
+    assert node._typed is not None
     with suppress(RaftError):
-        changes = node.changes(after, progress=_CONFIRM_SECONDS, where=has_prefix)
+        changes = node._typed.changes.after(after, _CONFIRM_SECONDS, has_prefix, _shared_arguments)
         async with aclosing(changes):
             async for change in changes:
                 if change.command == _EXPIRE:
@@ -78,6 +82,13 @@ async def _events(node: Node[KeyValues], prefix: str, after: int | None) -> Asyn
                 after = change.index
                 del change  # or a watch that stalls or waits would keep a large value alive
                 yield event
+
+
+def _shared_arguments(command: str, arguments: dict[str, Any]) -> dict[str, Any]:
+    """Return what watches need of a command, without a list or dictionary that each would copy."""
+    if command == _EXPIRE:
+        return {"keys": tuple(sorted(arguments["keys"]))}
+    return {"key": arguments.get("key"), "value": arguments.get("value")}
 
 
 def _event(change: Change) -> bytes:
@@ -100,8 +111,9 @@ def _expiries(change: Change, prefix: str, before: int) -> bytes:
     They have the type `delete`, which watchers of every release know. All but the last have the id
     that was sent `before`, so that a watch that is cut among them resumes with the whole entry.
     """
-    keys = tuple(key for key in change.arguments["keys"] if key.startswith(prefix))
-    *others, last = _expiry_ends(keys)
+    keys: tuple[str, ...] = change.arguments["keys"]
+    end = bisect_right(keys, prefix, key=lambda key: key[: len(prefix)])
+    *others, last = _expiry_ends(keys[bisect_left(keys, prefix) : end])
     begin = b'id: %d\ndata: {"index":%d,'
     return (begin % (before, before)).join([b"", *others]) + begin % ((change.index,) * 2) + last
 

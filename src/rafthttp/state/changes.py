@@ -26,6 +26,8 @@ from rafthttp.state.values.plain import as_plain
 from rafthttp.state.values.reader import Reader
 
 Where: TypeAlias = Callable[[str, Mapping[str, Any]], object]
+Prepare: TypeAlias = Callable[[str, dict[str, Any]], dict[str, Any]]
+"""Replaces the arguments of a command, once for all readers that have the same function."""
 
 _MUTABLE: Final = frozenset({list, dict})
 """The classes of plain values that can change."""
@@ -57,7 +59,7 @@ class Change:
 class _Call:
     """A decoded command. Readers share its text and bytes, but no list or dictionary."""
 
-    def __init__(self, fsm: TypedFSM[Any], entry: bytes) -> None:
+    def __init__(self, fsm: TypedFSM[Any], entry: bytes, prepare: Prepare | None) -> None:
         self.size_bytes = len(entry)
         self.name, raw = decode_call(memoryview(entry)[len(MAGIC) :])
         data = memoryview(raw)
@@ -67,6 +69,8 @@ class _Call:
             table = fsm.rules.of[fsm.application._prefix].table
             Reader(table).values(values)
             values = {key: as_plain(table, value) for key, value in values.items()}
+        if prepare is not None:
+            values = prepare(self.name, values)
         self._values: dict[str, Any] = values
         is_flat = _MUTABLE.isdisjoint(map(type, values.values()))
         self._view = MappingProxyType(self._values) if is_flat else None
@@ -129,16 +133,17 @@ class _Cursor:
 
 
 class _Readers:
-    """What the readers on one event loop share.
+    """What the readers with the same event loop and the same `Prepare` share.
 
     Attributes:
         count: of the readers.
     """
 
-    def __init__(self, fsm: TypedFSM[Any]) -> None:
+    def __init__(self, fsm: TypedFSM[Any], prepare: Prepare | None) -> None:
         self.count = 0
         self._is_open = True
         self._fsm = fsm
+        self._prepare = prepare
         self._calls = OrderedDict[int, _Call]()
         self._size_bytes = 0
         self._waiting: dict[_Cursor, asyncio.Future[None]] = {}
@@ -162,7 +167,7 @@ class _Readers:
         index, entry = applied
         call = self._calls.get(index)
         if call is None and entry:
-            call = self._calls[index] = _Call(self._fsm, entry)
+            call = self._calls[index] = _Call(self._fsm, entry, self._prepare)
             self._size_bytes += call.size_bytes
             while len(self._calls) > _DECODED_MAX or self._size_bytes > history.SIZE_BYTES_MAX:
                 self._size_bytes -= self._calls.popitem(last=False)[1].size_bytes
@@ -259,7 +264,7 @@ class Changes:
     def __init__(self, fsm: TypedFSM[Any], read_index: Callable[[], Awaitable[Any]]) -> None:
         self._fsm = fsm
         self._read_index = read_index
-        self._readers: dict[asyncio.AbstractEventLoop, _Readers] = {}
+        self._readers: dict[tuple[asyncio.AbstractEventLoop, Prepare | None], _Readers] = {}
 
     def end(self) -> None:
         """Let all iterators end that were begun before."""
@@ -269,25 +274,29 @@ class Changes:
         self._fsm.waiters.wake()
 
     @contextmanager
-    def _joined(self, loop: asyncio.AbstractEventLoop) -> Generator[_Readers]:
-        by_loop = self._readers
-        readers = by_loop.setdefault(loop, _Readers(self._fsm))
+    def _joined(self, prepare: Prepare | None) -> Generator[_Readers]:
+        groups, group = self._readers, (asyncio.get_running_loop(), prepare)
+        readers = groups.setdefault(group, _Readers(self._fsm, prepare))
         readers.count += 1
         try:
             yield readers
         finally:
             readers.count -= 1
             if not readers.count:
-                del by_loop[loop]
+                del groups[group]
 
     async def after(
-        self, index: int | None, progress: float | None = None, where: Where | None = None
+        self,
+        index: int | None,
+        progress: float | None = None,
+        where: Where | None = None,
+        prepare: Prepare | None = None,
     ) -> AsyncGenerator[Change]:
         """Yield all changes behind a log index; see `Node.changes`."""
         if progress is not None and not progress > 0:
             raise ConfigError(f"progress is {progress}; it must be above 0")
         fsm, loop = self._fsm, asyncio.get_running_loop()
-        with self._joined(loop) as readers:
+        with self._joined(prepare) as readers:
             await self._read_index()
             due = None if progress is None else loop.time() + progress
             cursor, step = _Cursor(-1 if index is None else index, where), _BACKLOG_STEP

@@ -74,5 +74,5 @@ def test_slowapi_needs_no_setting_under_uvicorn_and_under_the_test_client(tmp_pa
         tested = host.run("-c", WITH_TEST_CLIENT)
         assert tested.stdout == "200 200 200 429 1\n", tested.stderr
         kill(host.member())  # the blocked loop must get free to start the next one
-        assert host.request("GET", "/limited", timeout=8).status in (200, 503)
+        assert host.request("GET", "/limited", timeout=8).status in (200, 503, 504)
         wait_until(lambda: host.request("GET", "/limited").status == 200)

@@ -29,6 +29,7 @@ from rafthttp.contrib import clients
 from rafthttp.contrib import limits as adapter
 from rafthttp.http import Role, TLSFiles, read_secrets, role_key, write_secret
 from rafthttp.node import web_server
+from rafthttp.raft.transport.bounded_log import LINES_MAX
 
 SCHEMES = ["rafthttp", "async+rafthttp"]
 STRATEGIES = ["fixed-window", "moving-window", "sliding-window-counter"]
@@ -187,6 +188,7 @@ async def test_without_members_calls_fail_as_limits_expects(scheme: str) -> None
     ("rest", "keywords", "members", "options", "check_seconds"),
     [
         ("", {}, "", {}, 1),
+        ("127.0.0.1:1,[::1]:2", {"timeout": 1}, "127.0.0.1:1,[::1]:2", {"timeout": 1}, 1),
         ("a:1,b:2/", {"timeout": timedelta(seconds=3)}, "a:1,b:2", {"timeout": timedelta(0, 3)}, 1),
         (
             "?timeout=0.5&path=/a%20b&tls=no",
@@ -250,6 +252,18 @@ def test_only_the_blocking_storage_may_block_the_loop() -> None:
     assert not web_server.blocks_loop
     storage_from_string("rafthttp://")
     assert web_server.blocks_loop
+
+
+@pytest.mark.parametrize("scheme", SCHEMES)
+async def test_the_cause_of_a_failed_call_is_logged_but_not_without_end(
+    scheme: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(adapter._log, "_periods", {})
+    storage = storage_at(scheme, "a:no-port")
+    for _ in range(LINES_MAX + 1):
+        with pytest.raises(ConfigError):
+            await storage.incr("key", 1)
+    assert caplog.text.count("failed: ConfigError: members") == LINES_MAX
 
 
 def test_a_missing_extra_is_named(monkeypatch: pytest.MonkeyPatch) -> None:

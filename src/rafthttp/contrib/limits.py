@@ -10,11 +10,12 @@
 from __future__ import annotations
 
 import hashlib
+import logging
 import time
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, Final, TypeVar
-from urllib.parse import parse_qsl, urlsplit
+from urllib.parse import parse_qsl
 
 from rafthttp.cache.requests import Request, Requests
 from rafthttp.contrib.clients import caches_for, expect_blocked_loop
@@ -22,6 +23,7 @@ from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.raft.errors import ConfigError, RaftHttpError
 from rafthttp.raft.support.durations import seconds_of
 from rafthttp.raft.support.inputs import parse_duration, parse_switch
+from rafthttp.raft.transport.bounded_log import BoundedLog
 from rafthttp.state.builtin.cache.records import INTEGER_MAX
 from rafthttp.state.builtin.cache.windows import MovingWindow, SlidingWindow
 from rafthttp.state.expiring import TTL_SECONDS_MAX
@@ -37,6 +39,8 @@ except ImportError as error:
     ) from error
 
 __all__ = ["AsyncStorage", "Storage"]
+
+_log: Final = BoundedLog(logging.getLogger("rafthttp.contrib.limits"))
 
 _T = TypeVar("_T")
 _W = TypeVar("_W", MovingWindow, SlidingWindow)
@@ -120,7 +124,11 @@ class Storage(_Base, storage.Storage, storage.MovingWindowSupport, SlidingSuppor
         expect_blocked_loop()
 
     def _run(self, request: Request[_T]) -> _T:
-        return self._caches.blocking._run(request)
+        try:
+            return self._caches.blocking._run(request)
+        except Exception as error:
+            _report(error)
+            raise
 
     def incr(self, key: str, expiry: int, amount: int = 1, *, elastic_expiry: bool = False) -> int:
         """Add to a fixed window, and return its count. Only `limits` 4 has `elastic_expiry`."""
@@ -183,7 +191,11 @@ class AsyncStorage(
     STORAGE_SCHEME = ["async+rafthttp"]  # noqa: RUF012
 
     async def _run(self, request: Request[_T]) -> _T:
-        return await self._caches.on_loop._run(request)
+        try:
+            return await self._caches.on_loop._run(request)
+        except Exception as error:
+            _report(error)
+            raise
 
     async def incr(
         self, key: str, expiry: int, amount: int = 1, *, elastic_expiry: bool = False
@@ -240,6 +252,11 @@ class AsyncStorage(
         return False
 
 
+def _report(error: Exception) -> None:
+    """Log an error that slowapi would drop, or replace with another one."""
+    _log.warning("A call of the rate limiter failed: %s", f"{type(error).__name__}: {error}")
+
+
 def _key(kind: type, key: str) -> str:
     data = key.encode(errors="surrogatepass")
     if len(data) <= _PLAIN_KEY_BYTES_MAX and key.isprintable():
@@ -269,13 +286,15 @@ def _sliding(window: SlidingWindow, expiry: float) -> tuple[int, float, int, flo
 
 def _parse(uri: str, keywords: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
     """Return the members in a URI, and all options."""
-    parts = urlsplit(uri, allow_fragments=False)
-    if "@" in parts.netloc or parts.path not in ("", "/"):
+    # `urlsplit` refuses a list that has an IPv6 address.
+    location, _, query = uri.strip().partition("://")[2].partition("?")
+    members, _, path = location.partition("/")
+    if "@" in members or path:
         raise ConfigError(
             "the URI of the storage has a user, a password or a path. Write rafthttp:// or"
             " rafthttp://HOST:PORT,HOST:PORT, and use the options key_file, namespace and path"
         )
-    options = {**dict(parse_qsl(parts.query, keep_blank_values=True)), **keywords}
+    options = {**dict(parse_qsl(query, keep_blank_values=True)), **keywords}
     for name, value in options.items():
         if name not in _OPTIONS:
             raise ConfigError(
@@ -285,7 +304,7 @@ def _parse(uri: str, keywords: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
             options[name] = _from_text(name, value)
     if isinstance(tls := options.get("tls"), bool):
         options["tls"] = TLSFiles() if tls else None
-    return parts.netloc, options
+    return members, options
 
 
 def _from_text(name: str, text: str) -> object:

@@ -42,11 +42,6 @@ def no_test(monkeypatch):
     monkeypatch.setattr(members, "is_under_test_runner", lambda: False)
 
 
-@pytest.fixture
-def django_test(monkeypatch):
-    monkeypatch.setattr(members, "has_django_test_environment", lambda: True)
-
-
 def at_top(**arguments):
     """Return a node that a module has created."""
     names = {"__name__": "shop", "__file__": __file__, "Node": Node, "arguments": arguments}
@@ -105,14 +100,14 @@ def test_without_a_node_the_member_of_this_host_comes_first(no_test, monkeypatch
     assert origin.all_nodes() == []
 
 
-def test_a_list_stands_for_the_node_of_its_cluster_alone():
+def test_a_list_stands_for_the_node_of_its_cluster_alone(no_test):
     node = at_top(address=THREE[0], members=THREE)
     assert find_members([f"http://{THREE[0]}"], None) is find_members(THREE[1:], None) is node
     assert find_members(["127.0.0.1:4"], None) == ["127.0.0.1:4"]
 
 
 @pytest.mark.parametrize("bound", ["127.0.0.1", "0.0.0.0"])
-def test_a_worker_knows_its_own_port_by_any_name(bound, monkeypatch):
+def test_a_worker_knows_its_own_port_by_any_name(no_test, bound, monkeypatch):
     monkeypatch.setitem(sys.modules, "gunicorn.arbiter", sys)
     with socket.socket() as port:
         port.bind((bound, 0))
@@ -128,21 +123,25 @@ def test_a_worker_knows_its_own_port_by_any_name(bound, monkeypatch):
             assert find_members([own], None) is node
 
 
-def test_a_test_of_django_runs_the_node_in_memory(django_test, tmp_path):
+def test_a_test_runs_the_node_in_memory_and_says_so_once(tmp_path, caplog):
     node = at_top(address=THREE[0], members=THREE, data_dir=tmp_path / "live")
+    node.wsgi(lambda environ, start_response: [])
     try:
+        assert find_members(THREE, None) == THREE
         assert caches_for(None).blocking.incr("key") == 1
         with Client(node) as client:
             assert client.cache.get("key") == 1
+        assert find_members([], None) is node
+        assert find_members(THREE, None) == THREE
+        assert caplog.text.count("member in memory") == 1
     finally:
         node._thread.exit()
     assert not (tmp_path / "live").exists()
 
 
 @pytest.mark.parametrize("is_member_host", [False, True])
-def test_a_test_without_a_node_has_a_member_of_its_own(django_test, monkeypatch, is_member_host):
+def test_a_test_without_a_node_has_a_member_of_its_own(monkeypatch, is_member_host):
     if is_member_host:
-        monkeypatch.setenv("RAFTHTTP_MEMBERS", ",".join(THREE))
         monkeypatch.setenv("RAFTHTTP_ADDRESS", THREE[0])
     cache = caches_for(None).blocking
     assert cache.incr("logins") == 1
@@ -153,9 +152,30 @@ def test_a_test_without_a_node_has_a_member_of_its_own(django_test, monkeypatch,
         assert cache.incr("logins") == 1
 
 
-def test_a_test_may_name_the_members_of_its_cluster(django_test, monkeypatch):
+def test_a_test_without_a_node_asks_the_members_in_the_variables(monkeypatch):
     monkeypatch.setenv("RAFTHTTP_MEMBERS", ",".join(THREE))
     assert find_members([], None) == THREE
+    monkeypatch.setenv("RAFTHTTP_ADDRESS", THREE[1])
+    (host := find_members([], None)._host).serve_test_client()
+    assert (host.settings().address, host.private_place) == (THREE[1], None)
+    assert not host.is_wsgi_worker
+
+
+@pytest.mark.parametrize("create", [at_top, Node])
+def test_a_test_with_a_node_ignores_the_variables(monkeypatch, create):
+    monkeypatch.setenv("RAFTHTTP_MEMBERS", ",".join(THREE))
+    (node := create()).mount(nothing)
+    assert caches_for(None).blocking.incr("key") == 1
+    assert node._runner.serving is None
+
+
+async def test_a_server_without_a_socket_is_no_test(no_test, monkeypatch):
+    monkeypatch.setattr(web_server, "_TESTS", ())
+    monkeypatch.setattr(web_server, "served_addresses", list)
+    expect_blocked_loop()
+    async with lifespan(at_top().mount(nothing)):
+        with pytest.raises(RuntimeError, match="would block the event loop"):
+            caches_for(None).blocking.incr("key")
 
 
 async def test_a_blocking_call_on_the_loop_of_the_node_fails_at_once():

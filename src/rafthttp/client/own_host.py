@@ -10,6 +10,7 @@ import asyncio
 import logging
 import os
 import socket
+import sys
 import threading
 import time
 from collections.abc import Callable
@@ -26,7 +27,12 @@ from rafthttp.http.security.access import Principal
 from rafthttp.http.streams.call_frames import NOT_DONE
 from rafthttp.node.operations.client_format import CALL
 from rafthttp.node.parts import NodeParts
-from rafthttp.node.web_server import has_forking_server, is_served_here
+from rafthttp.node.web_server import (
+    DURING_START_UP,
+    has_forking_server,
+    is_django_starting,
+    is_served_here,
+)
 from rafthttp.node.workers.host import Host
 from rafthttp.node.workers.under_test import is_in_django_test
 from rafthttp.raft.errors import ConfigError, ForwardError, Outcome
@@ -195,13 +201,21 @@ class OwnHost:
                 text = host.failure or "the member process is still starting"
             else:
                 whose = f" of the node in {host.origin.module}" if host.origin.file else ""
-                text = f"no member{whose} runs here. {_REMEDY}"
+                text = f"no member{whose} runs here. {self._remedy()}"
         except (OSError, ConfigError) as error:
             text = (
                 f"the local socket cannot be used ({error}). Run this program as the user of the"
                 " web server, or set RAFTHTTP_MEMBERS and RAFTHTTP_CLIENT_KEY_FILE for it"
             )
         raise NoMemberError(text, outcome=Outcome.DEFINITE)
+
+    def _remedy(self) -> str:
+        if is_django_starting():
+            return DURING_START_UP
+        runner = self._node._runner
+        if runner.has_wsgi and not runner.has_mount and "django.core.asgi" in sys.modules:
+            return f"An ASGI server needs `node.mount(application)` in asgi.py. {_REMEDY}"
+        return _REMEDY
 
     def _is_starting(self) -> bool:
         if IS_WINDOWS or Host.is_member_process:

@@ -1,12 +1,15 @@
 """Which members an adapter asks.
 
-A node of this process comes first: only `Client(node)` knows that a worker must not ask its own
-address. Settings are imported before any node exists, so the answer may change between two calls.
+Those in its settings, or else the node of this process, or else those in the variables. A test gets
+a member in memory in place of a node that it has not started, and if nothing names any members.
+
+Only `Client(node)` knows that a worker must not ask its own address. Settings are imported before
+any node exists, so the answer may change between two calls.
 """
 
 from __future__ import annotations
 
-import importlib
+import importlib.util
 import os
 import sys
 from collections.abc import Sequence
@@ -16,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 from rafthttp.http.address_lists import parse_addresses, split_list
 from rafthttp.node import web_server
 from rafthttp.node.workers.origin import all_nodes
-from rafthttp.node.workers.under_test import has_django_test_environment, is_under_test_runner
+from rafthttp.node.workers.under_test import is_under_test_runner
 from rafthttp.raft.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -53,23 +56,26 @@ def find_members(listed: Sequence[str], path: str | None) -> Members:
     Raises:
         ConfigError: there is no member, or a setting is malformed.
     """
-    nodes = _candidates(path)
+    is_test, nodes = is_under_test_runner(), _candidates(path)
     if listed:
-        return _for_list(listed, nodes)
-    if is_under_test_runner() or any(node._runner.serves_test for node in nodes):
-        found = _for_test(nodes)
-        if found is not None:
-            return found
-    elif nodes:
-        return nodes[0]
-    if os.environ.get("RAFTHTTP_ADDRESS") or os.environ.get("RAFTHTTP_DATA_DIR"):
+        return _for_list(listed, [node for node in nodes if not is_test or _is_real_here(node)])
+    members = os.environ.get("RAFTHTTP_MEMBERS", "").strip()
+    is_host = os.environ.get("RAFTHTTP_ADDRESS") or os.environ.get("RAFTHTTP_DATA_DIR")
+    may_have_node = False
+    if not nodes and (is_test or not (members or is_host)):
+        may_have_node = not _import_django_application() or any(map(_is_served, all_nodes()))
+        nodes = _candidates(path)
+    if is_test and (nodes or may_have_node or not members):
+        return _for_test(nodes)
+    if nodes:
+        return _stand_in() if _would_block(nodes[0]) else nodes[0]
+    if is_host:
         return _node_of_environment(path or "/raft")
-    if members := split_list(os.environ.get("RAFTHTTP_MEMBERS", ""), "RAFTHTTP_MEMBERS"):
-        return _for_list(members, ())
-    _import_django_application()
-    if nodes := _candidates(path):
-        return nodes[0]
-    raise ConfigError(_NO_MEMBERS)
+    if members:
+        return _for_list(split_list(members, "RAFTHTTP_MEMBERS"), ())
+    raise ConfigError(
+        web_server.DURING_START_UP if web_server.is_django_starting() else _NO_MEMBERS
+    )
 
 
 def _candidates(path: str | None) -> list[Node[Any]]:
@@ -88,6 +94,10 @@ def _candidates(path: str | None) -> list[Node[Any]]:
 
 def _is_active(node: Node[Any]) -> bool:
     return node._runner.serving is not None or node._host.is_wsgi_worker
+
+
+def _is_real_here(node: Node[Any]) -> bool:
+    return _is_active(node) and node._host.private_place is None
 
 
 def _is_served(node: Node[Any]) -> bool:
@@ -119,34 +129,26 @@ def _for_list(listed: Sequence[str], nodes: Sequence[Node[Any]]) -> Members:
     return others
 
 
-def _for_test(nodes: Sequence[Node[Any]]) -> Node[Any] | None:
-    """Return a node that is no live member; None if the test has only named members to ask."""
+def _for_test(nodes: Sequence[Node[Any]]) -> Node[Any]:
+    """Return a node that runs in this process."""
     has_stand_in = os.getpid() in _stand_ins
-    for node in filter(_is_active, nodes):
-        if _would_block(node):
-            return _stand_in()
+    for node in nodes:
+        runner = node._runner
+        if runner.has_wsgi and not (has_stand_in or _is_active(node)):
+            node._host.run_on_thread()
+        if runner.serves_test_client and (web_server.blocks_loop or runner.settings.members):
+            break
         # A test client may start a node after a login has gone to the stand-in.
-        if not (has_stand_in and node._thread.runs_unasked):
+        if runner.running is not None and not (has_stand_in and node._thread.runs_unasked):
             return node
-    is_django = has_django_test_environment()
-    if nodes and (is_django or nodes[0]._runner.has_wsgi) and not has_stand_in:
-        nodes[0]._host.serve_test_client()
-        return nodes[0]
-    is_member_host = os.environ.get("RAFTHTTP_DATA_DIR") or (
-        is_django and os.environ.get("RAFTHTTP_ADDRESS")
-    )
-    if is_member_host or any(map(_is_served, nodes)):
-        return _stand_in()
-    if not os.environ.get("RAFTHTTP_MEMBERS") and (is_django or nodes):
-        return _stand_in()
-    return None
+    return _stand_in()
 
 
 def _would_block(node: Node[Any]) -> bool:
-    """Return whether a test client runs a lone member on the loop that slowapi blocks."""
+    """Return whether a test client runs a member in memory on the loop that slowapi blocks."""
     runner = node._runner
-    is_on_loop = runner.has_mount and runner.serves_test and node._host.private_place is None
-    return web_server.blocks_loop and is_on_loop and not runner.settings.members
+    is_lasting = runner.keeps_data or runner.settings.members
+    return web_server.blocks_loop and runner.serves_test_client and not is_lasting
 
 
 def _stand_in() -> Node[Any]:
@@ -163,13 +165,27 @@ def _node_of_environment(path: str) -> Node[Any]:
     """Return a node that is never started. Its client finds this host's member by the variables."""
     from rafthttp.node.node import Node
 
-    return Node(path=path)
+    node: Node[Any] = Node(path=path)
+    node._host.is_bystander, node._host.run_on_thread = True, lambda: None  # also in tests
+    return node
 
 
-def _import_django_application() -> None:
-    """Import the modules that Django's servers import. A command of `manage.py` has not."""
-    if getattr(getattr(sys.modules.get("django.apps"), "apps", None), "ready", False):
-        settings = sys.modules["django.conf"].settings
-        for name in ("ASGI_APPLICATION", "WSGI_APPLICATION"):
-            if target := getattr(settings, name, None):
-                importlib.import_module(target.rpartition(".")[0])
+def _import_django_application() -> bool:
+    """Import what Django's servers import, unlike `manage.py`. Return False if it is too early."""
+    settings = getattr(sys.modules.get("django.conf"), "settings", None)
+    if settings is None or not settings.configured:
+        return True
+    targets = (getattr(settings, name, None) for name in ("ASGI_APPLICATION", "WSGI_APPLICATION"))
+    names = [target.rpartition(".")[0] for target in targets if target]
+    if not names:
+        return True
+    is_ready = getattr(getattr(sys.modules.get("django.apps"), "apps", None), "ready", False)
+    if not (is_ready and all(map(_import_whole, names))):
+        return False
+    beside = names[-1].removesuffix("wsgi") + "asgi"  # no setting of a new project names it
+    return bool(all_nodes()) or not importlib.util.find_spec(beside) or _import_whole(beside)
+
+
+def _import_whole(name: str) -> bool:
+    """Return False if the caller is a part of this import."""
+    return not getattr(importlib.import_module(name).__spec__, "_initializing", False)

@@ -103,9 +103,10 @@ class Runner:
         return self.has_wsgi or (self.has_client and not self.has_mount and not self._was_started)
 
     @property
-    def serves_test(self) -> bool:
-        """Whether a test or a test client has started the node on its event loop."""
-        return self.running is not None and self._caller is Caller.TEST
+    def serves_test_client(self) -> bool:
+        """Whether the node is mounted, and a test or its client has started it on their loop."""
+        is_on_loop = self.running is not None and self._host.private_place is None
+        return is_on_loop and self.has_mount and self._caller is Caller.TEST
 
     def should_spare_loop(self) -> bool:
         """Return whether to have workers unasked, because calls may block this event loop."""

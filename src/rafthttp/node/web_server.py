@@ -22,6 +22,17 @@ _SEARCH_SECONDS: Final = (0.01, 5.0)
 
 _SERVERS: Final = ("uvicorn.", "hypercorn.", "granian.", "daphne.", "gunicorn.asgi.")
 _TESTS: Final = ("starlette.testclient.", "httpx.", "asgi_lifespan.", "_pytest.", "unittest.")
+_DJANGO_START_UP: Final = (
+    ("django.apps.registry", "populate"),
+    ("django.core.handlers.base", "load_middleware"),
+    ("django.urls.resolvers", "urlconf_module"),
+)
+
+DURING_START_UP: Final = (
+    "Django is still starting, and the cache and the shared state cannot be used during start-up."
+    " Move the call out of AppConfig.ready(), a middleware's __init__ or the top of a module, into"
+    " a view, a job or a command"
+)
 
 blocks_loop = False
 """Whether a library may wait for the cache on the server's event loop, as slowapi does."""
@@ -33,6 +44,8 @@ class Caller(Enum):
     WEB_SERVER = auto()
     SCRIPT = auto()
     TEST = auto()
+    UNKNOWN = auto()
+    """It sends ASGI events, and has no socket: a test, or a server such as nginx Unit."""
 
 
 def find_caller() -> Caller:
@@ -55,7 +68,7 @@ def find_caller() -> Caller:
     if is_test or not has_event:
         return Caller.TEST if is_test else Caller.SCRIPT
     try:
-        return Caller.WEB_SERVER if served_addresses() else Caller.TEST
+        return Caller.WEB_SERVER if served_addresses() else Caller.UNKNOWN
     except OSError:
         return Caller.WEB_SERVER
 
@@ -78,6 +91,15 @@ def has_django_cache() -> bool:
     settings = getattr(sys.modules.get("django.conf"), "settings", None)
     caches = settings.CACHES.values() if settings is not None and settings.configured else ()
     return any(str(one.get("BACKEND")).startswith("rafthttp.contrib.django.") for one in caches)
+
+
+def is_django_starting() -> bool:
+    """Return whether some thread loads Django's applications, middleware or URLs."""
+    return any(
+        (frame.f_globals.get("__name__"), frame.f_code.co_name) in _DJANGO_START_UP
+        for top in sys._current_frames().values()
+        for frame, _ in traceback.walk_stack(top)
+    )
 
 
 def has_forking_server() -> bool:

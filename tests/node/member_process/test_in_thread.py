@@ -158,5 +158,6 @@ def test_django_needs_no_setting_and_nothing_is_printed_at_the_end(tmp_path, arg
     )
     lines = (done.stdout + done.stderr).splitlines()
     lines = [line for line in lines if "was blocked for" not in line]  # on a busy machine
+    lines = [line for line in lines if "gets a member in memory" not in line]
     assert (done.returncode, lines[-1]) == (0, last_line), lines
     assert not (tmp_path / "live").exists()

@@ -91,6 +91,7 @@ def test_a_number_of_workers_is_refused(tmp_path):
         (", data_dir='data'", True, False, True),
         (", data_dir='data'", False, False, False),
         ("", False, True, False),
+        (", address='127.0.0.1:1'", False, False, False),
     ],
 )
 def test_a_test_client_has_its_own_member_unless_the_real_one_is_meant(
@@ -99,8 +100,7 @@ def test_a_test_client_has_its_own_member_unless_the_real_one_is_meant(
     host, threads = node_of(tmp_path, f"Node(Count{arguments})")._host, []
     host.run_on_thread, host.keep_attached = lambda: threads.append(1), lambda: None
     monkeypatch.setattr(host_module.Host, "is_wsgi_worker", is_worker)
-    if not is_tested:
-        monkeypatch.delenv("PYTEST_CURRENT_TEST")
+    monkeypatch.setattr(host_module, "is_under_test_runner", lambda: is_tested)
     host.serve_test_client()
     assert bool(threads) is is_private
 

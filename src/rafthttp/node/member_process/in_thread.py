@@ -7,6 +7,7 @@ apply to it, and no development server is touched.
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import shutil
 import tempfile
@@ -17,6 +18,7 @@ from contextlib import AsyncExitStack, ExitStack
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from typing import Final
 
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.secret_files import new_secret
@@ -35,6 +37,8 @@ from rafthttp.raft.support.green_threads import GreenFuture, uses_gevent
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.support.threads import run_on_thread
 from rafthttp.raft.types import ServerID
+
+_log: Final = logging.getLogger("rafthttp.node")
 
 
 class _Alone(MemberSetup):
@@ -69,6 +73,7 @@ class MemberThread:
         with self._mutex():
             if self._run is None and self._node._runner.serving is None:
                 self._start()
+                _log.warning("a test or a test client runs here, and gets a member in memory")
 
     def enter(self) -> None:
         """Begin the block of `with node:`.

@@ -62,6 +62,7 @@ class Host:
         workers: see above; `Node.wsgi` sets it.
         spares_loop: whether the node has workers because calls may block its event loop.
         is_guest: whether this is a script, which attaches but neither starts nor replaces a member.
+        is_bystander: whether a test client leaves this process a client of a web server's member.
         runs_member: whether the member itself runs in this process.
         private_place: where it listens, if it runs on a thread.
         run_on_thread: starts it there, unless it runs.
@@ -97,6 +98,7 @@ class Host:
         self.runs_member = False
         self.spares_loop = False
         self.is_guest = False
+        self.is_bystander = False
         self.private_place: Place | None = None
         self.run_on_thread: Callable[[], None] = lambda: None
         self.failure: str | None = None
@@ -186,15 +188,22 @@ class Host:
         self.origin.check()
 
     def serve_test_client(self) -> None:
-        """Make this process a worker. In tests, or without settings, the member runs on a thread.
+        """Give a test client a member: in tests, one on a thread.
 
-        A view that uses a test client leaves its worker with the member that it has.
+        A view or a script, such as one that warms a cache, keeps the member of its web server.
+        Without a server and without settings, a script gets one on a thread, too.
         """
-        if self.private_place is not None or not self.is_wsgi_worker:
-            settings = None if is_under_test_runner() else self.settings()
-            if settings is None or not (settings.data_dir or settings.members):
-                self.run_on_thread()
-        self.keep_attached()
+        if self.private_place is not None or (is_under_test_runner() and not self.is_wsgi_worker):
+            self.run_on_thread()
+        elif not (self.is_wsgi_worker or self.is_bystander):
+            settings = self.settings()
+            if not (settings.data_dir or settings.members):
+                if self.finds_member() or (settings.address and not self.uses_workers):
+                    self.is_bystander = True
+                elif not settings.address:
+                    self.run_on_thread()
+        if not self.is_bystander:
+            self.keep_attached()
 
     def keep_attached(self) -> None:
         """Make this process a WSGI worker, which starts a member whenever there is none."""

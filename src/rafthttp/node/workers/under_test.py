@@ -1,16 +1,44 @@
-"""Notice that this process runs tests, which must not reach the real state. It imports nothing."""
+"""Notice that this process runs tests, which must not reach the real state.
+
+No variable counts: a server that a test starts inherits them, and a test may clear them.
+"""
 
 from __future__ import annotations
 
-import os
 import sys
+import traceback
+
+_has_seen_runner = False
 
 
 def is_under_test_runner() -> bool:
-    """Return whether Django's test runner, pytest or unittest runs the caller."""
-    program = getattr(getattr(sys.modules.get("__main__"), "__spec__", None), "name", None)
-    has_pytest = "pytest" in sys.modules and "PYTEST_CURRENT_TEST" in os.environ
-    return has_pytest or program == "unittest.__main__" or has_django_test_environment()
+    """Return whether pytest, unittest or Django's test runner has begun in this process."""
+    global _has_seen_runner  # noqa: PLW0603 - threads and exit handlers outlast the runner
+    if not _has_seen_runner and _finds_runner():
+        _has_seen_runner = True
+    return _has_seen_runner
+
+
+def _finds_runner() -> bool:
+    modules = sys.modules
+    if "_pytest.helpconfig" in modules:  # a run loads this plugin, and `import pytest` does not
+        return True
+    if "unittest" in modules:
+        program = getattr(getattr(modules.get("__main__"), "__spec__", None), "name", None)
+        results = getattr(modules.get("unittest.signals"), "_results", None)  # of current runs
+        if results or program == "unittest.__main__" or has_django_test_environment():
+            return True
+    return sys.argv[1:2] == ["test"] and _runs_django_command()
+
+
+def _runs_django_command() -> bool:
+    """`manage.py test` and its parallel processes load the applications before the runner."""
+    return any(
+        frame.f_globals.get("__name__") in ("django.core.management", "django.test.runner")
+        and frame.f_code.co_name in ("execute", "_init_worker")
+        for top in sys._current_frames().values()
+        for frame, _ in traceback.walk_stack(top)
+    )
 
 
 def has_django_test_environment() -> bool:

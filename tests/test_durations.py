@@ -121,8 +121,8 @@ def required_arguments(nobody):
     """Returns a value for each name of a required parameter. Nothing listens at `nobody`."""
     return {
         **dict.fromkeys(("address", "member", "members", "target", "local_address"), nobody),
-        **dict.fromkeys(("server_id", "peer_id", "to", "name", "op"), "other"),
-        **dict.fromkeys(("data", "body"), b""),
+        **dict.fromkeys(("server_id", "peer_id", "to", "name", "op", "key"), "other"),
+        **dict.fromkeys(("data", "body", "value"), b""),
         **dict.fromkeys(("heartbeat_timeout", "election_timeout", "snapshot_interval"), 1),
         **dict.fromkeys(("trailing_logs", "snapshot_threshold"), 1),
         **dict.fromkeys(("file", "source"), io.BytesIO()),
@@ -166,6 +166,8 @@ async def owner_of(name, method, nobody, stack):
             owner = Layer(
                 "/raft", nobody, Handler(identity=Identity("n1", [new_secret()])), dial_tcp()
             )
+        case "KVClient":
+            owner = KVClient([f"http://{nobody}"], timeout=0.05)
         case "NetworkTransport" | "InmemTransport":
             owner = InmemTransport(InmemNetwork(), "own:1")
     stack.push_async_callback(owner.close)
@@ -243,7 +245,8 @@ async def test_a_duration_may_be_a_timedelta_or_a_text(name, parameter, tmp_path
                 failure = str(error)
             assert "timedelta" not in failure
             assert "20ms" not in failure
-            if parameter in ("ttl", "every"):  # too short, and the refusal shows the unit
+            # For locks and jobs it is too short, and the refusal shows the unit.
+            if parameter in ("ttl", "every") and owner != "KVClient":
                 assert f"{parameter} is 0.02" in failure
 
 

@@ -153,6 +153,7 @@ def test_a_test_without_a_node_has_a_member_of_its_own(monkeypatch, is_member_ho
 
 
 def test_a_test_without_a_node_asks_the_members_in_the_variables(monkeypatch):
+    assert caches_for(None).blocking.add("key", "of an earlier test, in memory")
     monkeypatch.setenv("RAFTHTTP_MEMBERS", ",".join(THREE))
     assert find_members([], None) == THREE
     monkeypatch.setenv("RAFTHTTP_ADDRESS", THREE[1])

@@ -87,7 +87,7 @@ async def test_each_strategy_admits_its_limit_and_reports_what_is_left(scheme: s
         for strategy in STRATEGIES:
             limiter, began = limiter_of(storage, strategy), time.time()
             assert (await limiter.get_window_stats(THREE, "ann")).remaining == 3
-            assert await limiter.hit(THREE, "ann", cost=2)
+            assert await limiter.hit(THREE, "ann", cost=2.0)
             assert await limiter.test(THREE, "ann")
             assert not await limiter.test(THREE, "ann", cost=2)
             reset, remaining = await limiter.get_window_stats(THREE, "ann")

@@ -76,7 +76,7 @@ class _Base:
         return RaftHttpError
 
     def _incr(self, key: str, expiry: float, amount: int) -> Request[int]:
-        return self._requests.incr(_key(int, key), amount, _bounded(expiry), True)
+        return self._requests.incr(_key(int, key), _whole(amount), _bounded(expiry), True)
 
     def _extend(self, key: str, expiry: float) -> Request[list[str]]:
         return self._requests.touch([_key(int, key)], _bounded(expiry))
@@ -94,7 +94,7 @@ class _Base:
         self, kind: type[_W], key: str, limit: int, expiry: float, amount: int
     ) -> Request[bool]:
         limit = min(limit, INTEGER_MAX - 1)
-        amount = min(amount, limit + 1)
+        amount = min(_whole(amount), limit + 1)
         return self._requests.hit(kind, _key(kind, key), _bounded(expiry), limit, amount)
 
     def _window(self, kind: type[_W], key: str, expiry: float) -> Request[tuple[_W, int]]:
@@ -262,6 +262,11 @@ def _key(kind: type, key: str) -> str:
     if len(data) <= _PLAIN_KEY_BYTES_MAX and key.isprintable():
         return f"{_PREFIXES[kind]}/{key}"
     return f"{_PREFIXES[kind]}#{hashlib.sha256(data).hexdigest()}"
+
+
+def _whole(cost: Any) -> Any:
+    """Return 2 for 2.0, which the storage for Redis accepts, too."""
+    return int(cost) if isinstance(cost, float) and cost.is_integer() else cost
 
 
 def _bounded(expiry: float) -> float:

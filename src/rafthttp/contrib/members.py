@@ -84,6 +84,7 @@ def _candidates(path: str | None) -> list[Node[Any]]:
         node
         for node in reversed(all_nodes())
         if node._typed is not None
+        and node not in _stand_ins.values()
         and (path is None or node.path.strip("/") == path.strip("/"))
         and (node._host.origin.function is None or _is_active(node))
     ]

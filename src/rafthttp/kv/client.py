@@ -171,7 +171,7 @@ class KVClient:
         if ttl is None:
             return await self._write("PUT", key, value, if_match, if_none_match)
         # A node of an earlier release refuses a POST. With a PUT, it would keep the key for ever.
-        params = {"ttl": str(float(check_ttl(ttl)))}
+        params = {"ttl": str(float(check_ttl(seconds_of(ttl, "ttl"))))}
         return await self._write("POST", key, value, if_match, if_none_match, params)
 
     async def get(

@@ -9,9 +9,9 @@ import sys
 from contextlib import asynccontextmanager
 from datetime import timedelta
 from functools import partial
-from types import SimpleNamespace
 
 import pytest
+from django.apps import apps
 from django.conf import UserSettingsHolder, global_settings, settings
 from django.contrib.sessions.backends.cache import SessionStore
 from django.contrib.sessions.middleware import SessionMiddleware
@@ -362,12 +362,15 @@ def test_without_django_the_import_names_the_extra(monkeypatch):
 
 @pytest.mark.parametrize(("engine", "is_only_copy"), [("cache", True), ("cached_db", False)])
 def test_the_sessions_of_an_engine_with_its_own_prefix_are_sessions(
-    engine, is_only_copy, monkeypatch
+    engine, is_only_copy, monkeypatch, tmp_path
 ):
-    base = importlib.import_module(f"django.contrib.sessions.backends.{engine}").SessionStore
-    store = type("SessionStore", (base,), {"cache_key_prefix": "shop.login."})
-    monkeypatch.setitem(sys.modules, "shop_sessions", SimpleNamespace(SessionStore=store))
-    settings.SESSION_ENGINE = "shop_sessions"
+    (tmp_path / f"shop_{engine}.py").write_text(
+        f"from django.contrib.sessions.backends import {engine} as base\n"
+        "class SessionStore(base.SessionStore): cache_key_prefix = 'shop.login.'"
+    )
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setattr(apps, "ready", True)
+    settings.SESSION_ENGINE = f"shop_{engine}"  # as in a command, nothing has imported it
     place = Cache("", {"OPTIONS": {"STALE": True}})._place("shop.login.k3y", None)
     assert (place.space.name, place.is_stale) == ("django/sessions", False)
     assert place.is_only_copy is is_only_copy

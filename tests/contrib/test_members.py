@@ -30,14 +30,23 @@ class Boot(AppConfig):
             cache.clear()
 """,
     "urls.py": """
-import os
+import os, unittest
 from django.core.cache import cache
 from django.http import HttpResponse
 from django.urls import path
 
 if os.environ.get("CALL_IN") == "urls":
     cache.clear()
-urlpatterns = [path("", lambda _: HttpResponse(cache.add("visits", 0) or cache.incr("visits")))]
+
+def visit(request):
+    return HttpResponse(cache.add("visits", 0) or cache.incr("visits"))
+
+def check(request):
+    responses = []
+    unittest.TextTestRunner().run(unittest.FunctionTestCase(lambda: responses.append(visit(None))))
+    return responses[0]
+
+urlpatterns = [path("", visit), path("check", check)]
 """,
     "wsgi.py": """
 from django.core.wsgi import get_wsgi_application
@@ -71,6 +80,7 @@ print(Client().get("/").content.decode(), cache.incr("visits"))
 """,
 }
 ENVIRONMENT = {**os.environ, "DJANGO_SETTINGS_MODULE": "settings"}
+WITH_DATA = {"RAFTHTTP_DATA_DIR": "data"}
 
 
 @pytest.fixture
@@ -98,19 +108,32 @@ def test_tests_never_reach_the_server_and_a_script_with_a_test_client_does(tmp_p
         address, port = address_of(listener), listener.fileno()
         listener.listen()
         command = [sys.executable, "-m", "gunicorn", "-b", f"fd://{port}", "wsgi"]
-        server = subprocess.Popen(command, cwd=tmp_path, env=ENVIRONMENT, pass_fds=[port])
+        server = subprocess.Popen(
+            command, cwd=tmp_path, env=ENVIRONMENT | WITH_DATA, pass_fds=[port]
+        )
     try:
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         with opener.open(f"http://{address}/", timeout=60) as response:
             assert response.read() == b"True"
         live = {"RAFTHTTP_MEMBERS": address}
         for code, output in (
-            run("-m", "pytest", "-s", "-p", "no:logging", PYTEST_DISABLE_PLUGIN_AUTOLOAD="1"),
+            run(
+                "-m",
+                "pytest",
+                "-s",
+                "-p",
+                "no:logging",
+                PYTEST_DISABLE_PLUGIN_AUTOLOAD="1",
+                **WITH_DATA,
+            ),
             run("test_cache.py", **live),
             run("-m", "django", "test", CALL_IN="ready", **live),
         ):
             assert (code, output.count("member in memory")) == (0, 1), output
-        assert run("warm.py") == (0, "1 2\n")
+        assert run("warm.py", **WITH_DATA) == (0, "1 2\n")
+        for path, visits in (("check", b"3"), ("", b"4")):
+            with opener.open(f"http://{address}/{path}", timeout=60) as response:
+                assert response.read() == visits
     finally:
         server.terminate()
         server.wait(60)

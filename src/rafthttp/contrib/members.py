@@ -131,10 +131,12 @@ def _for_list(listed: Sequence[str], nodes: Sequence[Node[Any]]) -> Members:
 
 
 def _for_test(nodes: Sequence[Node[Any]]) -> Node[Any]:
-    """Return a node that runs in this process."""
+    """Return a node that this process runs or serves."""
     has_stand_in = os.getpid() in _stand_ins
     for node in nodes:
         runner = node._runner
+        if runner.running is None and _is_real_here(node):  # a web server has made it a worker
+            return node
         if runner.has_wsgi and not (has_stand_in or _is_active(node)):
             node._host.run_on_thread()
         if runner.serves_test_client and (web_server.blocks_loop or runner.settings.members):
@@ -167,7 +169,7 @@ def _node_of_environment(path: str) -> Node[Any]:
     from rafthttp.node.node import Node
 
     node: Node[Any] = Node(path=path)
-    node._host.is_bystander, node._host.run_on_thread = True, lambda: None  # also in tests
+    node._host.is_bystander = True
     return node
 
 

@@ -91,7 +91,6 @@ def test_a_number_of_workers_is_refused(tmp_path):
         (", data_dir='data'", True, False, True),
         (", data_dir='data'", False, False, False),
         ("", False, True, False),
-        (", address='127.0.0.1:1'", False, False, False),
     ],
 )
 def test_a_test_client_has_its_own_member_unless_the_real_one_is_meant(

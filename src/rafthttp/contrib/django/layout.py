@@ -5,8 +5,10 @@ from __future__ import annotations
 import hashlib
 import sys
 from collections.abc import Mapping
+from importlib import import_module
 from typing import Any, Final, NamedTuple
 
+from django.apps import apps
 from django.conf import settings
 
 from rafthttp.cache.arguments import checked_key
@@ -73,8 +75,7 @@ class Layout:
         if given.startswith("django.contrib.sessions."):
             is_only_copy = not given.startswith("django.contrib.sessions.cached_db")
             return Place(sessions, key, is_session=True, is_only_copy=is_only_copy)
-        # A project's own engine may have another prefix. Django imports it before its first use.
-        store = getattr(sys.modules.get(settings.SESSION_ENGINE), "SessionStore", None)
+        store = _own_session_store()
         prefix = getattr(store, "cache_key_prefix", None)
         if prefix and isinstance(prefix, str) and given.startswith(prefix):
             has_table = hasattr(store, "get_model_class")
@@ -84,6 +85,15 @@ class Layout:
         if given.startswith(self._counters):
             return Place(counters, key)
         return Place(other, key, self._stale)
+
+
+def _own_session_store() -> object:
+    """Return the `SessionStore` of a project's own engine, which may have another prefix."""
+    engine = settings.SESSION_ENGINE
+    if engine.startswith("django.contrib.sessions."):
+        return None
+    module = import_module(engine) if apps.ready else sys.modules.get(engine)  # it may need models
+    return getattr(module, "SessionStore", None)
 
 
 def hashed(text: str) -> str:

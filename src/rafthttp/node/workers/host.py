@@ -188,22 +188,17 @@ class Host:
         self.origin.check()
 
     def serve_test_client(self) -> None:
-        """Give a test client a member: in tests, one on a thread.
+        """Make this process a worker. In tests, or without settings, the member runs on a thread.
 
-        A view or a script, such as one that warms a cache, keeps the member of its web server.
-        Without a server and without settings, a script gets one on a thread, too.
+        A view that uses a test client leaves its worker with the member that it has.
         """
-        if self.private_place is not None or (is_under_test_runner() and not self.is_wsgi_worker):
-            self.run_on_thread()
-        elif not (self.is_wsgi_worker or self.is_bystander):
-            settings = self.settings()
-            if not (settings.data_dir or settings.members):
-                if self.finds_member() or (settings.address and not self.uses_workers):
-                    self.is_bystander = True
-                elif not settings.address:
-                    self.run_on_thread()
-        if not self.is_bystander:
-            self.keep_attached()
+        if self.is_bystander:
+            return
+        if self.private_place is not None or not self.is_wsgi_worker:
+            settings = None if is_under_test_runner() else self.settings()
+            if settings is None or not (settings.data_dir or settings.members):
+                self.run_on_thread()
+        self.keep_attached()
 
     def keep_attached(self) -> None:
         """Make this process a WSGI worker, which starts a member whenever there is none."""

@@ -80,6 +80,10 @@ class Deadlines:
             for group in (*self.full.get(slot, ()), self.keys[slot]):
                 yield from group
 
+    def peek(self) -> str | None:
+        """Return the key that `take` would remove, if there is any."""
+        return next(reversed(self.keys[self.slots[-1]])) if self.slots else None
+
     def take(self) -> str:
         """Remove a key of the earliest slot, and return it."""
         keys = self.keys[self.slots[-1]]

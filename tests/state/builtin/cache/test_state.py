@@ -201,3 +201,23 @@ def test_keys_with_long_ttls_share_few_slots_and_are_removed_soon_after_their_de
         copies.trim()
         assert all(ttls[key] * 65 / 64 > copies.seconds for key in space.records)
         assert all(key in space.records for key, ttl in ttls.items() if ttl > copies.seconds)
+
+
+def test_a_burst_of_expired_keys_makes_room_before_its_slot_has_ended():
+    copies = Copies()
+    cache = copies.cache.namespace("default", size_max=20 * 203)
+    kept, burst, new = ([f"{name}{number:02}" for number in range(10)] for name in "kbn")
+    cache.set_many(dict.fromkeys(kept, b""))
+    cache.set_many(dict.fromkeys(burst, b""), 14 * 24 * 3600)
+    copies.seconds = 14 * 24 * 3600
+    assert not copies.state.has_removal(copies.now_ns)
+    cache.set_many(dict.fromkeys(new, b""))
+    assert list(copies.state.namespaces["default"].records) == kept + new
+
+
+def test_a_cleared_namespace_takes_a_lower_limit_at_once():
+    copies = Copies()
+    copies.cache.namespace("default", size_max="64GiB").set("a", 1)
+    copies.cache.clear()
+    copies.cache.namespace("default", size_max="1KiB").set("a", 1)
+    assert copies.state.namespaces["default"].size_bytes_max == 1024

@@ -31,7 +31,7 @@ _OLDEST_SHARE: Final = 64
 class Namespace:
     """The keys of one namespace.
 
-    Beyond its limit it drops keys that are due for removal, and then those that were written
+    Beyond its limit it drops expired keys of the earliest slot, and then the keys that were written
     longest ago. Reads are not in the log, so they cannot count.
 
     Attributes:
@@ -101,6 +101,7 @@ class Namespace:
         """Remove all keys. This is quick, however many there are."""
         garbage = [self.records, self.deadlines, self.oldest]
         self.records, self.deadlines, self.oldest, self.size_bytes = {}, Deadlines(), {}, 0
+        self.asked_ns = 0  # no key can be lost to a lower limit
         discard(garbage)
 
     def needs_trim(self, now_ns: int) -> bool:
@@ -118,7 +119,8 @@ class Namespace:
         return count
 
     def _drop_one(self, now_ns: int) -> None:
-        if self.deadlines.has_due(now_ns):
+        earliest = self.deadlines.peek()  # it may have expired before its slot has ended
+        if earliest is not None and self.find(earliest, now_ns) is None:
             self._pop(self.deadlines.take())
             return
         if not self.oldest:

@@ -149,4 +149,5 @@ async def test_a_hand_over_does_not_ask_about_all_other_locks_again(monkeypatch)
             for name in names:
                 group.create_task(take(client, name, served))
             await until(lambda: sum(sizes) >= len(names))
-        assert (sorted(served), max(sizes)) == (sorted(names), 4)
+        assert sorted(served) == sorted(names)
+        assert max(sizes) <= 4  # a request leaves with the claims that have come by then

@@ -188,7 +188,6 @@ async def test_without_members_calls_fail_as_limits_expects(scheme: str) -> None
     ("rest", "keywords", "members", "options", "check_seconds"),
     [
         ("", {}, "", {}, 1),
-        ("127.0.0.1:1,[::1]:2", {"timeout": 1}, "127.0.0.1:1,[::1]:2", {"timeout": 1}, 1),
         ("a:1,b:2/", {"timeout": timedelta(seconds=3)}, "a:1,b:2", {"timeout": timedelta(0, 3)}, 1),
         (
             "?timeout=0.5&path=/a%20b&tls=no",

@@ -109,6 +109,7 @@ class Storage(_Base, storage.Storage, storage.MovingWindowSupport, SlidingSuppor
     Args:
         uri: `rafthttp://` finds the members by itself, and `rafthttp://HOST:PORT,HOST:PORT` names
             them. Its query may have the options, as in `rafthttp://?namespace=shop&timeout=2`.
+            `limits` may refuse a list with an IPv6 address; put that into RAFTHTTP_MEMBERS.
         options: they replace those of the query. `namespace` is `limits` by default, and `size_max`
             is its limit. `wrap_exceptions` is that of `limits`. `key_file`, `tls`, `path`,
             `headers` and `timeout` are those of `Client`; `tls=true` means `TLSFiles()`.
@@ -291,7 +292,6 @@ def _sliding(window: SlidingWindow, expiry: float) -> tuple[int, float, int, flo
 
 def _parse(uri: str, keywords: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
     """Return the members in a URI, and all options."""
-    # `urlsplit` refuses a list that has an IPv6 address.
     location, _, query = uri.strip().partition("://")[2].partition("?")
     members, _, path = location.partition("/")
     if "@" in members or path:

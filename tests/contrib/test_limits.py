@@ -60,10 +60,14 @@ def storage_at(scheme: str, address: str, query: str = "", **options: Any) -> Aw
 
 
 @pytest.fixture(autouse=True)
-def own_clients(monkeypatch: pytest.MonkeyPatch) -> None:
+def own_clients(monkeypatch: pytest.MonkeyPatch) -> Any:
     """Let the clients of a test, and what a blocking storage notes, end with it."""
-    monkeypatch.setattr(clients, "_shared", [])
+    monkeypatch.setattr(clients, "_shared", shared := list[Any]())
     monkeypatch.setattr(web_server, "blocks_loop", False)
+    yield
+    for caches in shared:
+        caches._clients.blocking.close()
+        caches._clients.on_loop._close()
 
 
 @asynccontextmanager

@@ -79,7 +79,7 @@ django.setup()
 print(Client().get("/").content.decode(), cache.incr("visits"))
 """,
 }
-ENVIRONMENT = {**os.environ, "DJANGO_SETTINGS_MODULE": "settings"}
+ENVIRONMENT = {**os.environ, "DJANGO_SETTINGS_MODULE": "settings", "PYTEST_ADDOPTS": ""}
 WITH_DATA = {"RAFTHTTP_DATA_DIR": "data"}
 
 

@@ -62,7 +62,7 @@ async def test_a_ttl_is_read_as_people_type_it_and_bad_ones_are_refused(services
         for method, target in [
             *[("PUT", f"/kv/a?ttl={text}") for text in bad],
             *[(method, "/kv/a?ttl=30") for method in ("GET", "DELETE")],
-            *[("GET", "/kv?ttl=30"), ("POST", "/kv/a"), ("PUT", "/kv/a?%74tl")],
+            *[("GET", "/kv?ttl=30"), ("POST", "/kv/a?ttl"), ("PUT", "/kv/a?%74tl")],
         ]:
             refused = await client.request(method, target)
             assert refused.status_code == 400, target

@@ -43,7 +43,7 @@ _BAD_ESCAPE: Final = re.compile(rb"%(?![0-9A-Fa-f]{2})")
 _IDEMPOTENCY_KEY: Final = HEADER.lower().encode("ascii")
 _OPTIONS: Final = frozenset({_IDEMPOTENCY_KEY, b"if-match", b"if-none-match"})
 _ETAG: Final = re.compile(r'(?:W/)?"[^"]*"|\*')  # RFC 9110 §8.8.3
-_METHODS: Final = ("GET", "HEAD", "PUT", "POST", "DELETE")
+_METHODS: Final = ("GET", "HEAD", "PUT", "DELETE")
 # A POST is a PUT that must have a ttl. Earlier releases refuse it, but ignore the ttl of a PUT.
 _STORING: Final = ("PUT", "POST")
 
@@ -65,7 +65,8 @@ class Keys:
             await self._app(scope, receive, send)
             return
         method = scope["method"]
-        if method not in _METHODS:
+        has_ttl = method == "POST" and b"ttl" in scope["query_string"].lower()
+        if method not in _METHODS and not has_ttl:
             text, allow = f"keys do not support the method {method}", ", ".join(_METHODS)
             await error_response(405, text, headers={"Allow": allow})(scope, receive, send)
             return

@@ -40,6 +40,7 @@ FIGURES = (
     "failover",
     "stalls",
     "idle",
+    "imports",
     "restart",
     "growth",
     "busy_loop",

@@ -1,4 +1,4 @@
-"""The public names of the packages, and what loading them costs."""
+"""The public names of the packages, and which modules they load."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ import subprocess
 import sys
 from importlib import import_module
 from pathlib import Path
-from resource import RUSAGE_CHILDREN, getrusage
 
 import pytest
 
@@ -91,29 +90,14 @@ def test_the_consensus_server_loads_no_http() -> None:
     assert not loaded & {"rafthttp.http", "h11", "httpx", "starlette", "uvicorn", "websockets"}
 
 
-def cpu_seconds(*programs: str) -> list[float]:
-    """Return what each program costs: the least processor time of several runs.
-
-    Unlike the time on the clock, it hardly changes when other processes keep the machine busy.
-    """
-
-    def run_once(program: str) -> float:
-        before = getrusage(RUSAGE_CHILDREN)
-        subprocess.run([sys.executable, "-c", program], check=True, timeout=60)
-        after = getrusage(RUSAGE_CHILDREN)
-        return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
-
-    rounds = [[run_once(program) for program in programs] for _ in range(3)]
-    return [min(costs) for costs in zip(*rounds, strict=True)]
-
-
-def test_importing_the_package_takes_hardly_longer_than_starting_python() -> None:
-    empty, with_package = cpu_seconds("pass", "import rafthttp")
-    # Measured: 1.1. With the consensus server, it would be 5.
-    assert with_package < 2.5 * empty
-
-
-@pytest.mark.slow
-def test_importing_a_node_takes_less_time_than_importing_a_web_framework() -> None:
-    node, framework = cpu_seconds("from rafthttp import Node", "import fastapi")
-    assert node < framework  # measured: 0.6 of it
+@pytest.mark.parametrize(
+    ("name", "unused"),
+    [("Node", ("rafthttp.client",)), ("Client", ("rafthttp.node.node", "rafthttp.raft.raft"))],
+)
+def test_a_public_class_loads_only_its_own_parts(name: str, unused: tuple[str, ...]) -> None:
+    loaded = loaded_modules(f"from rafthttp import {name}")
+    optional = {
+        f"rafthttp.{part}" for part in ("admin", "cli", "compat", "contrib", "kv", "testing")
+    }
+    assert f"rafthttp.{name.lower()}.{name.lower()}" in loaded
+    assert not loaded & {*optional, *unused, "httpx", "pydantic", "starlette", "uvicorn"}

@@ -181,6 +181,7 @@ class Assembly:
                 transport.address_of,
                 pending_bytes_max=config.pending_bytes_max,
                 applies_once=self._state.applies_once,
+                remembered=self._state.fsm.remembered,
             )
             marks = [] if self._typed is None else await asyncio.to_thread(_find_marks, stores)
             raft = await Raft.start(

@@ -174,6 +174,20 @@ async def test_with_sessions_a_command_whose_answer_is_lost_is_applied_once() ->
         assert Counter(await applied(members)) == {b"first": 1, b"a": 2, b"b": 100}
 
 
+async def test_a_large_command_whose_answer_is_lost_is_written_once() -> None:
+    async with cluster() as members:
+        leader, follower, large = members[0], members[1].node, bytes(100_000)
+        await follower.apply(b"first")
+        raft = leader.node.raft
+        index, term = raft.last_index, raft.stats()["term"]
+        leader.relay.lose(3)
+        assert await follower.apply(large) == 2
+        assert leader.relay.lost == 3
+        assert await applied(members) == [b"first", large]
+        elections = raft.stats()["term"] - term  # on a busy machine; each may write two entries
+        assert raft.last_index <= index + 1 + 2 * elections
+
+
 async def test_a_command_is_sent_to_the_next_leader_as_soon_as_that_is_known() -> None:
     """The former leader is frozen: it holds the connection, and does not answer."""
     async with cluster() as members:

@@ -1,5 +1,6 @@
 """The rules of the table: what is remembered, what is forgotten, and what is refused."""
 
+import random
 from typing import Any
 
 import msgpack
@@ -39,6 +40,24 @@ def test_a_duplicate_gets_the_remembered_answer_and_is_not_applied(replica: Any)
     assert replica.apply(req(1, value=[1, b"x", {"k": None}])) == [1, b"x", {"k": None}]
     assert replica.apply(req(1, value="another")) == [1, b"x", {"k": None}]
     assert len(replica.inner.commands) == 1
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_remembered_foretells_which_commands_are_repetitions(seed: int) -> None:
+    rng, sessions, repetitions = random.Random(seed), table.SessionTable(), 0
+    sessions.decide(envelope.opening(ID), None)
+    for step in range(300):
+        payload, lowest = rng.choice([None, b"a", b"b"]), rng.randint(0, step // 20)
+        request = SessionRequest(rng.choice([ID, ID, OTHER]), lowest + rng.randrange(5), lowest)
+        key = str(rng.randrange(30))
+        data = rng.choice([envelope.numbered(request, payload, b""), once(key, None, payload)])
+        foretold = sessions.remembered(envelope.request_head(data))
+        decided = sessions.decide(data, None)
+        assert foretold == (decided if isinstance(decided, bytes) else None), step
+        repetitions += foretold is not None
+        if isinstance(decided, table.AnswerSlot):
+            sessions.remember(decided, answers.Encoder().encode(step))
+    assert repetitions > 50
 
 
 def test_a_duplicate_within_one_batch_is_applied_once(replica: Any) -> None:

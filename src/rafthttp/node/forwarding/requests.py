@@ -18,6 +18,7 @@ from rafthttp.http.messages import ForwardResponse
 from rafthttp.http.streams.call_frames import Receipt
 from rafthttp.node.forwarding import format as messages
 from rafthttp.node.forwarding.batches import Forwarder
+from rafthttp.node.forwarding.proposer import Proposer
 from rafthttp.node.forwarding.retries import Retries
 from rafthttp.node.forwarding.streams import CallClient
 from rafthttp.raft.errors import (
@@ -180,7 +181,7 @@ class Requests(BaseRequests):
     def attempt(self, envelope: bytes, timeout: float) -> Awaitable[Any]:
         """Send a command once, and leave time for another attempt in case the answer is lost."""
         if self._raft.state is State.LEADER:
-            return self._raft.apply(envelope, timeout=timeout)
+            return self._leader_client.proposer.apply(self._raft, envelope, timeout)
         timeout = max(timeout / 2, min(timeout, _ATTEMPT_SECONDS_MIN))
         return self._leader_client.apply(self._raft, envelope, timeout)
 
@@ -204,9 +205,11 @@ class LeaderClient:
             with `OverloadedError`.
         applies_once: whether a command may be sent again. If not, a command whose stream is cut
             waits for the leader's receipt.
+        remembered: see `Proposer`.
 
     Attributes:
         calls: the streams to the leader.
+        proposer: takes the commands of all members while this server leads.
         asker: describes this server in its requests for a read index (`Reads.asker`).
     """
 
@@ -217,8 +220,10 @@ class LeaderClient:
         *,
         pending_bytes_max: int,
         applies_once: bool,
+        remembered: Callable[[bytes], bytes | None] = lambda _: None,
     ) -> None:
         self.calls = CallClient(layer, needs_receipts=not applies_once)
+        self.proposer = Proposer(remembered)
         self.asker: Callable[[], Asker | None] = lambda: None
         self._address_of = address_of
         self._found: Leader | None = None
@@ -228,7 +233,7 @@ class LeaderClient:
     async def apply(self, raft: Raft, envelope: bytes, timeout: float) -> Any:
         """Replicate one command, here or through the leader. It is sent once. See `Raft.apply`."""
         if raft.state is State.LEADER:
-            return await raft.apply(envelope, timeout=timeout)
+            return await self.proposer.apply(raft, envelope, timeout)
         if raft.state is State.SHUTDOWN:
             because = "" if raft.failure is None else f": {raft.failure}"
             raise ShutdownError(f"the server is shut down{because}")

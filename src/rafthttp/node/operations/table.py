@@ -19,6 +19,7 @@ from rafthttp.http.streams.call_frames import RECEIPT, Receipt
 from rafthttp.node.agreement import STATE, Agreement, answer_state_request
 from rafthttp.node.forwarding import format as messages
 from rafthttp.node.forwarding.format import APPLY, READ_INDEX
+from rafthttp.node.forwarding.proposer import LARGE_SIZE_BYTES
 from rafthttp.node.forwarding.requests import LeaderClient
 from rafthttp.node.given_state import TypedState
 from rafthttp.node.membership.member import Membership
@@ -45,7 +46,7 @@ class AnsweringParts(Protocol):
 
     @property
     def leader_client(self) -> LeaderClient:
-        """Has the streams that wait for a receipt."""
+        """Has the proposer, and the streams that wait for a receipt."""
         ...
 
     @property
@@ -131,7 +132,12 @@ async def answer_member(
 async def apply(parts: AnsweringParts, request: ForwardRequest) -> ForwardResponse:
     """Replicate commands, and return the result or the error of each."""
     raft, commands = parts.raft, messages.decode_commands(request.body)
-    calls = [raft.apply(data, timeout=timeout) for data, timeout in commands]
+    calls = [
+        raft.apply(data, timeout=timeout)
+        if len(data) < LARGE_SIZE_BYTES
+        else parts.leader_client.proposer.apply(raft, data, timeout)
+        for data, timeout in commands
+    ]
     if len(calls) == 1:
         # `gather` would add a task and three event-loop iterations (`bench/lone_command.py`).
         answers = [await _result_or_error(calls[0])]

@@ -79,6 +79,14 @@ def encode_raised(error: Exception) -> bytes:
     return b"\x01" + describe_error(error).encode()[:ANSWER_SIZE_BYTES_MAX]
 
 
+def repeat(remembered: bytes) -> Any:
+    """Return the answer for a command that is repeated, or raise its `CommandError`."""
+    answer = decode(remembered)
+    if isinstance(answer, CommandError):
+        raise answer
+    return answer
+
+
 def decode(remembered: bytes) -> Any:
     """Return the answer, or the exception to raise, for a command that is repeated."""
     content = remembered[1:]

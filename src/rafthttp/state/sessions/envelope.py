@@ -33,6 +33,9 @@ class EnvelopeKind(IntEnum):
 
 REQUEST: Final = EnvelopeKind.REQUEST.value  # Python 3.11 is slow to look up the member of an enum
 
+_NUMBERED: Final = MAGIC + bytes((VERSION, EnvelopeKind.REQUEST))
+_KEYED: Final = MAGIC + bytes((VERSION, EnvelopeKind.ONCE))
+
 
 class SessionRequest(NamedTuple):
     """One numbered request of a session.
@@ -105,6 +108,19 @@ def once(key: str | bytes, payload: Payload, command: bytes) -> bytes:
     return (
         HEAD.pack(MAGIC, VERSION, EnvelopeKind.ONCE, digest, 0, _fingerprint(payload, 8)) + command
     )
+
+
+def request_head(data: bytes) -> bytes | None:
+    """Return the envelope of a command that is applied once, and None for any other command.
+
+    The replicas take the second command with the same envelope for a repetition of the first.
+    """
+    return data[:ENVELOPE_SIZE_BYTES] if data.startswith((_NUMBERED, _KEYED)) else None
+
+
+def is_numbered(data: bytes) -> bool:
+    """Return whether a command is a request of a session."""
+    return data.startswith(_NUMBERED)
 
 
 def _fingerprint(payload: Payload, size_bytes: int) -> int:

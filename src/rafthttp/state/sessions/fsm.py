@@ -9,7 +9,6 @@ from typing import Any, BinaryIO, Protocol, runtime_checkable
 
 from msgspec.structs import replace
 
-from rafthttp.raft.errors import CommandError
 from rafthttp.raft.fsm import FSM, ConfigurationStore, FSMSnapshot, OwnState, check_fsm
 from rafthttp.raft.runtime.commands.fsm_calls import RefusedCommand, answer_of
 from rafthttp.raft.support.object_graphs import discard
@@ -79,10 +78,11 @@ class SessionFSM(FSM):
             return None
         if not isinstance(decided, bytes):
             raise RefusedCommand(decided)
-        answer = answers.decode(decided)
-        if isinstance(answer, CommandError):
-            raise answer
-        return answer
+        return answers.repeat(decided)
+
+    def remembered(self, head: bytes) -> bytes | None:
+        """Return the stored answer that a command with this envelope would get, if any."""
+        return self._table.remembered(head)
 
     def end_batch(self) -> None:
         """Pass this on to the inner state machine (`FSM.end_batch`)."""

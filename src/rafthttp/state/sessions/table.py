@@ -189,6 +189,24 @@ class SessionTable:
             return None
         return NOWHERE
 
+    def remembered(self, head: bytes) -> bytes | None:
+        """Return the answer for a repetition of a REQUEST or ONCE, and change nothing.
+
+        The result is None if the command is new, or if `decide` would refuse it.
+        """
+        _, _, kind, key, a, b = HEAD.unpack_from(head)
+        if kind == REQUEST and (session := self.sessions.get(key)) is not None:
+            answer, first, given = (
+                session.answers.get(a),
+                session.fingerprints.get(a),
+                b & 0xFFFFFFFF,
+            )
+        elif kind == _ONCE and (known := self.keys.get(key)) is not None:
+            answer, first, given = known.answer, known.fingerprint, b
+        else:
+            return None
+        return None if first and given and first != given else answer
+
     def remember(self, place: AnswerSlot, answer: bytes) -> None:
         """Keep the answer of the command that was decided last and then applied."""
         session = place.session

@@ -1,0 +1,61 @@
+"""`Proposer`: gives commands to this server's log, and a large one only once.
+
+Clients and followers repeat a command whose answer is late. The replicas apply it once, but each
+copy is written to every disk. Copies of large commands would keep a busy cluster from ever catching
+up (ADR 5).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
+
+from rafthttp.raft.raft import Raft
+from rafthttp.raft.types import State
+from rafthttp.state.sessions import answers
+from rafthttp.state.sessions.envelope import is_numbered, request_head
+
+LARGE_SIZE_BYTES: Final = 64 << 10
+
+_PROPOSED_MAX: Final = 4096
+"""So many large commands fit into the default `pending_bytes_max`."""
+
+_SECONDS_MIN: Final = 0.001
+
+
+class Proposer:
+    """Answers the repetition of a large command as the replicas would, without a second copy.
+
+    Args:
+        remembered: `SessionFSM.remembered` of this server.
+    """
+
+    def __init__(self, remembered: Callable[[bytes], bytes | None]) -> None:
+        self._remembered = remembered
+        self._proposed = OrderedDict[bytes, None]()
+        """The latest envelopes, which may be in the log. To forget one only costs a copy."""
+
+    def apply(self, raft: Raft, data: bytes, timeout: float) -> Awaitable[Any]:
+        """Do the same as `Raft.apply`."""
+        is_large = len(data) >= LARGE_SIZE_BYTES
+        if is_large and raft.state is State.LEADER and (head := request_head(data)):
+            return self._apply_once(raft, head, data, timeout)
+        return raft.apply(data, timeout=timeout)
+
+    async def _apply_once(self, raft: Raft, head: bytes, data: bytes, timeout: float) -> Any:
+        known = self._remembered(head)
+        # A key can expire and be used again, so only a current copy may answer for it.
+        needs_current_copy = head in self._proposed if known is None else not is_numbered(head)
+        if needs_current_copy:
+            loop = asyncio.get_running_loop()
+            deadline = loop.time() + timeout
+            await raft.barrier(timeout=timeout)
+            known, timeout = self._remembered(head), max(deadline - loop.time(), _SECONDS_MIN)
+        if known is not None:
+            return answers.repeat(known)
+        self._proposed[head] = None
+        if len(self._proposed) > _PROPOSED_MAX:
+            self._proposed.popitem(last=False)
+        return await raft.apply(data, timeout=timeout)

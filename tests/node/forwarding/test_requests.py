@@ -175,17 +175,15 @@ async def test_with_sessions_a_command_whose_answer_is_lost_is_applied_once() ->
 
 
 async def test_a_large_command_whose_answer_is_lost_is_written_once() -> None:
-    async with cluster() as members:
+    async with cluster(election_timeout=5.0) as members:
         leader, follower, large = members[0], members[1].node, bytes(100_000)
         await follower.apply(b"first")
-        raft = leader.node.raft
-        index, term = raft.last_index, raft.stats()["term"]
+        index = leader.node.raft.last_index
         leader.relay.lose(3)
         assert await follower.apply(large) == 2
         assert leader.relay.lost == 3
         assert await applied(members) == [b"first", large]
-        elections = raft.stats()["term"] - term  # on a busy machine; each may write two entries
-        assert raft.last_index <= index + 1 + 2 * elections
+        assert leader.node.raft.last_index == index + 1
 
 
 async def test_a_command_is_sent_to_the_next_leader_as_soon_as_that_is_known() -> None:

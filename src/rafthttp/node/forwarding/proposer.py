@@ -1,8 +1,9 @@
-"""`Proposer`: gives commands to this server's log, and a large one only once.
+"""`Proposer`: gives commands to this server's log, and a large one usually only once.
 
 Clients and followers repeat a command whose answer is late. The replicas apply it once, but each
 copy is written to every disk. Copies of large commands would keep a busy cluster from ever catching
-up (ADR 5).
+up (ADR 5). A repetition is still written under a new leader that has not yet applied the first
+entry, or if the first attempt never reached the log.
 """
 
 from __future__ import annotations

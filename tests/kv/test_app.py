@@ -225,6 +225,7 @@ async def test_any_member_answers_and_the_write_is_read_everywhere(
                 assert (await client.get("/kv/k")).content == b"%d" % number
 
 
+@pytest.mark.slow
 async def test_without_a_quorum_reads_are_503_writes_504_and_stale_reads_go_on(
     services: Any, http: Any
 ) -> None:

@@ -161,6 +161,7 @@ async def test_the_last_response_is_reported_if_another_node_is_down() -> None:
         assert caught.value.status == 503
 
 
+@pytest.mark.slow
 async def test_a_failed_read_has_a_definite_outcome() -> None:
     for answers in ((), (b"",), (response(500),), (response(504),)):
         async with answering(*answers) as url, KVClient([url], timeout=1.0) as client:

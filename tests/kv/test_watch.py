@@ -107,6 +107,7 @@ async def test_writes_without_an_event_cause_no_reset(
 
 
 @pytest.mark.process
+@pytest.mark.slow
 async def test_the_command_misses_nothing_when_its_node_is_killed(tmp_path: Path) -> None:
     with serve_cluster(tmp_path, 3) as cluster:
         cluster.start_all()

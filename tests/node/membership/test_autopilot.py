@@ -253,6 +253,7 @@ def suffrage(node: Node, of: Node) -> Suffrage | None:
     return None if found is None else found.suffrage
 
 
+@pytest.mark.slow
 async def test_a_dead_server_is_removed_once_a_replacement_has_joined() -> None:
     async with cluster(4) as members:
         n1, _, n3, n4 = members.nodes

@@ -111,6 +111,7 @@ async def test_three_nodes_with_one_list_form_one_cluster_and_keep_it(
         await nodes[0].apply(b"two")
 
 
+@pytest.mark.slow
 async def test_a_node_waits_for_the_others_and_says_for_whom(hosts: Callable[[int], Hosts]) -> None:
     two = hosts(2)
     async with two.node(1) as n1:

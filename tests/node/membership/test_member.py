@@ -165,6 +165,7 @@ async def test_a_copy_of_a_member_does_not_take_its_place(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize("number", [1, 2])
+@pytest.mark.slow
 async def test_a_member_that_starts_at_another_address_is_moved(
     tmp_path: Path, number: int
 ) -> None:
@@ -180,6 +181,7 @@ async def test_a_member_that_starts_at_another_address_is_moved(
 
 
 @pytest.mark.parametrize("alone_in_list", [True, False])
+@pytest.mark.slow
 async def test_a_node_that_is_alone_can_move_too(tmp_path: Path, alone_in_list: bool) -> None:
     """It asks itself. The other address of its list is that of a member that is gone."""
     async with two_hosts(tmp_path) as hosts:

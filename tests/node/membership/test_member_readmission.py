@@ -287,6 +287,7 @@ async def test_a_server_taken_for_another_cluster_is_not_sent_the_log_of_its_old
         await servers.holds("n3", [b"new"])
 
 
+@pytest.mark.slow
 async def test_a_database_set_back_to_an_older_copy_is_refused_and_its_server_joins_anew(
     tmp_path: Path,
 ) -> None:
@@ -340,6 +341,7 @@ async def test_the_old_members_of_a_recovered_server_cannot_send_it_their_log(
         await servers.holds("n3", [b"old", b"not recovered"])
 
 
+@pytest.mark.slow
 async def test_a_wiped_server_that_forms_another_cluster_captures_no_member_of_the_old_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -373,6 +375,7 @@ async def test_a_wiped_server_that_forms_another_cluster_captures_no_member_of_t
             await servers.holds(name, [b"old", b"new"])
 
 
+@pytest.mark.slow
 async def test_the_end_of_a_go_leaders_log_is_requested_separately(
     tmp_path: Path, may_join: asyncio.Event, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -24,6 +24,7 @@ _PROPOSED_MAX: Final = 4096
 """So many large commands fit into the default `pending_bytes_max`."""
 
 _SECONDS_MIN: Final = 0.001
+"""A barrier may use up the timeout, and `Raft.apply` refuses one that is not above 0."""
 
 
 class Proposer:
@@ -47,9 +48,10 @@ class Proposer:
 
     async def _apply_once(self, raft: Raft, head: bytes, data: bytes, timeout: float) -> Any:
         known = self._remembered(head)
+        may_be_under_way = known is None and head in self._proposed
         # A key can expire and be used again, so only a current copy may answer for it.
-        needs_current_copy = head in self._proposed if known is None else not is_numbered(head)
-        if needs_current_copy:
+        may_be_outdated = known is not None and not is_numbered(head)
+        if may_be_under_way or may_be_outdated:
             loop = asyncio.get_running_loop()
             deadline = loop.time() + timeout
             await raft.barrier(timeout=timeout)

@@ -35,7 +35,7 @@ def test_a_rolling_upgrade_and_its_replay_find_no_difference(commits, today, tmp
     upgraded = run(today, "activate")
     assert upgraded[: len(mixed)] == mixed
     *checksums, refusal = run(release, "replay")
-    assert "version 5 of ClusterState is active" in refusal
+    assert "version 6 of ClusterState is active" in refusal
     assert len(checksums) == len(mixed) + 1  # it applies the activation, and stops behind it
     count = len(mixed) if commits[-1] == LAST_WITH_FORMAT_1 else len(checksums)
     assert checksums[:count] == upgraded[:count]

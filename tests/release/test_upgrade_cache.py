@@ -42,5 +42,5 @@ def test_calls_are_refused_until_the_last_member_is_upgraded(today, tmp_path, mo
             cluster.check_none_is_reported()
             refused = cluster.launch(release, old)
             wait_until(lambda: refused.process.poll() is not None, "the earlier release stops")
-            assert "version 5 of ClusterState is active" in refused.output()
+            assert "version 6 of ClusterState is active" in refused.output()
             assert client.cache.incr("visits") == 2

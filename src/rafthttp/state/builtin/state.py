@@ -29,6 +29,9 @@ from rafthttp.state.machine import StateMachine, command
 
 SMALL_SAMPLES: Final = 4
 """From this version of `ClusterState` on, a sample of any state takes a bounded amount of work."""
+CHECKED_REPLAYS: Final = 6
+"""From this version on, results have a checksum of their own (`History`), snapshots have format 3,
+members store checksums for their replay, and an activation resets what is new."""
 
 
 class Versions(StateMachine):
@@ -54,7 +57,7 @@ class Versions(StateMachine):
 class ClusterState(Runs, CacheState, Versions, prefix="raft."):
     """State of the library, beside the application's."""
 
-    version = 5
+    version = 6
     """A release that only has format 1 has version 1, and stops when a later one becomes active.
     From version 3 on, a claim has its time. For version 4, see `SMALL_SAMPLES`. Version 5 has the
-    cache."""
+    cache. For version 6, see `CHECKED_REPLAYS`."""

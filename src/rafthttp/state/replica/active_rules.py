@@ -13,7 +13,7 @@ from typing import Any, Final, TypeAlias
 
 import msgspec
 
-from rafthttp.state.builtin.state import SMALL_SAMPLES, ClusterState
+from rafthttp.state.builtin.state import CHECKED_REPLAYS, SMALL_SAMPLES, ClusterState
 from rafthttp.state.encoding.methods import PLAIN, WALKED, Method, head_of
 from rafthttp.state.encoding.schema import (
     FORMAT_2,
@@ -49,6 +49,7 @@ class ActiveRules:
         is_format_1: whether they are written in format 1. Before the first activation, none are.
         of: the rules for each state machine, by its prefix.
         earlier_version: of `ClusterState`, if an earlier one than this release's is active; or 0.
+        is_checked: whether `CHECKED_REPLAYS` or a later version of `ClusterState` is active.
         by_head: commands that may be applied now, by all that is before the map of their arguments.
         refusal: why this program must not apply entries now, or None.
         differ: whether the program knows more than what is active.
@@ -82,6 +83,7 @@ class ActiveRules:
         )
         version = 1 if self.is_format_1 else self.of[ClusterState._prefix].version
         self.earlier_version = version if version < ClusterState.version else 0
+        self.is_checked = self.is_format_2 and version >= CHECKED_REPLAYS
         self.differ = any(rules.differ for rules in self.of.values())
         self.by_head: dict[bytes, Runnable] = {}
         if self.is_format_2 and self.refusal is None:

@@ -34,6 +34,7 @@ from rafthttp.state.replica.active_rules import ACTIVATE, ActiveRules
 from rafthttp.state.replica.comparison import COMPARE, checksum_of
 from rafthttp.state.replica.history import History
 from rafthttp.state.replica.inspection import Inspector
+from rafthttp.state.replica.new_parts import reset_new_parts
 from rafthttp.state.replica.rules import OldRules, Rules
 from rafthttp.state.replica.snapshots import Snapshot, SnapshotContents, read_snapshot
 from rafthttp.state.replica.waiters import Waiters
@@ -278,12 +279,13 @@ class TypedFSM(FSM, Generic[_S]):
         is_old: bool,
     ) -> bytes:
         machine, data, before = rules.machine, log.data, self.rules
+        has_raised = False
         try:
             result = machine._run(log, function, values)
         except BaseException as error:  # noqa: BLE001 - a result, or raised again
             raised = answer_of(error)
             answer = results.encode_error(None if is_old else rules.table, raised)
-            seen, data = type(raised).__name__.encode(), b""
+            seen, data, has_raised = type(raised).__name__.encode(), b"", True
         else:
             if result is None:
                 answer = seen = results.NONE
@@ -307,12 +309,25 @@ class TypedFSM(FSM, Generic[_S]):
             else:
                 self.changed_index = log.index
             if self.cluster.schemas is not self.rules.active:
-                self._adopt_rules(was_format_1=self.rules.is_format_1)
+                self._activate(before)
         history.time_ns = time_ns = log.appended_at_ns or 0
         if time_ns >= history.next_sample_ns:
             history.add_sample(self.rules.sample(log.index, before), time_ns)
-        history.add(log.index, data, seen)
+        if self.rules.is_checked:
+            compared = None if has_raised else b"" if seen is results.NONE else seen
+            history.add_checked(log.index, data, compared)
+        else:
+            history.add(log.index, data, seen)
         return answer
+
+    def _activate(self, before: ActiveRules) -> None:
+        """Go on with the schemas that an activation has just stored."""
+        self._adopt_rules(was_format_1=before.is_format_1)
+        if self.rules.is_checked:
+            if before.is_format_2:
+                reset_new_parts(before.of[self.application._prefix])
+            if not before.is_checked:
+                self.history.begin_afresh()
 
     def to_remember(self, answer: Any) -> bytes:
         """Return what the table of sessions keeps of an answer (`Remembering`)."""

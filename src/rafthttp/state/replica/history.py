@@ -1,9 +1,13 @@
 """`History`: the commands that were applied last, with a checksum for each.
 
 Members compare the checksums of the same log entry: they differ if the copies of the state do. A
-checksum covers all answers so far, and about once in a second of the log's time also the newest
-items of the fields, as many commands return nothing. After a snapshot, the leader lets them cover
-the whole state (`comparison`).
+checksum covers which commands have raised so far, and about once in a second of the log's time the
+newest items of the fields. After a snapshot or a replay, the leader lets them cover the whole state
+(`comparison`).
+
+Results may differ although the states do not, so they have a second checksum. It is a sum: two
+copies can compare what was added between two entries, whatever differed earlier. Until
+`CHECKED_REPLAYS` is active, the first checksum covers results and the classes of exceptions, too.
 """
 
 from __future__ import annotations
@@ -22,6 +26,8 @@ SIZE_BYTES_MAX = 16 << 20
 
 _HEAD: Final = struct.Struct(">QIQ")
 
+_MASK: Final = 0xFFFF_FFFF
+
 _SAMPLE_INTERVAL_NS: Final = 1_000_000_000
 _SAMPLE_BYTES: Final = 64 << 10
 """A sample that is larger makes the pause before the next one longer, in proportion."""
@@ -32,7 +38,7 @@ class AppliedCommand(NamedTuple):
 
     Attributes:
         log_index: Of its log entry.
-        checksum: Of all answers up to this one, and of samples of the state.
+        checksum: `History.checksum` after this command.
         data: The log entry, or b"" if the command raised an exception or is not the application's.
     """
 
@@ -46,7 +52,8 @@ class History:
 
     Attributes:
         index: Of the last command.
-        checksum: Of all answers, and of samples of the state.
+        checksum: Of the commands that have raised, and of samples of the state.
+        results: The sum of the checksums of all results.
         time_ns: Of the last command; 0 after a snapshot in format 1.
         floor: All commands behind this index are kept.
     """
@@ -56,11 +63,13 @@ class History:
         self.checksum = checksum
         self.next_sample_ns = next_sample_ns
         self.time_ns = 0
+        self.results = self._floor_results = 0
         self._size_bytes = 0
         # The fields of `AppliedCommand`, without an object for each command.
         self._indexes: list[int] = []
         self._checksums: list[int] = []
         self._datas: list[bytes] = []
+        self._results: list[int] = []
         # Old commands are dropped many at a time, when there is a sixteenth too much.
         self._commands_max = COMMANDS_MAX * 17 // 16
         self._size_bytes_max = SIZE_BYTES_MAX * 17 // 16
@@ -81,18 +90,44 @@ class History:
         """Return what a snapshot has of this."""
         return _HEAD.pack(self.index, self.checksum, self.next_sample_ns)
 
+    def begin_results(self, results: int) -> None:
+        """Set the sum of results with which a history goes on that has no command yet."""
+        self.results = self._floor_results = results
+
+    def begin_afresh(self) -> None:
+        """Let the checksum of the next command cover nothing that came before it."""
+        self.checksum = self.next_sample_ns = 0
+
+    def add_checked(self, index: int, data: bytes, result: bytes | None) -> None:
+        """Add a command while `CHECKED_REPLAYS` is active.
+
+        Args:
+            index: Of its log entry.
+            data: As for `AppliedCommand`.
+            result: What of it is the same on every member if the states are; None if it has raised.
+        """
+        if result is None:
+            self.checksum = crc32(index.to_bytes(8), self.checksum)
+        elif result:
+            self.results = (self.results + crc32(result, index & _MASK)) & _MASK
+        self._append(index, data)
+
     def add(self, index: int, data: bytes, answer: bytes) -> None:
-        """Add a command.
+        """Add a command while an earlier version is active.
 
         Args:
             index: Of its log entry.
             data: As for `AppliedCommand`.
             answer: What is the same on every member if the states are.
         """
+        self.checksum = crc32(answer, self.checksum)
+        self._append(index, data)
+
+    def _append(self, index: int, data: bytes) -> None:
         self.index = index
-        self.checksum = checksum = crc32(answer, self.checksum)
         self._indexes.append(index)
-        self._checksums.append(checksum)
+        self._checksums.append(self.checksum)
+        self._results.append(self.results)
         self._datas.append(data)
         self._size_bytes += len(data)
         if len(self._datas) > self._commands_max or self._size_bytes > self._size_bytes_max:
@@ -104,8 +139,9 @@ class History:
         while self._size_bytes > SIZE_BYTES_MAX:
             self._size_bytes -= len(self._datas[count])
             count += 1
-        self.floor = self._indexes[count - 1]
+        self.floor, self._floor_results = self._indexes[count - 1], self._results[count - 1]
         del self._indexes[:count], self._checksums[:count], self._datas[:count]
+        del self._results[:count]
 
     def add_sample(self, sample: bytes, time_ns: int) -> None:
         """Let the checksum of the next command cover a sample of the state.
@@ -156,7 +192,20 @@ class History:
         """Return the checksum of a command, or None if it is not known."""
         if index == self.index:  # also directly after a restore
             return self.checksum
+        found = self._position(index)
+        return None if found is None else self._checksums[found]
+
+    def results_between(self, first: int, last: int) -> int | None:
+        """Return the checksum of the results behind one command up to another, if it is known."""
+        before, after = self._results_at(first), self._results_at(last)
+        return None if before is None or after is None else (after - before) & _MASK
+
+    def _results_at(self, index: int) -> int | None:
+        if index == self.floor:
+            return self._floor_results
+        found = self._position(index)
+        return None if found is None else self._results[found]
+
+    def _position(self, index: int) -> int | None:
         found = bisect_left(self._indexes, index)
-        if found == len(self._indexes) or self._indexes[found] != index:
-            return None
-        return self._checksums[found]
+        return found if found < len(self._indexes) and self._indexes[found] == index else None

@@ -1,4 +1,4 @@
-"""The snapshot of the state machines of a node, in either format.
+"""The snapshot of the state machines of a node, in any format.
 
 It is a magic number, the head of `History`, and pieces of fields. The library's state comes first,
 as its schemas say how to read the application's.
@@ -31,7 +31,10 @@ from rafthttp.state.values.table import Table
 
 _OLD_MAGIC: Final = b"\xf7RHSTA\x01"
 _MAGIC: Final = b"\xf7RHSTA\x02"
+_CHECKED_MAGIC: Final = b"\xf7RHSTA\x03"
+"""Format 3 is format 2 with the sum of results behind the time."""
 _TIME_SIZE_BYTES: Final = 8
+_RESULTS_SIZE_BYTES: Final = 4
 _PIECE: Final = struct.Struct(">BHQ")
 """Number of the state machine, and the sizes of a field's name and of its content."""
 _END: Final = _PIECE.pack(0xFF, 0, 0)
@@ -58,9 +61,12 @@ class Snapshot:
 
     def __init__(self, rules: ActiveRules, history: History) -> None:
         is_format_2 = rules.is_format_2
-        self._head = (_MAGIC if is_format_2 else _OLD_MAGIC) + history.head()
+        magic = _CHECKED_MAGIC if rules.is_checked else _MAGIC if is_format_2 else _OLD_MAGIC
+        self._head = magic + history.head()
         if is_format_2:
             self._head += history.time_ns.to_bytes(_TIME_SIZE_BYTES, signed=True)
+        if rules.is_checked:
+            self._head += history.results.to_bytes(_RESULTS_SIZE_BYTES)
         capture = _capture if is_format_2 else _capture_old
         # Before the first activation no command has run, and every release can read "no pieces".
         numbered = list(enumerate(rules.of.values())) if rules.active else []
@@ -172,18 +178,20 @@ def read_snapshot(source: BinaryIO, machines: Sequence[StateMachine]) -> Snapsho
         ValueError: the snapshot is incomplete or damaged.
     """
     magic = read_up_to(source, len(_MAGIC))
-    if magic not in (_MAGIC, _OLD_MAGIC):
+    if magic not in (_CHECKED_MAGIC, _MAGIC, _OLD_MAGIC):
         raise ValueError("the snapshot is not of a StateMachine, or of a newer release")
     history = History.read(source)
-    if magic == _MAGIC:  # if it is cut off here, so are the pieces
+    if magic != _OLD_MAGIC:  # if it is cut off here, so are the pieces
         history.time_ns = int.from_bytes(read_up_to(source, _TIME_SIZE_BYTES), signed=True)
+    if magic == _CHECKED_MAGIC:
+        history.begin_results(int.from_bytes(read_up_to(source, _RESULTS_SIZE_BYTES)))
     values = [machine._definition.initial_values() for machine in machines]
     tables = [machine._definition.table for machine in machines]
     for number, group in itertools.groupby(_read_pieces(source), itemgetter(0)):
         pieces = map(itemgetter(1, 2), group)
         try:
             definition = machines[number]._definition
-            if magic == _MAGIC:
+            if magic != _OLD_MAGIC:
                 _read_fields(definition, tables[number], pieces, values[number])
             else:
                 old_pieces = ((name, bytes(data)) for name, data in pieces)

@@ -28,6 +28,7 @@ COMMANDS: Final = {
     "leave": Command("commands.members", "Make a running member leave its cluster."),
     "remove": Command("commands.members", "Remove a server that is lost for good."),
     "snapshot": Command("commands.members", "Make a member take a snapshot, and shorten its log."),
+    "repair": Command("commands.members", "Give a member the state of another, with a backup."),
     "backup": Command("commands.backup", "Write one consistent state of a cluster to a file."),
     "restore": Command("commands.restore", "Begin a new cluster from a backup, on one server."),
     "inspect": Command("commands.inspect", "Check a backup, or the data of a stopped server."),

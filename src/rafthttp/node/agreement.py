@@ -3,27 +3,26 @@
 It asks each member what its program knows (`TypedFSM.digest`). When all know the same, and it is
 not what is active, it writes an entry from which on all members use it.
 
-It also compares the checksums of the same log entry (`History`). The checksums of two members are
-equal up to one entry, and differ from there on, so a binary search finds it. After a member
-has taken a snapshot, it lets the checksums cover the whole state (`state.replica.comparison`). A
-leader whose own copy differs from that of a quorum lets one of them lead.
+It also collects the checksums of the same log entry for the `Judge`. After a member has taken a
+snapshot, or when the judge needs it, it lets the checksums cover the whole state
+(`state.replica.comparison`).
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-import math
-import random
 import time
-from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 import msgspec
 
 from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.http.layer import Layer
+from rafthttp.node.copies.guard import CopyGuard
+from rafthttp.node.copies.judge import Judge, Sweep
+from rafthttp.node.copies.reports import ANSWER_SECONDS, STATE, Question, StateReport
 from rafthttp.node.format_change import OUTDATED, UNCHECKED, UNFIT, FormatChange
 from rafthttp.raft.errors import EntryTooLargeError, ForwardError, RaftError
 from rafthttp.raft.raft import Raft
@@ -37,12 +36,8 @@ from rafthttp.state.sessions.envelope import plain
 
 _log = logging.getLogger("rafthttp.node")
 
-STATE: Final = "state"
-"""The operation that asks a member for its `StateReport`. The body is a log index in decimal
-digits, `WHOLE` or `CHECK`."""
-
 WHOLE: Final = b"whole"
-"""Asks for a `WholeState` instead."""
+"""The body of the operation `STATE` that asks for a `WholeState` instead of a `StateReport`."""
 
 CHECK: Final = b"check"
 """Also asks the member to repeat an outdated check for format 2."""
@@ -59,10 +54,7 @@ _FIRST_PAUSE_SECONDS: Final = 0.02
 _FORMAT_1_PAUSE_SECONDS: Final = 0.2
 """The same while format 1 is active, because some calls wait for format 2."""
 
-_ANSWER_SECONDS: Final = 1.0
 _REMINDER_SECONDS: Final = 60.0
-_RETRY_SECONDS: Final = 10.0
-"""After a failed transfer of leadership, which makes commands wait."""
 
 _INACTIVE_SECONDS: Final = 30.0
 _FIRST_INACTIVE_SECONDS: Final = 5.0
@@ -81,21 +73,6 @@ _SWEEP_PAUSE_FACTOR: Final = 4
 """After each part of the state, and after the whole, it pauses so many times as long as it took."""
 
 
-class StateReport(NamedTuple):
-    """What a member says of its copy of the state.
-
-    Attributes:
-        digest: of what its program knows; b"" without a `StateMachine`.
-        checksum: at the index that the leader asked for, or None if it does not know it.
-        snapshot_index: of its last snapshot. It is left out until format 2 is active, as earlier
-            releases cannot read it.
-    """
-
-    digest: bytes
-    checksum: int | None
-    snapshot_index: int = 0
-
-
 _DECODER: Final = msgspec.msgpack.Decoder(StateReport)
 
 
@@ -107,10 +84,7 @@ class Agreement:
         layer: asks other members.
         address_of: returns the address at which to dial a member now.
         fsm: this process's copies of the state machines.
-
-    Attributes:
-        differing: the members whose state differs from that of most members, with the last log
-            index at which it was known to be the same. Only a leader knows them.
+        guard: knows the condition of this member's copy.
     """
 
     def __init__(
@@ -119,25 +93,31 @@ class Agreement:
         layer: Layer,
         address_of: Callable[[Leader], ServerAddress],
         fsm: TypedFSM[Any],
+        guard: CopyGuard,
     ) -> None:
         self._raft = raft
         self._layer = layer
         self._address_of = address_of
         self._fsm = fsm
+        self._guard = guard
+        self._judge = Judge(raft, fsm, self._ask)
         self._format = FormatChange(raft, fsm)
         self._swept: Index = 0
         """The last command before the last comparison of the whole state began."""
+        self._last_sweep = Sweep()
         self._idle_sweeps = 0
         self._is_sweep_due = asyncio.Event()
         self._index: Index = 0
         """Members are asked for the checksum that was the last one in the round before."""
-        self._agreed: dict[ServerID, Index] = {}
-        """The last index at which a member was known to have the state of this one."""
-        self._transfer_at = -math.inf
-        """The earliest time for the next attempt to transfer leadership."""
+        self._judged: Index = 0
+        """They are asked for their results behind this command."""
         self._warn_at: float | None = None
         """When to warn that this program is not active."""
-        self.differing: Mapping[ServerID, Index] = {}
+
+    @property
+    def differing(self) -> Mapping[ServerID, Index]:
+        """See `Judge.differing`. Only a leader knows them."""
+        return self._judge.differing
 
     def start(self, tasks: Supervisor) -> None:
         """Start the background tasks. The member can serve without them."""
@@ -149,11 +129,12 @@ class Agreement:
         """Check again that format 2 can keep the state, if the last check is outdated."""
         self._format.repeat_check()
 
-    def report(self, index: Index) -> bytes:
-        """Return this member's `StateReport`, encoded."""
-        fsm = self._fsm
-        report = StateReport(self._offered, fsm.history.checksum_at(index), fsm.snapshot_index)
-        return msgspec.msgpack.encode(report if fsm.rules.is_format_2 else report[:2])
+    def report(self, body: bytes) -> bytes:
+        """Return this member's `StateReport` for the body of a request, encoded."""
+        if (question := Question.decode(body)) is not None:
+            return msgspec.msgpack.encode(self._guard.report(self._offered, question))
+        report = self._guard.report(self._offered, Question(int(body) if body.isdigit() else 0))
+        return msgspec.msgpack.encode(report[: 3 if self._fsm.rules.is_format_2 else 2])
 
     @property
     def _offered(self) -> bytes:
@@ -177,28 +158,34 @@ class Agreement:
                 except RaftError as error:  # another member leads, or will soon
                     _log.debug("%s: could not activate this release: %s", self._raft.id, error)
             else:
-                self.differing, self._agreed, self._warn_at = {}, {}, None
+                self._judge, self._warn_at = Judge(self._raft, self._fsm, self._ask), None
+                self._index = self._judged = self._fsm.history.index
             rules = self._fsm.rules
             pause = _FORMAT_1_PAUSE_SECONDS if rules.is_format_1 else _PAUSE_SECONDS
             await asyncio.sleep(pause if rules.active else _FIRST_PAUSE_SECONDS)
 
     async def _ask_all(self) -> None:
-        raft, fsm, index = self._raft, self._fsm, self._index
+        raft, fsm = self._raft, self._fsm
+        index = fsm.history.recent(self._index)
+        question = Question(index, min(max(self._judged, fsm.history.floor), index))
         members = [one for one in raft.get_configuration().configuration if one.id != raft.id]
-        reports = await asyncio.gather(*(self._ask(member, index) for member in members))
-        activation = self._activation(reports)
+        reports = await asyncio.gather(*(self._ask(member.id, question) for member in members))
+        activation = None if self._guard.condition else self._activation(reports)
         if activation is not None:
-            await raft.apply(plain(activation), timeout=_ANSWER_SECONDS)
+            await raft.apply(plain(activation), timeout=ANSWER_SECONDS)
         elif self._waits_for_outdated_checks(reports):
             self.repeat_check()
             await asyncio.gather(*(self._request(member, CHECK) for member in members))
         self._warn_if_inactive(members, reports)
-        await self._compare(index, members, reports)
-        self._index = fsm.history.index
+        answered = {one.id: report for one, report in zip(members, reports, strict=True) if report}
+        answered[raft.id] = self._own_report(question)
+        self._index, self._judged = fsm.history.index, index
+        await self._judge.compare(question, answered, self._last_sweep)
         snapshot_index = max([fsm.snapshot_index, *(one.snapshot_index for one in reports if one)])
         if fsm.changed_index > self._swept:
             self._idle_sweeps = 0
         is_due = snapshot_index > self._swept and self._idle_sweeps < _IDLE_SWEEPS_MAX
+        is_due = is_due or self._judge.sweep_from > self._swept
         if is_due and fsm.rules.is_format_2:
             self._is_sweep_due.set()
 
@@ -265,6 +252,7 @@ class Agreement:
             divider, began = StateDivider(self._fsm.rules), loop.time()
             try:
                 entries = await self._sweep(divider)
+                self._last_sweep = Sweep(self._swept, self._fsm.history.index)
                 self._idle_sweeps += entries // _SWEEP_ENTRIES
                 pause = _SWEEP_PAUSE_FACTOR * (loop.time() - began)
             except RaftError as error:  # the next leader begins again
@@ -291,14 +279,25 @@ class Agreement:
         self._index = fsm.history.index
         return entries
 
-    async def _ask(self, member: Server, index: Index) -> StateReport | None:
-        """Return what a member reports, or None if it does not answer."""
-        return await self._request(member, str(index).encode())
+    async def _ask(self, server_id: ServerID, question: Question) -> StateReport | None:
+        """Return what a member reports, which may be this one, or None if it does not answer."""
+        if server_id == self._raft.id:
+            return self._own_report(question)
+        member = self._raft.get_configuration().configuration.get(server_id)
+        if member is None:
+            return None
+        is_checked = self._fsm.rules.is_checked
+        return await self._request(
+            member, question.encode() if is_checked else b"%d" % question.index
+        )
+
+    def _own_report(self, question: Question) -> StateReport:
+        return self._guard.report(self._offered, question)
 
     async def _request(self, member: Server, body: bytes) -> StateReport | None:
         address = self._address_of(Leader(member.id, member.address))
         try:
-            response = await self._layer.forward(address, STATE, body, _ANSWER_SECONDS)
+            response = await self._layer.forward(address, STATE, body, ANSWER_SECONDS)
         except ForwardError:
             return None
         if response.status == 503:  # it is starting or stopping
@@ -309,87 +308,6 @@ class Agreement:
             )
         except msgspec.MsgspecError:  # of a later release
             return StateReport(b"", None)
-
-    async def _compare(
-        self, index: Index, members: Sequence[Server], reports: Sequence[StateReport | None]
-    ) -> None:
-        """Find the members whose checksum is not that of most members."""
-        own = self._fsm.history.checksum_at(index)
-        if own is None:
-            return
-        checksums = {self._raft.id: own}
-        for member, report in zip(members, reports, strict=True):
-            if report is None or report.checksum is None:
-                continue
-            checksums[member.id] = report.checksum
-            if report.checksum == own:
-                self._agreed[member.id] = index
-            elif member.id not in self.differing and self._raft.id not in self.differing:
-                self._agreed[member.id] = await self._last_agreed(member, index)
-        counts = Counter(checksums.values())
-        usual = max(counts, key=lambda checksum: (counts[checksum], checksum == own))
-        differing: dict[ServerID, Index] = {}
-        for server_id, checksum in checksums.items():
-            if checksum == usual:
-                continue
-            others = (self._agreed.get(one, 0) for one in checksums if checksums[one] == usual)
-            agreed = max(others) if server_id == self._raft.id else self._agreed.get(server_id, 0)
-            differing[server_id] = agreed
-            if server_id not in self.differing:
-                self._report(server_id, agreed)
-        known = {one: at for one, at in self.differing.items() if one not in checksums}
-        self.differing = known | differing
-        if own != usual:
-            await self._transfer_leadership({one for one in checksums if checksums[one] == usual})
-
-    async def _transfer_leadership(self, equal: set[ServerID]) -> None:
-        """Let one of some members with equal copies lead, if they are a quorum.
-
-        Reads and the snapshots for new members come from the leader's copy.
-        """
-        raft = self._raft
-        voters = raft.get_configuration().configuration.voters
-        candidates = [one for one in voters if one.id in equal]
-        if 2 * len(candidates) <= len(voters) or time.monotonic() < self._transfer_at:
-            return
-        self._transfer_at = time.monotonic() + _RETRY_SECONDS
-        target = random.choice(candidates)  # noqa: S311 - no secret
-        _log.warning(
-            "%s: transferring leadership to %s, which has the state of most members",
-            raft.id,
-            target.id,
-        )
-        await raft.leadership_transfer_to_server(target.id, target.address)
-
-    async def _last_agreed(self, member: Server, index: Index) -> Index:
-        """Return the last index at which a member had the checksum of this one."""
-        history = self._fsm.history
-        agreed = max(self._agreed.get(member.id, 0), history.floor)
-        indexes = [at for at, *_ in history.after(agreed) if at < index]
-        first, end = 0, len(indexes)  # the answer is before `end`
-        while first < end:
-            middle = (first + end) // 2
-            report = await self._ask(member, indexes[middle])
-            if report is None or report.checksum is None:
-                break
-            if report.checksum == history.checksum_at(indexes[middle]):
-                first, agreed = middle + 1, indexes[middle]
-            else:
-                end = middle
-        return agreed
-
-    def _report(self, server_id: ServerID, agreed: Index) -> None:
-        _log.error(
-            "%s: the state of %s differs from that of the other members since log index %d. A"
-            " command did not do the same on all members: it must not use clocks, random numbers,"
-            " files or the order of a set. Or a query has changed the state, or a snapshot of an"
-            " earlier release of raft-http has. Correct the cause. Then stop %s, delete its data"
-            " directory, and start it again: it gets the state of the leader",
-            self._raft.id,
-            server_id,
-            agreed + 1,
-            server_id,
-        )
 
 
 async def answer_state_request(
@@ -405,4 +323,4 @@ async def answer_state_request(
         return ForwardResponse(503, b"the node is starting or stopping")
     if request.body == CHECK:
         running.repeat_check()
-    return ForwardResponse(200, running.report(int(request.body) if request.body.isdigit() else 0))
+    return ForwardResponse(200, running.report(request.body))

@@ -10,7 +10,7 @@ import asyncio
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from rafthttp.http.incoming.handler import ForwardHandler, Handler
 from rafthttp.http.layer import Layer
@@ -18,6 +18,7 @@ from rafthttp.http.security.identity import Identity
 from rafthttp.node.agreement import Agreement
 from rafthttp.node.connections import Connections
 from rafthttp.node.coordination import Coordination
+from rafthttp.node.copies.own_copy import OwnCopy
 from rafthttp.node.forwarding.batches import BATCH_SIZE_BYTES_MAX
 from rafthttp.node.forwarding.requests import LeaderClient, Requests
 from rafthttp.node.given_state import GivenState, SavedInitialState, TypedState
@@ -33,12 +34,13 @@ from rafthttp.node.parts import NodeParts
 from rafthttp.node.settings import NO_ADDRESS, NodeSettings, open_identity
 from rafthttp.node.stores import SNAPSHOTS, Stores, as_only_process, open_stores
 from rafthttp.raft.config import Config
-from rafthttp.raft.errors import ReplicaFailedError, StorageError
+from rafthttp.raft.errors import StorageError
 from rafthttp.raft.raft import Raft, reads_of
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import ServerAddress, ServerID
 from rafthttp.state.jobs.jobs import Jobs
+from rafthttp.state.replica.replay import CHECKPOINTS
 from rafthttp.state.replica.stored_log import LogLandmark, check_marks, find_marks, refuse_format_0
 from rafthttp.state.sessions.first_log import convert_first_log
 from rafthttp.state.sessions.fsm import SessionFSM
@@ -94,6 +96,13 @@ class MemberSetup:
     ) -> Identity | None:
         """Return what signs the node's requests. Without it, `authorize` is the only gate."""
         return await open_identity(server_id, settings, tasks)
+
+
+class _Stored(NamedTuple):
+    """What the start of a `StateMachine` reads before the server owns the stores."""
+
+    marks: list[LogLandmark]
+    checkpoints: bytes | None
 
 
 class _Owner(Protocol):
@@ -183,7 +192,7 @@ class Assembly:
                 applies_once=self._state.applies_once,
                 remembered=self._state.fsm.remembered,
             )
-            marks = [] if self._typed is None else await asyncio.to_thread(_find_marks, stores)
+            stored = None if self._typed is None else await asyncio.to_thread(_read_stored, stores)
             raft = await Raft.start(
                 config,
                 await self._prepared_fsm(stores),
@@ -194,20 +203,45 @@ class Assembly:
                 serving=membership.has_state and not membership.is_restoring,
             )
             on_failure.pop_all()  # from now on the server closes its stores and its transport
-        if self._typed is not None:
-            try:
-                check_marks(self._typed.fsm, marks, raft.commit_index)
-            except ReplicaFailedError:
-                await raft.shutdown()
-                raise
+        copy = None if stored is None else await self._guard(raft, layer, transport, stored, stack)
         leader_client.asker = reads_of(raft).asker
         handler.call_streams.send_receipt = partial(leader_client.send_receipt, raft)
         parts = self._create_parts(
-            raft, handler, layer, transport, leader_client, membership, tasks
+            raft, handler, layer, transport, leader_client, membership, tasks, copy
         )
         owner.publish(parts, stack)
         parts.start_tasks(stack)
         membership.start(raft, layer, transport, introduction, tasks, timeout=self._node.timeout)
+
+    async def _guard(
+        self,
+        raft: Raft,
+        layer: Layer,
+        transport: NetworkTransport,
+        stored: _Stored,
+        stack: AsyncExitStack,
+    ) -> OwnCopy:
+        """Check that this program fits the stored log, or shut the server down."""
+        typed, data_dir = self._typed, self._owner.settings.data_dir
+        assert typed is not None, "nothing is read for an FSM"
+        keeps_data = data_dir is not None or self._owner.arguments.stores is not None
+        try:
+            check_marks(typed.fsm, stored.marks, raft.commit_index)
+            copy = OwnCopy.of(
+                raft,
+                typed,
+                layer,
+                transport.address_of,
+                stored.checkpoints,
+                data_dir,
+                keeps_data=keeps_data,
+            )
+            stack.callback(copy.guard.close)
+            await copy.guard.check_alone()
+        except BaseException:
+            await raft.shutdown()
+            raise
+        return copy
 
     async def _open_stores(self, settings: NodeSettings) -> tuple[Stores, ServerID]:
         if self._owner.arguments.stores is not None:
@@ -245,6 +279,7 @@ class Assembly:
         leader_client: LeaderClient,
         membership: Membership,
         tasks: Supervisor,
+        copy: OwnCopy | None,
     ) -> NodeParts:
         """Create the parts that need a running server."""
         config, typed = self._node.config, self._typed
@@ -264,6 +299,7 @@ class Assembly:
                 ),
                 sessions=self._state.applies_once,
                 timeout=self._owner.arguments.call_timeout,
+                gives_up=lambda: typed is not None and typed.is_withheld_for_long(),
             ),
             monitor=Monitor(
                 raft,
@@ -291,8 +327,9 @@ class Assembly:
                 self._node.timeout,
             ),
             agreement=None
-            if typed is None
-            else Agreement(raft, layer, transport.address_of, typed.fsm),
+            if typed is None or copy is None
+            else Agreement(raft, layer, transport.address_of, typed.fsm, copy.guard),
+            copy=copy,
             clocks=[] if typed is None else list(filter(None, (typed.cache.clock, typed.clock))),
             hands_over=self._owner.hands_over,
         )
@@ -306,6 +343,10 @@ class Assembly:
             self._state.fsm.begin(replayed_to=0)
             await self._owner.initial_state.enter()
         return self._state.fsm
+
+
+def _read_stored(stores: Stores) -> _Stored:
+    return _Stored(_find_marks(stores), stores.log.get(CHECKPOINTS))
 
 
 def _find_marks(stores: Stores) -> list[LogLandmark]:

@@ -4,9 +4,7 @@ Before, it checks that format 2 can keep its state: otherwise no snapshot could 
 The check costs a snapshot. So a member that has passed repeats it only when the leader requests
 that, just before the change.
 
-After, it warns that it cannot go back. It then takes a snapshot, so that no restart repeats the
-change and no later release has to read format 1. It does both for each new version of
-`ClusterState`, too.
+After, it warns that it cannot go back, as it does for each new version of `ClusterState`.
 """
 
 from __future__ import annotations
@@ -18,7 +16,7 @@ import time
 from functools import partial
 from typing import Any, BinaryIO, Final
 
-from rafthttp.raft.errors import RaftError, SnapshotError
+from rafthttp.raft.errors import RaftError
 from rafthttp.raft.fsm import CaptureLostError
 from rafthttp.raft.raft import Raft
 from rafthttp.state.builtin.state import ClusterState
@@ -94,25 +92,9 @@ class FormatChange:
                 self._raft.id,
                 change,
             )
-            await self._take_snapshot(change)
 
     def _needs_check(self) -> bool:
         return bool(self._mark) and self._fsm.rules.is_format_1
-
-    async def _take_snapshot(self, change: str) -> None:
-        try:
-            await self._raft.snapshot()
-        except SnapshotError as error:
-            # Without a cause, there is no store or nothing new, or a hanging snapshot was logged.
-            if error.__cause__ is not None:
-                _log.error(
-                    "%s: after the change to %s, %s. The member goes on, but its log grows"
-                    " until you remove the cause",
-                    self._raft.id,
-                    change,
-                    error,
-                    exc_info=error.__cause__,
-                )
 
     async def _check(self) -> None:
         fsm = self._fsm

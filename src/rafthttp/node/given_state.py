@@ -80,11 +80,25 @@ class GivenState(NamedTuple):
             )
 
 
+class Withheld(NamedTuple):
+    """Why a copy of the state must not be read.
+
+    Attributes:
+        text: what has happened, and what to do.
+        is_lasting: whether it needs an operator, so that a call should not wait for its end.
+    """
+
+    text: str
+    is_lasting: bool
+
+
 class TypedState:
     """The parts that only a node with a `StateMachine` has. The arguments are those of `Calls`.
 
     Attributes:
         clock: of the application's state machine, if that has keys that expire.
+        withheld: returns why this process's copy must not be read, or None.
+        on_end_reads: called by `end_reads`.
     """
 
     def __init__(
@@ -97,6 +111,18 @@ class TypedState:
         self.cache = MemberCache(fsm, self.calls)
         is_expiring = isinstance(fsm.application, Expiring)
         self.clock = LogClock(fsm.application, self.calls) if is_expiring else None
+        self.withheld: Callable[[], Withheld | None] = lambda: None
+        self.on_end_reads: Callable[[], object] = lambda: None
+
+    def end_reads(self) -> None:
+        """End all that reads the copy without asking first, because it is now withheld."""
+        self.changes.end()
+        self.on_end_reads()
+
+    def is_withheld_for_long(self) -> bool:
+        """Return whether it is useless for a call to wait for the copy."""
+        withheld = self.withheld()
+        return withheld is not None and withheld.is_lasting
 
 
 class SavedInitialState:

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, Self, TypeVar
 
@@ -176,6 +176,7 @@ class Node(Generic[M]):
             self._typed = TypedState(
                 given.typed, self._replicate, self.read_index, self._call_timeout
             )
+            self._typed.on_end_reads = partial(vars(self).pop, "state", None)
         self.applies_once: Final = given.applies_once
         """Whether a command that is sent several times is applied once."""
         self.config = Config() if config is None else config
@@ -202,7 +203,7 @@ class Node(Generic[M]):
             carrier=carrier,
             timeout=timeout,
         )
-        self.job: Final = Jobs(None if self._typed is None else self._typed.cluster, self.lock)
+        self.job: Final = Jobs(None if self._typed is None else self._typed.cluster, self._lock_job)
         """Declares a function that runs on one process of the cluster at a time."""
         self.cache: Final = AsyncCache(self._use_cache)
         """Keys that expire, which all members share. It needs a node without an `FSM`."""
@@ -241,7 +242,8 @@ class Node(Generic[M]):
             StorageError: the data directory cannot be used.
             ConfigError: a setting is missing or malformed; or this is not the first start, and the
                 state machine cannot be restored.
-            ReplicaFailedError: the `StateMachine` has other types than the data on the disk.
+            ReplicaFailedError: the `StateMachine` has other types than the data on the disk; or
+                this is the only voter, and its commands do not do what they did the first time.
             RuntimeError: the node is running.
         """
         if not await self._first_request.take_over():
@@ -250,7 +252,8 @@ class Node(Generic[M]):
     async def stop(self, *, hand_over: Duration = HAND_OVER_SECONDS) -> None:
         """Stop serving and close everything. Idempotent.
 
-        If this is cancelled, the node stops all the same, and the next call waits for that.
+        A member with a `StateMachine` ends with a snapshot, for which it takes up to 5 s. If this
+        is cancelled, the node stops all the same, and the next call waits for that.
 
         Args:
             hand_over: how many seconds a leader may take to let another member lead first, so that
@@ -350,10 +353,11 @@ class Node(Generic[M]):
 
         Raises:
             ShutdownError: this process has no copy, because it uses `wsgi` or only a
-                `Client(node)`. Call a query.
+                `Client(node)`. Call a query. Or the copy is known to be wrong.
         """
         if self._runner.lacks_state:
             raise ShutdownError(self._runner.why_not_running())
+        self._check_copy()
         state: M = self._given.state
         return state
 
@@ -426,7 +430,8 @@ class Node(Generic[M]):
             RaftError: always definite, as a read changes nothing.
         """
         await self._for_call().requests.read_index(None)
-        return self.state
+        state: M = self._given.state
+        return state
 
     def lock(
         self, name: str, *, ttl: Duration = 10.0, timeout: Duration | None = None
@@ -734,6 +739,15 @@ class Node(Generic[M]):
         self._host.check()
         self._host.workers = self._runner.has_wsgi = True
         vars(self).pop("state", None)
+
+    def _check_copy(self) -> None:
+        if self._typed is not None and (withheld := self._typed.withheld()) is not None:
+            raise ShutdownError(withheld.text)
+
+    def _lock_job(self, name: str, *, ttl: Duration) -> AbstractAsyncContextManager[Lock]:
+        """Leave a job to the other members while it could not read the state here."""
+        self._check_copy()
+        return self.lock(name, ttl=ttl)
 
     def _note_client(self) -> None:
         """Let `state` check whether this process has a copy, as it may only have the client."""

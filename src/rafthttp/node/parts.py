@@ -19,7 +19,9 @@ from rafthttp.http.membership import handle_change_requests
 from rafthttp.http.servers.descriptors.backlog import Backlog
 from rafthttp.node.agreement import Agreement
 from rafthttp.node.coordination import Coordination
+from rafthttp.node.copies.own_copy import OwnCopy
 from rafthttp.node.forwarding.requests import LeaderClient, Requests
+from rafthttp.node.given_state import Withheld
 from rafthttp.node.hand_over import hand_over_when_web_server_stops, settle_and_hand_over
 from rafthttp.node.membership.autopilot import Autopilot
 from rafthttp.node.membership.discovery import is_only_voter
@@ -68,6 +70,8 @@ class NodeParts:
     """None with an `FSM`, whose log has no place for locks and jobs."""
     agreement: Agreement | None
     """Compares the members' copies of a `StateMachine`; None with an `FSM`."""
+    copy: OwnCopy | None
+    """Guards and repairs this member's copy of a `StateMachine`; None with an `FSM`."""
     clocks: Sequence[LogClock]
     """Of the state machines whose keys expire."""
     hands_over: bool
@@ -84,6 +88,11 @@ class NodeParts:
         """The leader that this member knows."""
         return self.raft.leader_with_id()
 
+    @property
+    def withheld(self) -> Withheld | None:
+        """Why this member's copy of the state must not be read, or None."""
+        return None if self.copy is None else self.copy.guard.withheld()
+
     def standing(self) -> Standing:
         """Return how this member stands to its cluster."""
         membership, configuration = self.membership, self.raft.get_configuration()
@@ -95,6 +104,7 @@ class NodeParts:
             membership.notes.has_left(configuration),
             self.layer.cluster_id,
             needs_port=not is_reached and (membership.is_restoring or not is_only_voter(self.raft)),
+            withheld=self.withheld,
         )
 
     def health(self) -> ClusterHealth | None:
@@ -127,6 +137,8 @@ class NodeParts:
         obstacle = why_not_healthy(self.raft) or self.tasks.failure
         if obstacle is not None or not must_be_ready:
             return obstacle
+        if (withheld := self.withheld) is not None:
+            return withheld.text
         return await why_not_ready(self.raft, self.membership, self.requests)
 
     async def leave(self, seconds: float) -> None:
@@ -145,6 +157,8 @@ class NodeParts:
 
     async def prepare_stop(self, seconds: float) -> None:
         """Give back the locks and the leadership, each within these seconds."""
+        if self.copy is not None:
+            self.copy.snapshots.take_at_shutdown()
         if self.coordination is not None:
             await self.coordination.close(seconds)
         if seconds > 0:
@@ -169,6 +183,8 @@ class NodeParts:
             self.coordination.start_leader_duties(self.raft, tasks)
         if self.agreement is not None:
             self.agreement.start(tasks)
+        if self.copy is not None:
+            self.copy.start(tasks)
         for clock in self.clocks:
             tasks.keep("removes expired keys", partial(clock.remove_expired, self._leads))
 

@@ -293,6 +293,7 @@ class Runner:
         self.serving = self.running = self.worker = None
         self.end_changes()
         if self._typed is not None:
+            self._typed.withheld = lambda: None
             self._typed.cluster.end_waits(ShutdownError(f"{self._name} was stopped"))
 
     async def _hand_over(self, seconds: float) -> None:

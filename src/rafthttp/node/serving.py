@@ -13,6 +13,7 @@ from typing import Any, Protocol
 from msgspec import Struct
 
 from rafthttp.node.coordination import Coordination
+from rafthttp.node.given_state import Withheld
 from rafthttp.node.membership.health import ClusterHealth
 from rafthttp.node.monitoring.overview import Overview
 from rafthttp.raft.types import Index, Leader
@@ -25,6 +26,7 @@ class Standing(Struct, frozen=True):
 
     Attributes:
         needs_port: whether no call can succeed before the web server opens its port.
+        withheld: why the member's copy of the state must not be read.
     """
 
     is_member: bool = False
@@ -33,6 +35,7 @@ class Standing(Struct, frozen=True):
     has_left: bool = False
     cluster_id: str | None = None
     needs_port: bool = False
+    withheld: Withheld | None = None
 
 
 class Requesting(Protocol):

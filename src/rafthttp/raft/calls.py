@@ -12,6 +12,7 @@ from rafthttp.raft.errors import (
     Outcome,
     ShutdownError,
     TimedOutError,
+    describe_failure,
 )
 from rafthttp.raft.runtime.driver import Driver
 from rafthttp.raft.support.durations import seconds_of
@@ -94,7 +95,7 @@ class CallChecks:
         """
         self.check_loop()
         if self.is_closed:
-            because = "" if self.failure is None else f": {self.failure}"
+            because = "" if self.failure is None else f": {describe_failure(self.failure)}"
             raise ShutdownError(f"server {self._id} is shut down{because}")
         if timeout is None:
             return None

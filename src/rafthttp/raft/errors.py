@@ -424,3 +424,12 @@ def describe_error(error: BaseException) -> str:
     except Exception:  # noqa: BLE001 - the application's
         text = f"{name}: (its message could not be converted to text)"
     return text.encode("utf-8", "backslashreplace").decode()
+
+
+def describe_failure(error: BaseException) -> str:
+    """Return why a server has stopped. An error of this package needs neither type nor notes."""
+    if isinstance(error, RaftHttpError):
+        return str(error)
+    notes: list[str] = getattr(error, "__notes__", [])
+    text = describe_error(error).removesuffix(": ")
+    return f"{text} ({' '.join(map(str, notes))})" if notes else text

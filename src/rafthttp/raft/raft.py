@@ -19,6 +19,7 @@ from rafthttp.raft import members, status
 from rafthttp.raft.applied import AppliedReader
 from rafthttp.raft.calls import CallChecks
 from rafthttp.raft.config import Config, ReloadableConfig, check_advertised
+from rafthttp.raft.copy_control import CopyControl
 from rafthttp.raft.errors import (
     RaftError,
 )
@@ -721,3 +722,8 @@ def reads_of(raft: Raft) -> Reads:
 def applied_reader(raft: Raft) -> AppliedReader:
     """Return the reader of what a server has applied. It is for this package only."""
     return AppliedReader(raft._driver)
+
+
+def copy_control(raft: Raft) -> CopyControl:
+    """Return what guards the state of a server. It is for this package only."""
+    return CopyControl(raft._driver)

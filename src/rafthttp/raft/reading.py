@@ -11,6 +11,7 @@ from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.errors import (
     ShutdownError,
     UnknownLeaderError,
+    describe_failure,
 )
 from rafthttp.raft.runtime.commands.reads import FollowerReads
 from rafthttp.raft.runtime.driver import Driver
@@ -57,8 +58,11 @@ class Reads:
             ShutdownError: the server has failed, so its state would stay as it is for ever.
         """
         if (failure := self._calls.failure) is not None:
-            raise ShutdownError(f"{self._id} has stopped, and must be started again: {failure}")
+            cause = describe_failure(failure)
+            raise ShutdownError(f"{self._id} has stopped, and must be started again: {cause}")
         core, applier = self._driver.core, self._driver.applier
+        if applier.withheld is not None:
+            return False
         if self._calls.is_closed or applier.ended or not core.is_read_at(self._confirmed_index):
             return False
         needed = self._read_at or max(
@@ -90,6 +94,8 @@ class Reads:
                 await self._calls.before(
                     wait, deadline, f"entry {index} was not applied here within the timeout"
                 )
+            if self._driver.applier.withheld is not None:
+                raise ShutdownError(self._driver.applier.withheld)
             if core.is_read_at(index):
                 self._confirmed_index, self._read_at = index, self._driver.applier.applied
                 return index

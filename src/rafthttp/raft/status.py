@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+from rafthttp.raft.errors import describe_failure
 from rafthttp.raft.runtime.driver import Driver
 from rafthttp.raft.runtime.reporting.metrics import Metrics
 from rafthttp.raft.types import (
@@ -92,7 +93,7 @@ def stats(
         "protocol_version_max": PROTOCOL_VERSION,
         "snapshot_version_min": _SNAPSHOT_VERSION,
         "snapshot_version_max": _SNAPSHOT_VERSION,
-        "failure": None if failure is None else str(failure),
+        "failure": None if failure is None else describe_failure(failure),
         **_snapshot_figures(driver),
     }
 

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
+
 from rafthttp.public_names import accepts_first_release
 from rafthttp.raft.config import Config
+from rafthttp.raft.errors import ReplicaFailedError
 from rafthttp.raft.fsm import FSM
 from rafthttp.raft.offline import recover
 from rafthttp.raft.offline.recover import Recovered
@@ -11,6 +14,7 @@ from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
 from rafthttp.raft.types import Configuration
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.replica.replay import CHECKPOINTS, Difference, ReplayCheck, Stored
 from rafthttp.state.sessions.first_log import convert_first_log
 from rafthttp.state.sessions.fsm import SessionFSM
 
@@ -52,7 +56,8 @@ async def recover_cluster(
         CantRecoverError: there is nothing to recover.
         ConfigError: the configuration has no voter, lacks this server, or has an address without a
             host.
-        ReplicaFailedError: the data belong to another `StateMachine`. Nothing was changed.
+        ReplicaFailedError: the data belong to another `StateMachine`, or its commands do not do
+            what they did the first time. Nothing was changed.
         StorageError: the disk failed, no snapshot is intact, or entries are missing. Nothing was
             changed, unless the message says otherwise.
     """
@@ -61,4 +66,11 @@ async def recover_cluster(
     # If the log has no envelopes, the snapshot is that of the state machine alone.
     whole = fsm if isinstance(fsm, SessionFSM) else SessionFSM(fsm)
     await convert_first_log(whole, log_store, snapshot_store)
+    if isinstance(whole.inner, TypedFSM):
+        stored = Stored.decode(await asyncio.to_thread(log_store.get, CHECKPOINTS))
+        whole.inner.replay = ReplayCheck(stored.points, _refuse)
     return await recover.recover_cluster(config, whole, log_store, snapshot_store, configuration)
+
+
+def _refuse(difference: Difference) -> None:
+    raise ReplicaFailedError(difference.explain())

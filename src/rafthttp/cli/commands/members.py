@@ -1,4 +1,4 @@
-"""`rafthttp transfer`, `leave`, `remove` and `snapshot`, and how administrators ask a member.
+"""`rafthttp transfer`, `leave`, `remove`, `snapshot` and `repair`, and how they ask a member.
 
 They sign with the members' secret, or with the key of administrators that is derived from it.
 """
@@ -27,6 +27,7 @@ from rafthttp.cli.parser import Parser
 from rafthttp.http import Administrator, TLSFiles, dial_tcp, dial_tls, read_secrets
 from rafthttp.http.address_lists import parse_urls
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.support.inputs import unquoted
 
 _T = TypeVar("_T")
 
@@ -115,6 +116,23 @@ def snapshot(options: Namespace) -> None:
         options, lambda admin, member: admin.snapshot(member, options.timeout)
     )
     out(f"{name} has a snapshot at entry {index} ({size_text(size)})")
+
+
+def repair_options(parser: Parser) -> None:
+    """Add the options. A default URL would replace a state that the user has not named."""
+    text = "the member whose state is replaced, http[s]://HOST:PORT"
+    parser.option("--url", "URL", text, required=True)
+    parser.option("--from", "ID", "the member whose state is right", required=True)
+    _add_request_options(parser, SNAPSHOT_SECONDS)
+
+
+def repair(options: Namespace) -> None:
+    """Ask the member itself."""
+    source = unquoted(vars(options)["from"])
+    name, backup = administer(
+        options, lambda admin, member: admin.repair(member, source, options.timeout)
+    )
+    out(f"{name} has the state of {source}. Its earlier state is the backup {backup} on its host")
 
 
 def add_member_options(parser: Parser, timeout: float = _CHANGE_SECONDS) -> None:

@@ -38,6 +38,7 @@ from rafthttp.http import (
 from rafthttp.kv.app import create_app
 from rafthttp.kv.state import KeyValues
 from rafthttp.raft import MemorySnapshotStore, MemoryStore
+from rafthttp.raft.errors import describe_failure
 
 _log: Final = logging.getLogger("rafthttp.serve")
 
@@ -224,7 +225,7 @@ async def _serve_node(
     finally:
         await tasks.stop(*(watch.get_name() for watch in watches))
     if failure is not None:
-        raise CommandFailedError(f"{node.id} has stopped: {failure}")
+        raise CommandFailedError(f"{node.id} has stopped: {describe_failure(failure)}")
     _log.info(
         "%s %s",
         node.id,

@@ -1,6 +1,7 @@
 """Which signed requests `Handler` answers, and for whom.
 
-Members may do everything. Administrators may remove members, change the leader, and back up.
+Members may do everything. Administrators may remove members, change the leader, back up and
+repair.
 Clients may only send an application's calls, as requests or on a call stream of their own. Each
 role signs with a key of its own. A member of another cluster is refused even with the same secret,
 and `Conflict` reports it.
@@ -24,7 +25,7 @@ log: Final = logging.getLogger("rafthttp.http")
 
 OPERATIONS: Final[Mapping[Role, frozenset[str]]] = {
     Role.ADMIN: frozenset(
-        {"call", "leave", "transfer", "overview", "snapshot", "backup", "backup.read"}
+        {"call", "leave", "transfer", "overview", "snapshot", "backup", "backup.read", "repair"}
     ),
     Role.CLIENT: frozenset({"call"}),
 }

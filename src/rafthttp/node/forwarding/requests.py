@@ -29,6 +29,7 @@ from rafthttp.raft.errors import (
     RaftError,
     ShutdownError,
     UnknownLeaderError,
+    describe_failure,
 )
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.reading import Asker
@@ -143,6 +144,7 @@ class Requests(BaseRequests):
         command_size_bytes_max: see `BaseRequests`.
         sessions: see `BaseRequests`.
         timeout: see `BaseRequests`.
+        gives_up: returns whether it is useless to repeat a request, although the server runs.
     """
 
     def __init__(
@@ -153,12 +155,15 @@ class Requests(BaseRequests):
         command_size_bytes_max: int,
         sessions: bool,
         timeout: float,
+        gives_up: Callable[[], bool] = lambda: False,
     ) -> None:
         self._raft = raft
         self._leader_client = leader_client
         self._leader_changed = asyncio.Event()
         retries = Retries(
-            lambda: raft.state is State.SHUTDOWN, self._wait_leader_changed, lambda: raft.failure
+            lambda: raft.state is State.SHUTDOWN or gives_up(),
+            self._wait_leader_changed,
+            lambda: raft.failure,
         )
         super().__init__(
             retries,
@@ -235,7 +240,7 @@ class LeaderClient:
         if raft.state is State.LEADER:
             return await self.proposer.apply(raft, envelope, timeout)
         if raft.state is State.SHUTDOWN:
-            because = "" if raft.failure is None else f": {raft.failure}"
+            because = "" if raft.failure is None else f": {describe_failure(raft.failure)}"
             raise ShutdownError(f"the server is shut down{because}")
         leader = raft.leader_with_id() or self._found
         if leader is None or leader.id == raft.id:

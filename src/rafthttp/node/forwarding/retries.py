@@ -18,6 +18,7 @@ from rafthttp.raft.errors import (
     SessionExpiredError,
     ShutdownError,
     TimedOutError,
+    describe_failure,
 )
 from rafthttp.raft.support.backoff import backoff
 
@@ -116,8 +117,8 @@ class Retries:
                     is_unknown = is_unknown or applies_once
                 if isinstance(error, _FINAL) or self._has_ended():
                     failure = self._failure()
-                    if failure and str(failure) not in str(error):
-                        error = _with_failure(error, failure)
+                    if failure and (cause := describe_failure(failure)) not in str(error):
+                        error = _with_failure(error, cause)
                     if is_unknown and error.outcome is Outcome.DEFINITE:
                         # Only the last attempt had no effect for sure.
                         raise type(error)(
@@ -152,7 +153,7 @@ class Retries:
         return deadline - self._loop.time()
 
 
-def _with_failure(error: RaftError, failure: Exception) -> RaftError:
+def _with_failure(error: RaftError, failure: str) -> RaftError:
     """Return the error of a call, with the failure of the server if that ends the attempts."""
     if isinstance(error, ShutdownError):
         return ShutdownError(f"{error}: {failure}", outcome=error.outcome)

@@ -26,6 +26,7 @@ from rafthttp.raft.errors import (
     ShutdownError,
     TimedOutError,
     VersionError,
+    describe_failure,
 )
 from rafthttp.raft.raft import applied_reader
 from rafthttp.raft.support.supervisor import Supervisor
@@ -206,7 +207,7 @@ class _Feed:
         if raft.state is not State.SHUTDOWN:
             parts = self._node._runner.parts()
             return parts.membership.obstacle if parts.standing().has_left else None
-        because = "" if raft.failure is None else f": {raft.failure}"
+        because = "" if raft.failure is None else f": {describe_failure(raft.failure)}"
         return f"server {raft.id} is shut down{because}"
 
     def _is_stopping(self) -> bool:

@@ -45,8 +45,8 @@ class ClusterHealth:
         healthy: whether every member is healthy, and none is in `differing`.
         failure_tolerance: how many healthy voters may fail without losing the quorum.
         servers: every member, in the configuration's order.
-        differing: the members whose copy of a `StateMachine` differs from that of most members,
-            with the last log index at which it was known to be the same.
+        differing: the members whose copy of a `StateMachine` differs from that of most members
+            or is withheld, with the last log index at which it was known to be the same.
     """
 
     healthy: bool

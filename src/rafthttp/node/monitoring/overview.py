@@ -152,7 +152,8 @@ def make_overview(
     for server in configuration:
         name = server.id
         verdicts[name] = _verdict(name, heard[name], seen.get(name), leader)
-        if health is not None and name in health.differing:
+        is_explained = name in reports and reports[name].withheld is not None
+        if health is not None and name in health.differing and not is_explained:
             index = health.differing[name] + 1
             verdicts[name] = False, f"its state differs from the others' since entry {index:,}"
     voters = {server.id for server in configuration.voters}
@@ -236,6 +237,8 @@ def _verdict(
 def _own_problem(report: Report, leader: str | None) -> str | None:
     if report.failure is not None:
         return f"has stopped: {report.failure}"
+    if report.withheld is not None:
+        return report.withheld
     if report.conflict is not None:
         return report.conflict
     if report.leader is None or leader is None:

@@ -14,7 +14,7 @@ from msgspec import Struct, convert
 
 from rafthttp.http.incoming.admission import Conflict
 from rafthttp.node.membership.health import ClusterHealth
-from rafthttp.raft.raft import Raft
+from rafthttp.raft.raft import Raft, copy_control
 from rafthttp.raft.runtime.reporting.metrics import BOUNDS
 from rafthttp.raft.types import State
 
@@ -45,6 +45,7 @@ class Report(Struct, frozen=True):
         commit_time: None without recent commits.
         store_logs: the time of a flush to its disk; None without recent writes.
         is_format_1: whether its `StateMachine` is still stored in format 1.
+        withheld: why it does not use its copy of the state, and what to do.
     """
 
     id: str
@@ -66,6 +67,7 @@ class Report(Struct, frozen=True):
     commit_time: Times | None = None
     store_logs: Times | None = None
     is_format_1: bool = False
+    withheld: str | None = None
 
 
 class _Sample(NamedTuple):
@@ -124,6 +126,7 @@ class Reporter:
             "commit_time": times(commits),
             "store_logs": times(flushes),
             "is_format_1": self._is_format_1(),
+            "withheld": copy_control(raft).withheld,
         }
         return convert(fields, Report)
 

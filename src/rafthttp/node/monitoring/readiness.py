@@ -7,7 +7,7 @@ from typing import Final
 from rafthttp.node.forwarding.requests import Requests
 from rafthttp.node.membership.discovery import is_only_voter
 from rafthttp.node.membership.member import Membership
-from rafthttp.raft.errors import NotLeaderError, RaftError
+from rafthttp.raft.errors import NotLeaderError, RaftError, describe_failure
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.types import State
 
@@ -19,7 +19,8 @@ by default; a healthy node needs milliseconds."""
 def why_not_healthy(raft: Raft) -> str | None:
     """Return why a server must be started again, or None."""
     if raft.failure is not None:
-        return f"{raft.id} has stopped, and must be started again: {raft.failure}"
+        cause = describe_failure(raft.failure)
+        return f"{raft.id} has stopped, and must be started again: {cause}"
     if raft.state is State.SHUTDOWN:
         return f"{raft.id} has stopped, and must be started again"
     return None

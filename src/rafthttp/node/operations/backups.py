@@ -1,7 +1,8 @@
-"""Answer an administrator who asks for a snapshot or a backup.
+"""Answer an administrator who asks for a snapshot, a backup or a repair.
 
 A backup is a snapshot that the administrator fetches in pieces, each with a signed request. So it
-passes every web server and proxy that other calls pass, and needs the memory of one piece.
+passes every web server and proxy that other calls pass, and needs the memory of one piece. A member
+that is repaired fetches the state of another in the same way.
 """
 
 from __future__ import annotations
@@ -9,19 +10,28 @@ from __future__ import annotations
 import asyncio
 import logging
 import secrets
+from collections.abc import Awaitable
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import UTC, datetime
-from typing import BinaryIO, Final
+from typing import BinaryIO, Final, TypeVar
 
 import msgspec
 
 from rafthttp.http.administrator import PIECE_BYTES
 from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
+from rafthttp.node.copies.backup_info import describe
+from rafthttp.node.copies.repair import Repairs, Wanted
 from rafthttp.node.operations.administrators import AdministeredNode
-from rafthttp.raft.errors import NothingNewToSnapshotError, RaftError, RaftHttpError, SnapshotError
-from rafthttp.raft.offline.backup_file import BackupInfo, BackupMembers, BackupServer
+from rafthttp.raft.errors import (
+    NothingNewToSnapshotError,
+    Outcome,
+    RaftError,
+    RaftHttpError,
+    SnapshotError,
+)
+from rafthttp.raft.runtime.snapshots.repair import StateCopy
 from rafthttp.raft.storage.protocols import SnapshotMeta, SnapshotStore
+from rafthttp.raft.support.supervisor import Supervisor
 
 _log: Final = logging.getLogger("rafthttp.node")
 
@@ -29,25 +39,12 @@ _log: Final = logging.getLogger("rafthttp.node")
 _OPEN_MAX: Final = 4
 IDLE_SECONDS: Final = 60.0
 
-
-def describe(meta: SnapshotMeta, cluster_id: str | None) -> BackupInfo:
-    """Describe a backup of this snapshot that is taken now."""
-    servers = [BackupServer(int(one.suffrage), one.id, one.address) for one in meta.configuration]
-    return BackupInfo(
-        id=meta.id,
-        index=meta.index,
-        term=meta.term,
-        configuration=BackupMembers(servers),
-        configuration_index=meta.configuration_index,
-        size=meta.size,
-        cluster_id=cluster_id,
-        taken_at=datetime.now(UTC),
-    )
+_T = TypeVar("_T")
 
 
 @dataclass(slots=True)
 class _OpenBackup:
-    file: BinaryIO
+    file: BinaryIO | StateCopy
     left_bytes: int
     expiry: asyncio.TimerHandle
 
@@ -92,30 +89,59 @@ class Backups:
         except (RaftHttpError, OSError) as error:
             return ForwardResponse(500, str(error).encode())
 
+    async def answer_copy(self, repairs: Repairs, request: ForwardRequest) -> ForwardResponse:
+        """Answer a member that is being repaired."""
+        try:
+            wanted = msgspec.json.decode(request.body, type=Wanted)
+            copy = await self._until_stop(repairs.serve(wanted), self._stopped())
+        except (RaftHttpError, msgspec.MsgspecError) as error:
+            return ForwardResponse(503, str(error).encode())
+        return self._offer(copy.meta, copy, self._node.cluster_id)
+
+    async def answer_repair(
+        self, repairs: Repairs, tasks: Supervisor, request: ForwardRequest
+    ) -> ForwardResponse:
+        """Take the state of the member that the body names. Answer with the backup's path."""
+        name = self._node.id
+        _log.info("%s: asked for a repair by %s", name, request.client or "a member")
+        repair = repairs.begin(request.body.decode("utf-8", "replace"), tasks)
+        stopped = SnapshotError(f"{name} is shutting down", outcome=Outcome.UNKNOWN)
+        try:
+            await self._until_stop(asyncio.wait({repair}), stopped)
+            return ForwardResponse(200, msgspec.json.encode((name, str(repair.result()))))
+        except RaftError as error:
+            if error.outcome is Outcome.UNKNOWN:
+                return ForwardResponse(504, str(error).encode())
+            return ForwardResponse(409, f"{name} was not repaired: {error}".encode())
+
     async def _snapshot(self, store: SnapshotStore) -> SnapshotMeta:
         """Return a snapshot with everything that is applied now."""
         raft = self._node.raft
         applied = raft.applied_index
         with suppress(NothingNewToSnapshotError):
-            return await self._take_snapshot()
+            return await self._until_stop(raft.snapshot(), self._stopped())
         newest = next(iter(await asyncio.to_thread(store.list)), None)
         if newest is None or newest.index < applied:
             raise SnapshotError(f"{raft.id} has no usable snapshot: ask another member")
         return newest
 
-    async def _take_snapshot(self) -> SnapshotMeta:
+    def _stopped(self) -> SnapshotError:
+        return SnapshotError(
+            f"{self._node.id} is shutting down, and its snapshot is not complete: ask another"
+            " member, or this one after its restart"
+        )
+
+    async def _until_stop(self, work: Awaitable[_T], stopped: SnapshotError) -> _T:
+        """Wait for something, or raise an error once the web server stops."""
         wait = asyncio.timeout(None)
         try:
             async with wait:
                 self._waits.add(wait)
-                return await self._node.raft.snapshot()
+                return await work
         except TimeoutError:
             if not wait.expired():
                 raise
-            raise SnapshotError(
-                f"{self._node.id} is shutting down, and its snapshot is not complete: ask another"
-                " member, or this one after its restart"
-            ) from None
+            raise stopped from None
         finally:
             self._waits.discard(wait)
 
@@ -127,6 +153,11 @@ class Backups:
                 return ForwardResponse(503, str(error).encode())
         cluster_id = self._node.cluster_id
         meta, file = await asyncio.to_thread(store.open, (await self._snapshot(store)).id)
+        return self._offer(meta, file, cluster_id)
+
+    def _offer(
+        self, meta: SnapshotMeta, file: BinaryIO | StateCopy, cluster_id: str | None
+    ) -> ForwardResponse:
         if len(self._open) >= _OPEN_MAX:
             self._close(next(iter(self._open)))  # the one that was not read for longest
         key = secrets.token_hex(16)
@@ -148,7 +179,7 @@ class Backups:
             self._keep(key, opened.file, left_bytes)
         return piece
 
-    def _keep(self, key: str, file: BinaryIO, left_bytes: int) -> None:
+    def _keep(self, key: str, file: BinaryIO | StateCopy, left_bytes: int) -> None:
         if left_bytes <= 0:
             file.close()
             return

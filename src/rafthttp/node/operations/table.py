@@ -16,7 +16,10 @@ from typing import Any, Protocol
 from rafthttp.http.incoming.handler import ForwardHandler, ForwardRequest, ForwardResponse
 from rafthttp.http.messages import NOTHING_DONE
 from rafthttp.http.streams.call_frames import RECEIPT, Receipt
-from rafthttp.node.agreement import STATE, Agreement, answer_state_request
+from rafthttp.node.agreement import Agreement, answer_state_request
+from rafthttp.node.copies.own_copy import OwnCopy
+from rafthttp.node.copies.repair import COPY
+from rafthttp.node.copies.reports import STATE
 from rafthttp.node.forwarding import format as messages
 from rafthttp.node.forwarding.format import APPLY, READ_INDEX
 from rafthttp.node.forwarding.proposer import LARGE_SIZE_BYTES
@@ -30,6 +33,7 @@ from rafthttp.node.operations.client_format import CALL
 from rafthttp.node.operations.clients import CalledNode, ClientEndpoint
 from rafthttp.raft.errors import RaftError, ShutdownError
 from rafthttp.raft.raft import Raft, reads_of
+from rafthttp.raft.support.supervisor import Supervisor
 
 
 class AnsweringNode(administrators.AdministeredNode, CalledNode, Protocol):
@@ -57,6 +61,16 @@ class AnsweringParts(Protocol):
     @property
     def monitor(self) -> Monitor:
         """Makes the node's report."""
+        ...
+
+    @property
+    def copy(self) -> OwnCopy | None:
+        """Repairs the copy of a `StateMachine`."""
+        ...
+
+    @property
+    def tasks(self) -> Supervisor:
+        """Those of the node."""
         ...
 
 
@@ -87,6 +101,8 @@ def operation_table(
         "snapshot": backups.answer,
         "backup": backups.answer,
         "backup.read": backups.answer,
+        "repair": partial(answer_member, partial(repair, backups), parts),
+        COPY: partial(answer_member, partial(repair, backups), parts),
     }
     if typed is not None:
         table[CALL] = ClientEndpoint(
@@ -172,6 +188,17 @@ async def take_receipt(parts: AnsweringParts, request: ForwardRequest) -> Forwar
 async def report(parts: AnsweringParts, _: ForwardRequest) -> ForwardResponse:
     """Return this member's report, for another member's overview."""
     return parts.monitor.answer()
+
+
+async def repair(
+    backups: Backups, parts: AnsweringParts, request: ForwardRequest
+) -> ForwardResponse:
+    """Take the state of another member, or give this one's."""
+    if parts.copy is None:
+        return ForwardResponse(409, b"only a member with a StateMachine can be repaired")
+    if request.op == COPY:
+        return await backups.answer_copy(parts.copy.repairs, request)
+    return await backups.answer_repair(parts.copy.repairs, parts.tasks, request)
 
 
 async def refuse_unknown(_: AnsweringParts, request: ForwardRequest) -> ForwardResponse:

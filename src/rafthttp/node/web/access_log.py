@@ -14,7 +14,7 @@ from types import FrameType
 from typing import Final
 
 from rafthttp.http.incoming.asgi_uvicorn import asks_for_stream
-from rafthttp.node.agreement import STATE
+from rafthttp.node.copies.reports import STATE
 from rafthttp.node.forwarding.format import APPLY, READ_INDEX
 from rafthttp.node.monitoring.poll import REPORT
 

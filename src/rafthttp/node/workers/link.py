@@ -101,7 +101,10 @@ class Link:
         self.on_status: Callable[[], None] = lambda: None
         self.requests = _WorkerRequests(
             self._calls_for_state,
-            Retries(lambda: self._why_ended() is not None, self._wait_changed),
+            Retries(
+                lambda: self._why_ended() is not None or typed.is_withheld_for_long(),
+                self._wait_changed,
+            ),
             given.command_size_bytes_max(config.entry_size_bytes_max),
             timeout,
         )

@@ -69,6 +69,9 @@ class WorkerParts:
         self.coordination = Coordination(
             self.name, lambda: self.leader is not None, typed.cluster, jobs, timeout
         )
+        self._typed = typed
+        typed.withheld = lambda: self.status.standing.withheld
+        self._note(self.status)
         self._counting = threading.Lock()
         self._reported = Counter[str]()
         self._cache = typed.cache
@@ -168,6 +171,8 @@ class WorkerParts:
     def _note(self, status: MemberStatus | None) -> None:
         if status is not None and status.clock >= self.status.clock:
             self.status = status
+            if status.standing.withheld is not None:
+                self._typed.end_reads()
 
     async def _ask(self, name: str, question: Question, seconds: float = 0.0) -> Any:
         """Ask the member, which may work on the question for these seconds."""

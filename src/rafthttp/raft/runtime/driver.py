@@ -30,6 +30,7 @@ from rafthttp.raft.errors import (
     ShutdownError,
     StorageFailedError,
     UnknownLeaderError,
+    describe_failure,
 )
 from rafthttp.raft.fsm import FSM
 from rafthttp.raft.runtime.clock import Alarm, LeaseClock, LoopWatch
@@ -119,11 +120,12 @@ class Driver:
             else InlineDiskQueue(log_store, self.on_write_failed)
         )
         self._durable_index: Index = state.last_index
-        self._stored_commit = StoredCommit(self.core, log_store)
-        self._log_writes = LogWriteEncoder(self.core, self.cache, self._stored_commit)
+        self.stored_commit = StoredCommit(self.core, log_store, self.disk, self.on_write_failed)
+        self._log_writes = LogWriteEncoder(self.core, self.cache, self.stored_commit)
         self.applier = Applier(
             fsm, self.cache, self.pending, state.snapshot_index, self.read, self.fail
         )
+        self.applier.on_batch = self.stored_commit.write_when_idle
         self._header = RPCHeader(id=config.local_id, address=ServerAddress(transport.local_address))
         self.lease_clock = LeaseClock(self.now_ns)
         heard_ns = self.lease_clock.fresh_ns if config.lease_reads else self.now_ns
@@ -146,6 +148,8 @@ class Driver:
         self._watchers = Watchers()
         self.failure: Exception | None = None
         self.closed = False
+        self.last_snapshot: tuple[float, Callable[[], bool]] | None = None
+        """The seconds for a snapshot at the shutdown, and what says whether to take one."""
 
     def start(self) -> None:
         """Start the transport, the snapshots and the first turn."""
@@ -179,6 +183,8 @@ class Driver:
         # The turn checks all queued commands again, so only the first needs a check here.
         if not self.pending.queued and (self.closed or not self.core.accepts_proposals):
             self._refuse()
+        if self.applier.withheld is not None and kind is not LogType.NOOP:
+            raise ShutdownError(self.applier.withheld)  # the result would come from that state
         future: asyncio.Future[tuple[Index, Any]] = self._loop.create_future()
         self.pending.add(Proposal(kind, data, extensions, future))
         self.wake()
@@ -454,10 +460,13 @@ class Driver:
         if self.closed:
             return
         _log.critical(
-            "%s stops after an error that it cannot recover from: %s. The other members go on."
-            " Remove the cause and restart the server.",
+            "%s stops after an error that it cannot recover from: %s. %s Remove the cause and"
+            " restart the server.",
             self.config.local_id,
-            error,
+            describe_failure(error),
+            "If a log entry is the cause, every member that applies it stops, also after a restart."
+            if self.applier.has_failed
+            else "The other members go on.",
             exc_info=error,
         )
         self._on_failed(error)
@@ -485,7 +494,11 @@ class Driver:
         await self.restorer.close()  # first: an install may wait for a restore
         await self.inbound.installer.close()
         await self._outbound.close()
+        if self.last_snapshot is not None and self.last_snapshot[1]():
+            await self._transport.close()  # the others need not wait to learn of the stop
+            await self.stored_commit.close()
+            await self.snapshots.take_last(self.last_snapshot[0])
         await self.snapshots.close()
         await self._transport.close()
-        await self._stored_commit.close(self.disk)
+        await self.stored_commit.close()
         await self.disk.close()

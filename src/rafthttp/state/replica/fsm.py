@@ -35,6 +35,7 @@ from rafthttp.state.replica.comparison import COMPARE, checksum_of
 from rafthttp.state.replica.history import History
 from rafthttp.state.replica.inspection import Inspector
 from rafthttp.state.replica.new_parts import reset_new_parts
+from rafthttp.state.replica.replay import ReplayCheck
 from rafthttp.state.replica.rules import OldRules, Rules
 from rafthttp.state.replica.snapshots import Snapshot, SnapshotContents, read_snapshot
 from rafthttp.state.replica.waiters import Waiters
@@ -66,6 +67,8 @@ class TypedFSM(FSM, Generic[_S]):
         history: the last commands.
         changed_index: the last log index at which a command may have changed a state.
         snapshot_index: the last command in the last snapshot that was taken or restored.
+        activated_index: the last activation that this copy has applied and that changed a program.
+        replay: checks the commands that a start applies again.
         earlier_version: the first `ActiveRules.earlier_version` that a restart would meet, or 0.
         has_unlike_copies: returns whether a worker of this member may run another program.
         inspector: checks each command and query, in tests.
@@ -93,7 +96,8 @@ class TypedFSM(FSM, Generic[_S]):
         )
         self.history = History()
         self.changed_index = 0
-        self.snapshot_index = 0
+        self.snapshot_index = self.activated_index = 0
+        self.replay: ReplayCheck | None = None
         self.earlier_version = 0
         self.has_unlike_copies: Callable[[], bool] = lambda: False
         self._encoder = answers.Encoder()
@@ -183,6 +187,13 @@ class TypedFSM(FSM, Generic[_S]):
             f"{getattr(function, '__qualname__', function)} is no method of"
             f" {type(self.application).__name__}, which this node runs"
         )
+
+    def describe_command_after(self, index: int) -> str:
+        """Return words for the command behind a log index, with its name if that is known."""
+        following, data = self.history.next_after(index) or (index + 1, b"")
+        found = self.rules.find(decode_call(memoryview(data)[len(MAGIC) :])[0]) if data else None
+        name = "" if found is None else f" {found[1].label}"
+        return f"the command{name} at log index {following}"
 
     def answer_query(self, method: Method, data: bytes) -> bytes:
         """Run a query on this process's copy. It is encoded as a command, and so is its answer."""
@@ -283,7 +294,7 @@ class TypedFSM(FSM, Generic[_S]):
         try:
             result = machine._run(log, function, values)
         except BaseException as error:  # noqa: BLE001 - a result, or raised again
-            raised = answer_of(error)
+            raised = _refusal(error, method, log)
             answer = results.encode_error(None if is_old else rules.table, raised)
             seen, data, has_raised = type(raised).__name__.encode(), b"", True
         else:
@@ -309,7 +320,7 @@ class TypedFSM(FSM, Generic[_S]):
             else:
                 self.changed_index = log.index
             if self.cluster.schemas is not self.rules.active:
-                self._activate(before)
+                self._activate(before, log)
         history.time_ns = time_ns = log.appended_at_ns or 0
         if time_ns >= history.next_sample_ns:
             history.add_sample(self.rules.sample(log.index, before), time_ns)
@@ -318,11 +329,16 @@ class TypedFSM(FSM, Generic[_S]):
             history.add_checked(log.index, data, compared)
         else:
             history.add(log.index, data, seen)
+        if self.replay is not None and log.index <= self.replay.until:
+            name = method.label if machine is self.application else None
+            self.replay.passed(name, history, self.rules)
         return answer
 
-    def _activate(self, before: ActiveRules) -> None:
+    def _activate(self, before: ActiveRules, log: Log) -> None:
         """Go on with the schemas that an activation has just stored."""
         self._adopt_rules(was_format_1=before.is_format_1)
+        if before.active:
+            self.activated_index = log.index
         if self.rules.is_checked:
             if before.is_format_2:
                 reset_new_parts(before.of[self.application._prefix])
@@ -363,7 +379,7 @@ class TypedFSM(FSM, Generic[_S]):
             vars(machine).update(values)
         self.history = restored.history
         self.changed_index = self.snapshot_index = self.history.index
-        self.earlier_version = 0
+        self.earlier_version = self.activated_index = 0
         self._adopt_rules(was_format_1=False)
         self.waiters.wake()
         self.cluster_waiters.wake()
@@ -397,6 +413,21 @@ def _arguments(rules: Rules, method: Method, data: bytes, is_old: bool) -> tuple
     if old is None:
         raise TypeError(f"{method.label} has a type that format 1 does not know")
     return astuple(method.bind(**old.decode_committed(data)))
+
+
+def _refusal(error: BaseException, method: Method, log: Log) -> Exception:
+    """Return what the caller of a command gets, or raise an error that stops this member."""
+    try:
+        return answer_of(error)
+    except Exception:  # noqa: BLE001 - it is `error`
+        raise ReplicaFailedError(
+            f"the command {method.label} at log index {log.index} raised"
+            f" {describe_error(error).removesuffix(': ')}. If its arguments are the cause, let it"
+            f" refuse them where self.entry.index >= {log.index}"
+        ) from error
+    except BaseException:  # it may come from a signal, and must end the process
+        error.add_note(f"It was in the command {method.label}.")
+        raise
 
 
 def _old_answer(rules: Rules, method: Method, result: Any) -> bytes:

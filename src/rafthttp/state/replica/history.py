@@ -195,6 +195,11 @@ class History:
         found = self._position(index)
         return None if found is None else self._checksums[found]
 
+    def recent(self, index: int) -> int:
+        """Return an index, or a later one if so many commands follow that it is soon dropped."""
+        at = len(self._indexes) - COMMANDS_MAX // 2
+        return max(index, self._indexes[at] if at >= 0 else self.floor)
+
     def results_between(self, first: int, last: int) -> int | None:
         """Return the checksum of the results behind one command up to another, if it is known."""
         before, after = self._results_at(first), self._results_at(last)

@@ -14,7 +14,7 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
-from rafthttp.raft.errors import RaftHttpError, ReplicaFailedError, describe_error
+from rafthttp.raft.errors import RaftHttpError, ReplicaFailedError, describe_failure
 from rafthttp.raft.fsm import FSM
 from rafthttp.raft.runtime.commands.fsm_calls import apply_entries, configuration_store
 from rafthttp.raft.runtime.commands.proposals import Pending
@@ -44,10 +44,13 @@ class Applier:
     Attributes:
         applied: the state machine has applied everything up to this index.
         on_applied: gets the last index of each batch, and the size of its commands in bytes.
+        on_batch: called after each batch.
         replacements: how often the whole state was replaced.
         on_progress: called after each batch and each replacement, behind the results.
         ended: whether the state machine must no longer be used, because it failed or the server
             stops.
+        has_failed: whether it has failed, perhaps in the middle of an entry.
+        withheld: why its state must not be used although it goes on applying, or None.
     """
 
     def __init__(
@@ -79,9 +82,11 @@ class Applier:
         self._taken: Index = 0
         self._holder = asyncio.Lock()
         self._closed_with: RaftHttpError | None = None
-        self.ended = False
+        self.ended = self.has_failed = False
+        self.withheld: str | None = None
         self.batch_time = Histogram()
         self.on_applied: Callable[[Index, int], None] | None = None
+        self.on_batch: Callable[[], None] | None = None
         self.replacements = 0
         self.on_progress: Callable[[], None] | None = None
 
@@ -95,6 +100,11 @@ class Applier:
     def waits(self) -> bool:
         """Whether the next entries wait for the disk or for a restore, which may hang."""
         return self._task is not None or self._holder.locked()
+
+    @property
+    def is_held(self) -> bool:
+        """Whether a thread may use the state machine (`hold`)."""
+        return self._holder.locked()
 
     async def hold(self) -> None:
         """Apply nothing until `release`, so that the caller can use the state machine on a thread.
@@ -118,18 +128,23 @@ class Applier:
         if applied is not None:
             self.applied = self._target = applied
             self.replacements += 1
+            self.withheld = None
             self._ready, self._records = [], []
             self._complete_waiters()
         self._run()
 
-    def release_at(self, applied: Index) -> None:
+    def release_at(self, applied: Index, *, is_replaced: bool = False) -> None:
         """Go on from an earlier state, which ends at `applied`: apply all later entries again.
 
-        Their clients already have the results.
+        Their clients already have the results. With `is_replaced`, the state is another member's.
         """
         self._taken = max(self._taken, self.applied + len(self._ready))
         self._ready, self._records = [], []
         self.applied = applied
+        if is_replaced:
+            self.replacements += 1
+            self.withheld = None
+            self._complete_waiters()
         self.release()
 
     async def wait(self, index: Index) -> None:
@@ -172,11 +187,6 @@ class Applier:
                     self._slice = self._loop.call_soon(self._run)
                     return
         except BaseException as error:  # noqa: BLE001 - reported: a server must not skip an entry
-            error.add_note(
-                f"The state machine raised this while it applied entries from {self.applied + 1}"
-                " on. This server stops; the other members go on. Remove the cause and restart the"
-                " server: it applies these entries again."
-            )
             self._fail(error)
 
     def _take(self) -> bool:
@@ -210,7 +220,13 @@ class Applier:
     def _apply(self, ends: float) -> None:
         logs = self._ready
         results: list[Any] = []
-        apply_entries(self._fsm, self._configurations, logs, results, ends)
+        try:
+            apply_entries(self._fsm, self._configurations, logs, results, ends)
+        except BaseException as error:
+            # Behind the last entry, it was `FSM.end_batch`.
+            index = self.applied + min(len(results) + 1, len(logs))
+            error.add_note(f"The state machine raised this at log index {index}.")
+            raise
         count = len(results)
         self._ready = logs[count:]
         if self._ready:
@@ -218,6 +234,8 @@ class Applier:
         self.applied += count
         if self.on_applied is not None:
             self.on_applied(self.applied, sum(len(log.data) for log in logs))
+        if self.on_batch is not None:
+            self.on_batch()
         self._pending.answer(logs, results)
         # An exception in `results` refers to this frame, which refers to `results`. Break the
         # cycle.
@@ -226,11 +244,11 @@ class Applier:
 
     def _fail(self, error: BaseException) -> None:
         """Stop using the state machine: after this error its state is unknown."""
-        self.ended = True
+        self.ended = self.has_failed = True
         if isinstance(error, Exception):
             self._on_failed(error)
             return
-        failure = ReplicaFailedError(f"the state machine raised {describe_error(error)}")
+        failure = ReplicaFailedError(f"the state machine raised {describe_failure(error)}")
         failure.__cause__ = error
         self._on_failed(failure)
         if isinstance(error, KeyboardInterrupt | SystemExit):

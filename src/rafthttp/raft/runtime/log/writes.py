@@ -2,14 +2,17 @@
 
 Some writes also carry the commit index, so that the next start can apply entries before it finds a
 leader. Any leader finds the commit index out again, so it need not be durable at once. It is
-written together with entries, at most ten times a second, and once at the shutdown.
+written together with entries, at most ten times a second, and once at the shutdown. If further
+values go with it, an idle server writes once more.
 """
 
 from __future__ import annotations
 
+import asyncio
 import bisect
 import logging
-from typing import Final
+from collections.abc import Callable
+from typing import Final, TypeAlias
 
 from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.core.messages import Persist
@@ -26,11 +29,16 @@ from rafthttp.raft.runtime.log.stored_state import (
     encode_position,
 )
 from rafthttp.raft.storage.protocols import LogStore
+from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.types import Index, LogBatch, LogPosition, LogWrite, Term
 
 _log = logging.getLogger("rafthttp.raft")
 
 _INTERVAL_NS: Final = 100_000_000
+_IDLE_SECONDS: Final = 0.1
+"""A server is idle once it has neither written nor applied an entry for one to two such periods."""
+
+Values: TypeAlias = dict[bytes, bytes | None]
 
 
 class StoredCommit:
@@ -39,31 +47,78 @@ class StoredCommit:
     Args:
         core: knows the commit index.
         log_store: where the commit index is stored.
+        disk: calls the store.
+        on_failed: called if the disk fails while the server is idle.
+
+    Attributes:
+        values: returns further values that have changed since its last call. It gets whether the
+            server is idle or stops.
     """
 
-    def __init__(self, core: Consensus, log_store: LogStore) -> None:
+    def __init__(
+        self,
+        core: Consensus,
+        log_store: LogStore,
+        disk: DiskQueue,
+        on_failed: Callable[[int, Exception], None],
+    ) -> None:
+        self.values: Callable[[bool], Values] | None = None
         self._core = core
         self._log_store = log_store
+        self._disk = disk
+        self._on_failed = on_failed
         self._stored_index: Index = 0
         self._due_ns = 0
+        self._is_busy = False
+        self._idle_write: asyncio.Task[None] | None = None
 
-    def add_to(self, values: dict[bytes, bytes | None], now_ns: int) -> None:
+    def add_to(self, values: Values, now_ns: int) -> None:
         """Add the commit index to a write of entries, if it is due."""
+        self._is_busy = True
         if now_ns >= self._due_ns and self._core.commit_index > self._stored_index:
             self._due_ns = now_ns + _INTERVAL_NS
             values[COMMITTED] = self._encode()
+            if self.values is not None:
+                values.update(self.values(False))
 
-    async def close(self, disk: DiskQueue) -> None:
-        """Store the final commit index."""
-        core = self._core
-        if core.commit_index > self._stored_index and not core.disk_failed:
+    def write_when_idle(self) -> None:
+        """Note that `values` may have changed. No command waits behind that write under load."""
+        self._is_busy = True
+        if self._idle_write is None and self.values is not None:
+            self._idle_write = start_task(self._write_when_idle())
+
+    async def close(self) -> None:
+        """Store the final commit index. Idempotent."""
+        if self._idle_write is not None:
+            self._idle_write.cancel()
+            await asyncio.wait({self._idle_write})
+        further, self.values = self.values, None
+        values = {} if further is None else further(True)
+        if self._core.commit_index > self._stored_index:
+            values[COMMITTED] = self._encode()
+        if values and not self._core.disk_failed:
             try:
-                await disk.call(self._log_store.set, {COMMITTED: self._encode()})
+                await self._disk.call(self._log_store.set, values)
             except RaftHttpError as error:
                 _log.debug(
                     "The commit index was not stored: %s. The next start learns it from a leader.",
                     error,
                 )
+
+    async def _write_when_idle(self) -> None:
+        try:
+            while self._is_busy:
+                self._is_busy = False
+                await asyncio.sleep(_IDLE_SECONDS)
+                if self._is_busy or self._core.disk_failed:
+                    continue
+                if self.values is not None and (values := self.values(True)):
+                    values[COMMITTED] = self._encode()
+                    await self._disk.call(self._log_store.set, values)
+        except Exception as error:  # noqa: BLE001 - reported; a store may raise anything
+            self._on_failed(0, error)
+        finally:
+            self._idle_write = None
 
     def _encode(self) -> bytes:
         self._stored_index = self._core.commit_index

@@ -19,7 +19,7 @@ from rafthttp.raft.runtime.number_limits import is_plausible_term
 from rafthttp.raft.runtime.peers.reachability import Reachability
 from rafthttp.raft.runtime.peers.sender import PeerSender
 from rafthttp.raft.runtime.reporting.notifier import Notifier
-from rafthttp.raft.runtime.snapshots.send import SnapshotSender
+from rafthttp.raft.runtime.snapshots.send import FIRST_ENTRIES, SnapshotSender
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.protocols import Transport
 from rafthttp.raft.types import Index, Leader, ServerID, State, Term
@@ -125,7 +125,9 @@ class Outbound:
     def execute(self, ready: Ready) -> None:
         """Send the messages of a `Ready`."""
         for send in ready.sends:
-            self._senders[send.peer].send(send)
+            may_be_new = send.prev_index < FIRST_ENTRIES or bool(self._snapshots.preparing)
+            if not (may_be_new and self._snapshots.holds_back(send)):
+                self._senders[send.peer].send(send)
         for heartbeat in ready.heartbeats:
             self._senders[heartbeat.peer].heartbeat(heartbeat)
         for snapshot in ready.snapshots:

@@ -166,11 +166,15 @@ class Target:
 
     def close(self) -> SnapshotMeta:
         """Make the snapshot visible. If that fails, call `cancel`."""
-        sink = self.sink
-        assert sink is not None, "`open` was called first"
-        sink.close()
-        self.sink = None
-        return SnapshotMeta(sink.id, *self._args, self._size)
+        assert self.sink is not None, "`open` was called first"
+        self.sink.close()
+        meta, self.sink = self.meta(), None
+        return meta
+
+    def meta(self) -> SnapshotMeta:
+        """Describe what was written so far."""
+        assert self.sink is not None, "`open` was called first"
+        return SnapshotMeta(self.sink.id, *self._args, self._size)
 
     def cancel(self) -> None:
         """Delete what was written, unless `close` has succeeded. Idempotent."""
@@ -185,7 +189,7 @@ def persist(target: Target, snapshot: FSMSnapshot, progress: TransferProgress) -
     Raises:
         Exception: of the application, the store or the disk. The incomplete snapshot is deleted.
     """
-    _write(target, snapshot, progress)
+    write(target, snapshot, progress)
     try:
         meta = target.close()
     except BaseException:
@@ -208,12 +212,12 @@ def write_copy(
         Exception: of the application, the store or the disk. The incomplete copy is deleted.
     """
     try:
-        _write(target, take_snapshot(), progress)
+        write(target, take_snapshot(), progress)
     except CaptureLostError:
-        _write(target, take_snapshot(), progress)
+        write(target, take_snapshot(), progress)
 
 
-def _write(target: Target, snapshot: FSMSnapshot, progress: TransferProgress) -> None:
+def write(target: Target, snapshot: FSMSnapshot, progress: TransferProgress) -> None:
     """Write the application's snapshot without making it visible, and release it in any case."""
     try:
         target.open()

@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, BinaryIO, Protocol
 
@@ -143,11 +144,16 @@ class StateRestorer:
         self._task: asyncio.Task[None] | None = None
 
     async def restore_state_machine(
-        self, worker: Worker, target: Target, progress: TransferProgress
+        self,
+        worker: Worker,
+        target: Target,
+        progress: TransferProgress,
+        check: Callable[[], None] = lambda: None,
     ) -> None:
         """Let the state machine read a snapshot that is not visible yet.
 
-        No entry is applied from here until `replaced`, or until this raises.
+        No entry is applied from here until `replaced`, or until this raises. `check` may refuse
+        the snapshot once no entry is applied.
 
         Raises:
             Exception: of the state machine or the disk. The previous state is in place again. If
@@ -168,6 +174,7 @@ class StateRestorer:
             self._fsm.restore(source)
 
         try:
+            check()
             await previous.save(target)
             await self._set_replacing(b"")
             self.progress = progress

@@ -2,17 +2,28 @@
 
 The file is read in chunks on a thread. Each member gets at most one snapshot at a time, on its own
 stream.
+
+A server may also send fresh snapshots: a member then gets one that was taken for it, and a new
+member gets one instead of the whole log. So it does not apply old entries with a new program.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable
 from typing import BinaryIO, Final, NamedTuple, Protocol
 
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.messages import SendSnapshot
-from rafthttp.raft.errors import RaftHttpError, StorageError, TransportError
+from rafthttp.raft.core.messages import Send, SendSnapshot
+from rafthttp.raft.errors import (
+    NothingNewToSnapshotError,
+    RaftError,
+    RaftHttpError,
+    StorageError,
+    TransportError,
+)
+from rafthttp.raft.runtime.commands.applier import Applier
 from rafthttp.raft.runtime.number_limits import is_plausible_term
 from rafthttp.raft.runtime.snapshots.copying import TransferProgress
 from rafthttp.raft.runtime.snapshots.take import Snapshots
@@ -38,9 +49,17 @@ _STALLED_S: Final = 30.0
 # milliseconds, so the second attempt succeeds.
 _OPENS_MAX: Final = 3
 
+FIRST_ENTRIES: Final = 2
+"""A member that lacks one of these is new: a founding member has only the first configuration."""
+
 
 class SendOwner(Protocol):
     """What this module needs of the driver."""
+
+    @property
+    def applier(self) -> Applier:
+        """Knows whether the state is withheld."""
+        ...
 
     def now_ns(self) -> int:
         """Return the clock for all inputs."""
@@ -100,6 +119,10 @@ class SnapshotSender:
 
     Args:
         snapshots: the snapshots of this server.
+
+    Attributes:
+        is_fresh: returns whether to send fresh snapshots now.
+        preparing: the new members whose entries are held back while a snapshot is taken.
     """
 
     def __init__(
@@ -120,6 +143,27 @@ class SnapshotSender:
         self._owner = owner
         self._tasks: dict[ServerID, _Sending] = {}
         self._old: set[asyncio.Task[None]] = set()
+        self.is_fresh: Callable[[], bool] = lambda: False
+        self.preparing: dict[ServerID, int] = {}
+        self._gets_log: set[ServerID] = set()
+        self._next_fresh = 0.0
+
+    def holds_back(self, send: Send) -> bool:
+        """Return whether to drop entries for a new member. The core then learns that they failed.
+
+        By that time the log no longer begins with them, so the core asks for a snapshot.
+        """
+        peer = send.peer
+        if peer not in self.preparing:
+            if send.prev_index >= FIRST_ENTRIES or self._snapshots.store is None:
+                return False
+            if peer in self._gets_log or not self.is_fresh():
+                return False
+            task = start_task(self._prepare(peer))
+            self._old.add(task)
+            task.add_done_callback(self._old.discard)
+        self.preparing[peer] = send.epoch
+        return True
 
     def send(self, server: Server, ask: SendSnapshot) -> None:
         """Start to send a snapshot. The core gets the result in any case."""
@@ -129,6 +173,7 @@ class SnapshotSender:
 
     def keep(self, wanted: dict[ServerID, Server]) -> None:
         """Stop sending to servers that are no longer in `wanted`, or have another address there."""
+        self._gets_log.intersection_update(wanted)
         for peer, sending in list(self._tasks.items()):
             now = wanted.get(peer)
             if now is None or now.address != sending.server.address:
@@ -140,6 +185,9 @@ class SnapshotSender:
         """Stop all transfers."""
         for peer in list(self._tasks):
             self._cancel(peer)
+        for task in self._old:
+            if not task.cancelling():
+                task.cancel()
         await asyncio.gather(*self._old, return_exceptions=True)
 
     def _cancel(self, peer: ServerID) -> None:
@@ -148,6 +196,36 @@ class SnapshotSender:
             self._old.add(sending.task)
             sending.task.add_done_callback(self._old.discard)
             sending.task.cancel()
+
+    async def _prepare(self, peer: ServerID) -> None:
+        snapshots = self._snapshots
+        try:
+            index = snapshots.last_index
+            if index < FIRST_ENTRIES:
+                index = (await snapshots.take()).index
+            if self._owner.applier.withheld is None:
+                await snapshots.compact(index, at_least=FIRST_ENTRIES)
+        except Exception as error:  # noqa: BLE001 - the top of a task
+            if self._owner.applier.withheld is None:
+                self._gets_log.add(peer)
+                _warn_of_replay(peer, "the whole log", error)
+        finally:
+            epoch = self.preparing.pop(peer)
+            self._core.responses.on_append_entries_failed(peer, epoch, self._owner.now_ns())
+            self._owner.wake()
+
+    async def _refresh(self, peer: ServerID) -> None:
+        """Take a snapshot for a member. For one that keeps refusing, use half the time at most."""
+        clock = asyncio.get_running_loop().time
+        await asyncio.sleep(self._next_fresh - clock())
+        try:
+            await self._snapshots.take()
+        except NothingNewToSnapshotError:
+            return
+        except RaftError as error:
+            if self._owner.applier.withheld is None:
+                _warn_of_replay(peer, "an older one, and the log behind it", error)
+        self._next_fresh = clock() + self._snapshots.last_seconds
 
     async def _run(self, server: Server, ask: SendSnapshot) -> None:
         peer = server.id
@@ -202,6 +280,10 @@ class SnapshotSender:
     async def _transfer(
         self, server: Server, ask: SendSnapshot, worker: Worker
     ) -> tuple[SnapshotMeta, InstallSnapshotResponse]:
+        if self.is_fresh():
+            await self._refresh(server.id)
+        if (withheld := self._owner.applier.withheld) is not None:
+            raise StorageError(withheld)
         meta, file = await self._open_newest(worker)
         progress = TransferProgress(meta.index, meta.size)
         source = _Source(file, worker, progress, meta.size)
@@ -274,6 +356,16 @@ class SnapshotSender:
                 break
         self._snapshots.renew()
         raise StorageError("the log continues none of the snapshots; a new one is being taken")
+
+
+def _warn_of_replay(peer: ServerID, what: str, error: Exception) -> None:
+    _log.warning(
+        "No snapshot can be taken for %s: %s. It gets %s. If a release has changed what an old"
+        " command does, its copy of the state will differ. Remove the cause.",
+        peer,
+        error,
+        what,
+    )
 
 
 async def _while_moving(

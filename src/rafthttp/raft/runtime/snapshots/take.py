@@ -74,6 +74,8 @@ class Snapshots:
         config: the current settings.
         last_index: the index of the newest snapshot, taken here or received.
         last_term: its term.
+        last_seconds: how long the last snapshot took that was taken here.
+        first_index: no state is captured before this index is applied.
         error: why the last attempt failed, until one succeeds.
         failures: how many attempts failed or hung.
         persisting: the progress of the snapshot that is being written.
@@ -92,6 +94,8 @@ class Snapshots:
     ) -> None:
         self.config = config
         self.last_index, self.last_term = last_index, last_term
+        self.last_seconds = 0.0
+        self.first_index: Index = 0
         self.error: str | None = None
         self.failures = 0
         self.persisting: TransferProgress | None = None
@@ -104,7 +108,7 @@ class Snapshots:
         self._taking: _Taking | None = None
         self._hanging: _Taking | None = None
         """A snapshot that hangs. One more may be taken beside it."""
-        self._is_lost = False
+        self._is_lost = self._is_last = False
         self._schedule: asyncio.Task[None] | None = None
         self._woken = asyncio.Event()
         """Set when the interval changes, or when a snapshot is due by bytes."""
@@ -154,6 +158,51 @@ class Snapshots:
         if running.task.cancelled():
             raise ShutdownError("the server was shut down before the snapshot was complete")
         return running.task.result()
+
+    async def take_last(self, seconds: float) -> None:
+        """Take a snapshot after the applier was closed, within these seconds. Log a failure."""
+        applier = self._owner.applier
+        if applier.has_failed or (applier.is_held and self._taking is None):
+            return  # it has stopped inside an entry, or inside a restore
+        self._is_last, cause = True, ""
+        try:
+            async with asyncio.timeout(seconds):
+                await self.take()
+        except TimeoutError:
+            cause = f"it did not fit into {seconds:g} s"
+        except Exception as error:  # noqa: BLE001 - the shutdown must go on
+            cause = str(error)
+        if self.last_index < applier.applied:
+            _log.warning(
+                "%s stops without a snapshot: %s. Nothing is lost: the next start applies the log"
+                " from index %d again.",
+                self.config.local_id,
+                cause,
+                self.last_index + 1,
+                extra=event("snapshot_failed", error=cause),
+            )
+
+    async def write_copy(self, worker: Worker, *, may_repeat: bool = True) -> Target:
+        """Write the state without making it visible, also if it is withheld. Cancel the target.
+
+        Raises:
+            SnapshotError, ShutdownError: as `take`.
+        """
+        if self.store is None:
+            raise SnapshotError("this server has no snapshot store")
+        target, snapshot = await self._capture(worker, self.store, is_copy=True)
+        progress = TransferProgress(target.index)
+        try:
+            await worker.call(snapshot_bytes.write, target, snapshot, progress)
+        except asyncio.CancelledError:
+            progress.give_up()
+            worker.post(target.cancel)
+            raise
+        except Exception as error:
+            if not (may_repeat and isinstance(error, CaptureLostError)):
+                raise SnapshotError(f"the state could not be written: {error}") from error
+            return await self.write_copy(worker, may_repeat=False)
+        return target
 
     def replaced(self, index: Index, term: Term) -> None:
         """Note that a received snapshot is now the newest."""
@@ -247,7 +296,8 @@ class Snapshots:
                     if not self._log_size.is_due:
                         continue
             entries = self._owner.applier.applied - self.last_index
-            if entries >= self.config.snapshot_threshold or self._log_size.is_due:
+            is_due = entries >= self.config.snapshot_threshold or self._log_size.is_due
+            if is_due and self._owner.applier.withheld is None:
                 try:
                     await self.take()
                 except NothingNewToSnapshotError:
@@ -287,11 +337,13 @@ class Snapshots:
     async def _take(self, taking: _Taking) -> SnapshotMeta:
         if self.store is None:
             raise SnapshotError("this server has no snapshot store")
-        worker = self.workers.start("rafthttp-persist")
+        clock = asyncio.get_running_loop().time
+        worker, began = self.workers.start("rafthttp-persist"), clock()
         try:
             meta = await self._write(worker, self.store, taking, may_repeat=True)
         finally:
             worker.finish()
+            self.last_seconds = clock() - began
             if self.persisting is taking.progress:
                 self.persisting = None
         self.error = None
@@ -357,26 +409,33 @@ class Snapshots:
         if self._hanging is None:
             self._hanging, self._taking = taking, None
 
-    async def _capture(self, worker: Worker, store: SnapshotStore) -> tuple[Target, FSMSnapshot]:
+    async def _capture(
+        self, worker: Worker, store: SnapshotStore, *, is_copy: bool = False
+    ) -> tuple[Target, FSMSnapshot]:
         """Capture the current state, and return it with the target to write it to.
 
         Commands wait meanwhile, heartbeats do not.
 
         Raises:
-            SnapshotError: definite; there is nothing new, or the state machine raised.
+            SnapshotError: definite; there is nothing new, the state is withheld, or the state
+                machine raised.
             ShutdownError: definite; the server was shut down.
         """
         core, applier = self._owner.core, self._owner.applier
         while True:
             await applier.hold()
             try:
-                if applier.ended:
+                if applier.ended and not self._is_last:
                     raise ShutdownError("the server was shut down before the snapshot was started")
+                if applier.withheld is not None and not is_copy:
+                    raise SnapshotError(f"no snapshot is taken: {applier.withheld}")
                 # A snapshot has the configuration that is valid at its index (S46), and the core
                 # knows only the newest committed one. So wait until that one is applied.
-                goal = max(core.committed_configuration_index, core.snapshot_index)
+                goal = max(
+                    core.committed_configuration_index, core.snapshot_index, self.first_index
+                )
                 if applier.applied >= goal:
-                    target = self._next_target(store)
+                    target = self._next_target(store, is_copy)
                     try:
                         return target, await self._captured(worker.begin(self._fsm.snapshot))
                     except Exception as error:
@@ -400,14 +459,14 @@ class Snapshots:
             raise
         return capturing.result()
 
-    def _next_target(self, store: SnapshotStore) -> Target:
+    def _next_target(self, store: SnapshotStore, is_copy: bool) -> Target:
         """Return the target for the state that the state machine has now.
 
         Raises:
             NothingNewToSnapshotError: definite; nothing was applied since the last snapshot.
         """
         core, index = self._owner.core, self._owner.applier.applied
-        if index <= self.last_index and not (self._is_lost and index):
+        if index <= self.last_index and not ((self._is_lost or is_copy) and index):
             raise NothingNewToSnapshotError(
                 f"nothing was applied since the snapshot at index {self.last_index}"
                 if self.last_index

@@ -1,0 +1,1 @@
+"""Keeps the copy of each member right: checks replays, judges differences, repairs, snapshots."""

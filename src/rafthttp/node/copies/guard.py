@@ -1,0 +1,214 @@
+"""`CopyGuard`: decides whether this member may use its copy of the state (ADR 21).
+
+It stores checkpoints, checks the replay of a start against them, and follows the leader's verdicts.
+A copy that is not usable is *withheld*: it gives no read, no result and no snapshot.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Generator
+from contextlib import contextmanager, suppress
+from typing import Final
+
+import msgspec
+
+from rafthttp.node.copies.reports import Condition, Question, StateReport, Verdict
+from rafthttp.node.given_state import TypedState, Withheld
+from rafthttp.raft.errors import ReplicaFailedError, ShutdownError
+from rafthttp.raft.raft import Raft, applied_reader, copy_control
+from rafthttp.raft.types import Index
+from rafthttp.state.replica.replay import CHECKPOINTS, Checkpoint, Difference, ReplayCheck, Stored
+
+_log: Final = logging.getLogger("rafthttp.node")
+
+REPAIR_ADVICE: Final = (
+    "Correct the cause; if it is a release, go back. Then decide which copy is right, as the"
+    " majority may lack an acknowledged write. Give that state to each other member, with"
+    " `rafthttp repair --url MEMBER --from ID`"
+)
+
+
+class CopyGuard:
+    """Guards the copy of one member. Create it before the server has applied an entry.
+
+    Args:
+        raft: the server of this node.
+        typed: has the copy.
+        stored: the value of `CHECKPOINTS` in the log store.
+        keeps_data: whether the log store outlives this process.
+
+    Attributes:
+        is_news: whether the copy was withheld after it had been in use, and has no backup yet.
+
+    Raises:
+        ConfigError: the variable that accepts a replay is malformed.
+    """
+
+    def __init__(
+        self, raft: Raft, typed: TypedState, stored: bytes | None, *, keeps_data: bool
+    ) -> None:
+        self._raft, self._typed, self._fsm = raft, typed, typed.fsm
+        self._control = control = copy_control(raft)
+        self._reader = applied_reader(raft)
+        self._stored, self._written = Stored.decode(stored), stored
+        self._stored.points = points = [
+            one
+            for one in self._stored.points
+            if control.snapshot_index < one.index <= raft.last_index
+        ]
+        self._check = ReplayCheck(points, self._replay_differs)
+        self._replayed_checksum = points[-1].checksum if points else 0
+        self._condition, self._since = Condition.USABLE, 0
+        self._difference: Difference | None = None
+        self.is_news = False
+        configuration = raft.get_configuration().configuration
+        self._is_confirmed = len(configuration.servers) <= 1
+        self._is_only_voter = [one.id for one in configuration.voters] == [raft.id]
+        self._fsm.replay = self._check
+        typed.withheld = self.withheld
+        control.take_no_snapshot_before(self._check.until)
+        if keeps_data:
+            control.store_with_commit(self._values)
+        if self._stored.differs_since and not self._is_only_voter:
+            self._differ(self._stored.differs_since)
+
+    async def check_alone(self) -> None:
+        """If no other voter can repair this copy, wait for the replay.
+
+        Raises:
+            ReplicaFailedError: the replay differs.
+        """
+        if self._is_only_voter:
+            with suppress(ShutdownError):  # the probes and each call name the failure
+                await self._control.wait_applied(self._check.until)
+            if self._difference is not None:
+                raise ReplicaFailedError(f"{self._raft.id}: {self._difference.explain()}")
+
+    def close(self) -> None:
+        """Let go of the copy, after the server was shut down."""
+        self._fsm.replay = None
+        self._typed.withheld = lambda: None
+
+    @property
+    def condition(self) -> Condition:
+        """Whether the copy is usable. It is again once a snapshot has replaced it."""
+        return Condition.USABLE if self._control.withheld is None else self._condition
+
+    def withheld(self) -> Withheld | None:
+        """Return why the copy is withheld, or None."""
+        text = self._control.withheld
+        return None if text is None else Withheld(text, self._condition is Condition.DIFFERS)
+
+    @property
+    def checked_index(self) -> Index:
+        """The last checkpoint of the replay, or 0."""
+        return self._check.until
+
+    @property
+    def accepted_index(self) -> Index:
+        """The same if the operator has accepted a replay that differs; otherwise 0."""
+        return self._check.until if self._check.is_accepted else 0
+
+    @property
+    def is_confirmed(self) -> bool:
+        """Whether the copy is not from a replay, or was compared whole with the others since."""
+        check = self._check
+        if self._is_confirmed or check.is_accepted or self._reader.replacements:
+            return True
+        return self._raft.applied_index >= check.until and not check.first
+
+    def report(self, digest: bytes, question: Question) -> StateReport:
+        """Follow the verdict in a question, and return this member's report."""
+        history = self._fsm.history
+        checksum = history.checksum_at(question.index)
+        if question.verdict is not None and question.verdict.checksum == checksum:
+            self._follow(question.verdict)
+        return StateReport(
+            digest,
+            checksum,
+            self._fsm.snapshot_index,
+            history.results_between(question.after, question.index),
+            self.condition,
+            self._since,
+            0 if self.is_confirmed else self._check.until,
+            self._replayed_checksum,
+        )
+
+    @contextmanager
+    def repairing(self, source: str) -> Generator[None]:
+        """Withhold the copy, and store no checkpoint of it, while another is to replace it."""
+        control, before = self._control, (self.condition, self._control.withheld, self._since)
+        text = f"{self._raft.id} answers no reads while it takes the state of {source}"
+        self._withhold(Condition.REPAIRING, before[1] or text, self._since or 1)
+        try:
+            yield
+        finally:
+            if control.withheld is not None:  # it was not replaced
+                self._withhold(*before)
+            control.store_soon()
+
+    def _follow(self, verdict: Verdict) -> None:
+        name, condition = self._raft.id, self.condition
+        self._is_confirmed = self._is_confirmed or verdict.is_confirmed
+        if condition is Condition.DIFFERS and verdict.condition is Condition.USABLE:
+            _log.warning("%s has the state of a majority again, and answers reads", name)
+            self._withhold(Condition.USABLE, None, 0)
+        elif condition is Condition.USABLE and verdict.condition is Condition.DIFFERS:
+            self.is_news = True
+            self._differ(verdict.since)
+        elif condition is Condition.USABLE and verdict.condition is Condition.REPLAY_DIFFERS:
+            self.is_news = True
+            self._await_repair(
+                self._check.first,
+                f"after the replay of {self._check.whole()}, the state differs from that of a"
+                " member without a replay. A release has changed what one of them does. Keep the"
+                " old rule for old entries, with `version`",
+            )
+        self._control.store_soon()
+        self._fsm.cluster_waiters.wake()
+
+    def _differ(self, since: Index) -> None:
+        text = (
+            f"{self._raft.id} answers no reads, because its state differs from that of a majority"
+            f" since log index {since}. {REPAIR_ADVICE}"
+        )
+        _log.error("%s", text)
+        self._withhold(Condition.DIFFERS, text, since)
+
+    def _replay_differs(self, difference: Difference) -> None:
+        self._difference = difference
+        self._await_repair(difference.first, difference.explain())
+
+    def _await_repair(self, since: Index, cause: str) -> None:
+        text = (
+            f"{self._raft.id} answers no reads until it has the state of a member whose replay has"
+            f" held: {cause}"
+        )
+        if not self._is_only_voter or self._difference is None:  # otherwise the start raises
+            _log.error("%s", text)
+        self._withhold(Condition.REPLAY_DIFFERS, text, since)
+        self._fsm.cluster_waiters.wake()
+
+    def _withhold(self, condition: Condition, text: str | None, since: Index) -> None:
+        self._condition, self._since = condition, since
+        self._control.withhold(text)
+        if text is not None:
+            self._typed.end_reads()
+
+    def _values(self, is_idle: bool) -> dict[bytes, bytes | None]:
+        """Return the checkpoints to store, if they have changed."""
+        control, history, rules = self._control, self._fsm.history, self._fsm.rules
+        is_replaying = max(history.index, control.snapshot_index) < self._check.until
+        if is_replaying or not rules.is_checked or self.condition > Condition.DIFFERS:
+            return {}
+        if control.is_held:  # a thread may be replacing the state
+            control.store_soon()
+            return {}
+        if history.index > control.snapshot_index:
+            point = Checkpoint.of(history, rules, with_sample=is_idle and not control.has_failed)
+            self._stored.add(point, max(control.snapshot_index, self.accepted_index))
+        self._stored.differs_since = self._since if self.condition is Condition.DIFFERS else 0
+        data, before = msgspec.msgpack.encode(self._stored), self._written
+        self._written = data
+        return {} if data == before else {CHECKPOINTS: data}

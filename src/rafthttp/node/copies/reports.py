@@ -1,0 +1,95 @@
+"""What the leader requests of a member about its copy of the state, and what the member reports."""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import Final, NamedTuple
+
+import msgspec
+
+STATE: Final = "state"
+"""The operation that asks a member for its `StateReport`. The body is a log index in decimal
+digits, an encoded `Question`, or a word of `agreement`."""
+
+ANSWER_SECONDS: Final = 1.0
+
+_QUESTION: Final = b"?"
+
+
+class Condition(IntEnum):
+    """Whether a member uses its copy, and if not, why."""
+
+    USABLE = 0
+    DIFFERS = 1
+    """From equal copies on a majority of voters. Only an operator repairs it."""
+    REPLAY_DIFFERS = 2
+    """From what the commands did the first time. The member repairs it."""
+    REPAIRING = 3
+
+
+class Verdict(msgspec.Struct, array_like=True):
+    """What the leader has found. It counts only for the copy that had this checksum.
+
+    Attributes:
+        checksum: that the member has reported for `Question.index`.
+        condition: of the copy from now on.
+        since: the first index at which the copy may differ.
+        is_confirmed: whether the whole state was compared after the member's replay.
+    """
+
+    checksum: int
+    condition: Condition
+    since: int = 0
+    is_confirmed: bool = False
+
+
+class Question(msgspec.Struct, array_like=True):
+    """A request for a `StateReport`, once `CHECKED_REPLAYS` is active.
+
+    Attributes:
+        index: of the command whose checksum to report.
+        after: report the results behind this command, up to that one.
+        verdict: on the member's earlier report for `index`.
+    """
+
+    index: int
+    after: int = 0
+    verdict: Verdict | None = None
+
+    def encode(self) -> bytes:
+        """Return the body of the request."""
+        return _QUESTION + msgspec.msgpack.encode(self)
+
+    @classmethod
+    def decode(cls, body: bytes) -> Question | None:
+        """Return the question in a body, or None if the body is something else."""
+        if not body.startswith(_QUESTION):
+            return None
+        try:
+            return msgspec.msgpack.decode(body[len(_QUESTION) :], type=cls)
+        except msgspec.MsgspecError:
+            return None
+
+
+class StateReport(NamedTuple):
+    """What a member reports of its copy. Earlier releases get only the fields that they can read.
+
+    Attributes:
+        digest: of what its program knows; b"" without a `StateMachine`.
+        checksum: at the index that the leader asked for, or None if it does not know it.
+        snapshot_index: of its last snapshot. It is left out until format 2 is active.
+        results: `History.results_between`. This field and the next ones answer a `Question`.
+        condition: of the copy.
+        since: unless it is usable, the first index at which it may differ.
+        replayed: the last checkpoint of its replay, until a verdict confirms it; otherwise 0.
+        replayed_checksum: of that checkpoint.
+    """
+
+    digest: bytes
+    checksum: int | None
+    snapshot_index: int = 0
+    results: int | None = None
+    condition: Condition = Condition.USABLE
+    since: int = 0
+    replayed: int = 0
+    replayed_checksum: int = 0

@@ -1,4 +1,4 @@
-"""The state and the node of all three applications. Release 298b5b0 runs this module, too.
+"""The state and the node of all three applications. Releases 0.2 and 0.3 run this module, too.
 
 Each application has these routes, and answers with JSON:
 

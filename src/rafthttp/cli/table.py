@@ -35,7 +35,7 @@ COMMANDS: Final = {
     "serve": Command("service.serve", "Run one node of the key-value service."),
     "cluster": Command("service.cluster", "Start several nodes on this machine, until Ctrl-C."),
     "recover": Command("service.recover", "Change a stopped node's members, after most are lost."),
-    "migrate": Command("service.migrate", "Write a backup of data of the first release."),
+    "migrate": Command("service.migrate", "Write a backup of data of release 0.1."),
     "kv get": Command("service.kv", "Write a value to stdout."),
     "kv put": Command("service.kv", "Store a value."),
     "kv delete": Command("service.kv", "Delete a key. A missing key is not an error."),

@@ -299,7 +299,7 @@ class Assembly:
                 ),
                 sessions=self._state.applies_once,
                 timeout=self._owner.arguments.call_timeout,
-                gives_up=lambda: typed is not None and typed.is_withheld_for_long(),
+                ends_reads=lambda: typed is not None and typed.is_withheld_for_long(),
             ),
             monitor=Monitor(
                 raft,

@@ -76,6 +76,7 @@ class Reads:
     async def read_index(self, deadline: float | None) -> Index:
         """Wait until a read of the local state machine is linearizable, and return its index."""
         core = self._driver.core
+        self._check_not_withheld()
         while True:
             commit_index = core.commit_index
             if self._forwarded is None or (
@@ -94,8 +95,7 @@ class Reads:
                 await self._calls.before(
                     wait, deadline, f"entry {index} was not applied here within the timeout"
                 )
-            if self._driver.applier.withheld is not None:
-                raise ShutdownError(self._driver.applier.withheld)
+            self._check_not_withheld()
             if core.is_read_at(index):
                 self._confirmed_index, self._read_at = index, self._driver.applier.applied
                 return index
@@ -144,6 +144,10 @@ class Reads:
         """End the reads that wait for the leader."""
         if self._forwarded is not None:
             self._forwarded.close(ShutdownError(f"server {self._id} was shut down"))
+
+    def _check_not_withheld(self) -> None:
+        if (reason := self._driver.applier.withheld) is not None:
+            raise ShutdownError(reason)
 
     def _lease_read_index(self) -> Index | None:
         """Return the index for a read if the lease holds at this moment, otherwise None.

@@ -56,6 +56,7 @@ class BaseRequests(ABC):
         command_size_bytes_max: size of the largest command.
         sessions: whether commands are applied once, however often they are sent.
         timeout: seconds for a request without a timeout of its own.
+        ends_reads: returns whether it is useless to repeat a read, although the server runs.
 
     Attributes:
         commands: how many commands were called.
@@ -63,13 +64,20 @@ class BaseRequests(ABC):
     """
 
     def __init__(
-        self, retries: Retries, *, command_size_bytes_max: int, sessions: bool, timeout: float
+        self,
+        retries: Retries,
+        *,
+        command_size_bytes_max: int,
+        sessions: bool,
+        timeout: float,
+        ends_reads: Callable[[], bool],
     ) -> None:
         self.commands = 0
         self.failures = Counter[Outcome]()
         self._command_size_bytes_max = command_size_bytes_max
         self._timeout = timeout
         self._retry = retries.run
+        self._retry_read = retries.also_ended_by(ends_reads).run
         self._session_client = OnceClient(self.attempt, retries, timeout) if sessions else None
 
     @abstractmethod
@@ -120,7 +128,7 @@ class BaseRequests(ABC):
 
     def read_index(self, timeout: float | None) -> Awaitable[Index]:
         """Wait until a local read is linearizable; see `Node.read_index`."""
-        return self._retry(self._attempt_read, self._seconds(timeout), repeatable=True)
+        return self._retry_read(self._attempt_read, self._seconds(timeout), repeatable=True)
 
     async def close(self) -> None:
         """Wait for a session that is being opened. Call this after the server was shut down."""
@@ -144,7 +152,7 @@ class Requests(BaseRequests):
         command_size_bytes_max: see `BaseRequests`.
         sessions: see `BaseRequests`.
         timeout: see `BaseRequests`.
-        gives_up: returns whether it is useless to repeat a request, although the server runs.
+        ends_reads: see `BaseRequests`.
     """
 
     def __init__(
@@ -155,13 +163,13 @@ class Requests(BaseRequests):
         command_size_bytes_max: int,
         sessions: bool,
         timeout: float,
-        gives_up: Callable[[], bool] = lambda: False,
+        ends_reads: Callable[[], bool] = lambda: False,
     ) -> None:
         self._raft = raft
         self._leader_client = leader_client
         self._leader_changed = asyncio.Event()
         retries = Retries(
-            lambda: raft.state is State.SHUTDOWN or gives_up(),
+            lambda: raft.state is State.SHUTDOWN,
             self._wait_leader_changed,
             lambda: raft.failure,
         )
@@ -170,6 +178,7 @@ class Requests(BaseRequests):
             command_size_bytes_max=command_size_bytes_max,
             sessions=sessions,
             timeout=timeout,
+            ends_reads=ends_reads,
         )
 
     async def watch_leader(self) -> None:

@@ -62,6 +62,10 @@ class Retries:
         self._has_ended = has_ended
         self._wait_changed = wait_changed
 
+    def also_ended_by(self, condition: Callable[[], bool]) -> Retries:
+        """Return the same for calls that are also useless to repeat while a condition is true."""
+        return Retries(lambda: self._has_ended() or condition(), self._wait_changed, self._failure)
+
     async def run(
         self,
         attempt: Callable[[float], Awaitable[_T]],

@@ -101,12 +101,10 @@ class Link:
         self.on_status: Callable[[], None] = lambda: None
         self.requests = _WorkerRequests(
             self._calls_for_state,
-            Retries(
-                lambda: self._why_ended() is not None or typed.is_withheld_for_long(),
-                self._wait_changed,
-            ),
+            Retries(lambda: self._why_ended() is not None, self._wait_changed),
             given.command_size_bytes_max(config.entry_size_bytes_max),
             timeout,
+            typed.is_withheld_for_long,
         )
 
     @property
@@ -289,11 +287,20 @@ class _WorkerRequests(BaseRequests):
     """Makes each attempt through the member. `calls` raises a definite error if there is none."""
 
     def __init__(
-        self, calls: Callable[[], LinkCalls], retries: Retries, size_bytes_max: int, timeout: float
+        self,
+        calls: Callable[[], LinkCalls],
+        retries: Retries,
+        size_bytes_max: int,
+        timeout: float,
+        ends_reads: Callable[[], bool],
     ) -> None:
         self._calls = calls
         super().__init__(
-            retries, command_size_bytes_max=size_bytes_max, sessions=True, timeout=timeout
+            retries,
+            command_size_bytes_max=size_bytes_max,
+            sessions=True,
+            timeout=timeout,
+            ends_reads=ends_reads,
         )
 
     def attempt(self, envelope: bytes, timeout: float) -> Awaitable[Any]:

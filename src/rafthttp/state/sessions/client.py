@@ -11,7 +11,13 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final, Protocol, TypeAlias, TypeVar
 
-from rafthttp.raft.errors import Outcome, RaftError, SessionExpiredError, TimedOutError
+from rafthttp.raft.errors import (
+    Outcome,
+    RaftError,
+    SessionExpiredError,
+    ShutdownError,
+    TimedOutError,
+)
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.state.sessions.envelope import (
     ID_SIZE_BYTES,
@@ -119,6 +125,8 @@ class OnceClient:
         self._timeout = timeout
         self._session: ClientSession | None = None
         self._opening: asyncio.Task[ClientSession] | None = None
+        self._refusal = ""
+        """Why a server has refused the latest attempt to open a session, if it runs no commands."""
 
     def apply(
         self,
@@ -157,7 +165,12 @@ class OnceClient:
         async def attempt(remaining: float) -> ClientSession:
             # Each attempt has a new key, because an earlier one may have been opened or not.
             key = os.urandom(ID_SIZE_BYTES)
-            await self._attempt(opening(key), remaining)
+            try:
+                await self._attempt(opening(key), remaining)
+            except RaftError as error:
+                self._refusal = str(error) if isinstance(error, ShutdownError) else ""
+                raise
+            self._refusal = ""
             return ClientSession(key)
 
         return await self._retry.run(attempt, timeout, repeatable=True)
@@ -213,11 +226,12 @@ class OnceClient:
                 if asyncio.get_running_loop().time() >= deadline:
                     raise
             except TimeoutError:
-                raise TimedOutError(
-                    "the command was not sent: no leader answered in time. Check that a majority"
-                    " of the members is running, and try again",
-                    outcome=Outcome.DEFINITE,
-                ) from None
+                cause = self._refusal or (
+                    "no leader answered in time. Check that a majority of the members is running,"
+                    " and try again"
+                )
+                text = f"the command was not sent: {cause}"
+                raise TimedOutError(text, outcome=Outcome.DEFINITE) from None
 
     async def _open_for_all(self) -> ClientSession:
         try:

@@ -1,0 +1,85 @@
+"""A command that stops every member is named, and a correction by index gets past it."""
+
+import re
+
+import pytest
+
+from harness.servers.typed_nodes import TypedNodes
+from harness.waiting import until
+from rafthttp import FSM, Node, RaftError, ReplicaFailedError, StateMachine, command
+
+
+def halls(refuses_from=None):
+    class Halls(StateMachine):
+        seats: dict[str, list[str | None]]
+
+        @command
+        def add(self, name: str, count: int) -> None:
+            if refuses_from is not None and self.entry.index >= refuses_from and count > 1000:
+                raise ValueError("at most 1000 seats")
+            self.seats[name] = []
+            self.seats[name] += [None] * count
+
+    return Halls
+
+
+@pytest.mark.slow
+async def test_a_correction_by_index_keeps_every_earlier_write(tmp_path, caplog):
+    first = halls()
+    async with TypedNodes(tmp_path, first) as nodes:
+        await nodes.running[0].call(first.add, "arena", 2000)
+        for node in nodes.running.values():
+            await node.read()
+        with pytest.raises(RaftError, match=r"Halls\.add\(\) at log index \d+ raised MemoryError"):
+            await nodes.running[nodes.leader].call(first.add, "typo", 10**15)
+        stopped = nodes.running.values()
+        await until(
+            lambda: sum(bool(one.raft.failure) for one in stopped) >= 2, "no quorum is left"
+        )
+        for node in filter(lambda one: one.raft.failure, stopped):
+            probe = await node._runner.parts().obstacle(must_be_ready=False)
+            index = int(
+                re.search(r"Halls\.add\(\) at log index (\d+) raised MemoryError", probe)[1]
+            )
+        assert f"at log index {index} raised MemoryError" in caplog.text
+        assert "other members go on" not in caplog.text
+
+        for number in range(3):
+            await nodes.stop(number)
+        for number in range(3):
+            await nodes.start(number, halls(refuses_from=index))
+        for node in nodes.running.values():
+            assert {name: len(one) for name, one in (await node.read()).seats.items()} == {
+                "arena": 2000
+            }
+
+
+async def test_a_correction_without_the_index_is_refused_as_it_would_delete_a_write(tmp_path):
+    first = halls()
+    async with Node(first, data_dir=tmp_path) as node:
+        await node.call(first.add, "arena", 2000)
+        with pytest.raises(RaftError):
+            await node.call(first.add, "typo", 10**15)
+    with pytest.raises(ReplicaFailedError, match="the replay of the log differs"):
+        await Node(halls(refuses_from=0), data_dir=tmp_path).start()
+
+
+class Greedy(FSM):
+    def apply(self, log):
+        if log.data == b"all":
+            raise MemoryError
+
+    def restore(self, source):
+        """There is no state."""
+
+
+async def test_the_failure_of_an_fsm_names_its_exception_and_the_exact_index():
+    async with Node(Greedy()) as node:
+        await node.apply(b"some")
+        index = node.raft.applied_index + 1
+        with pytest.raises(RaftError):
+            await node.apply(b"all")
+        assert isinstance(node.raft.failure, MemoryError)
+        with pytest.raises(RaftError, match=f"MemoryError .* at log index {index}"):
+            await node.apply(b"more")
+        assert f"at log index {index}" in node.raft.stats()["failure"]

@@ -39,7 +39,8 @@ DIFFERS: Final = "differs from"
 _COMPARISON_SECONDS: Final = 3.0
 """A leader compares the copies once a second, at the entry that was its last a second before."""
 
-_SNAPSHOT_IN_FORMAT_1: Final = b"\xf7RHSTA\x01"
+_SNAPSHOT_MAGIC: Final = b"\xf7RHSTA"
+"""The number of the format follows it."""
 
 _T = TypeVar("_T")
 
@@ -250,6 +251,11 @@ class Cluster(ABC):
             assert state == first, f"{member} has another state than {self.members[0]}"
         return first
 
+    def wait_for_comparison(self) -> None:
+        """Give the leader the time to compare the copies. The caller writes meanwhile."""
+        end = time.monotonic() + _COMPARISON_SECONDS
+        wait_until(lambda: time.monotonic() > end, "the leader has compared the copies")
+
     def check_none_is_reported(self, earlier: int = 0) -> None:
         """Let all members take snapshots and compare their copies. None may be reported.
 
@@ -258,9 +264,8 @@ class Cluster(ABC):
         """
         for member in self.members:
             self.snapshot(member)
-        end = time.monotonic() + _COMPARISON_SECONDS
         with self.writing():
-            wait_until(lambda: time.monotonic() > end, "the leader has compared the copies")
+            self.wait_for_comparison()
         reports = self.log_lines(DIFFERS)
         assert len(reports) == earlier, reports
         wait_until(self.is_healthy, "all members are healthy")
@@ -269,9 +274,24 @@ class Cluster(ABC):
         """Wait until all members write format 2, which they do once all run today's code."""
         wait_until(lambda: all(map(self._writes_format_2, self.members)), "the switch to format 2")
 
-    @abstractmethod
+    def wait_for_format_3(self) -> None:
+        """Wait until all members write format 3. Each takes a snapshot to show that."""
+        wait_until(lambda: self.formats() == {3}, "the switch to format 3")
+
+    def formats(self) -> set[int]:
+        """Return the formats in which the members write a backup now."""
+        return set(map(self._format, self.members))
+
+    def _format(self, member: str) -> int:
+        def backup() -> bytes | None:
+            file = io.BytesIO()
+            done = self._administer(lambda one: one.backup(member, file, TIMEOUT_SECONDS))
+            return file.getvalue() if done else None
+
+        return format_of(wait_until(backup, f"{member} writes a backup"))
+
     def _writes_format_2(self, member: str) -> bool:
-        """Return whether this member has switched."""
+        return self._format(member) >= 2
 
     @abstractmethod
     def read(self, member: str) -> Any:
@@ -350,13 +370,6 @@ class KeyValueCluster(Cluster):
         keys = [one["key"] for one in self.request("GET", "/kv?limit=10000", member).json()["keys"]]
         return {key: self.request("GET", f"/kv/{key}", member).content for key in keys}
 
-    def _writes_format_2(self, member: str) -> bool:
-        """Look into a backup, because both formats keep all keys and values alike."""
-        file = io.BytesIO()
-        if not self._administer(lambda one: one.backup(member, file, TIMEOUT_SECONDS)):
-            return False
-        return _SNAPSHOT_IN_FORMAT_1 not in gzip.decompress(file.getvalue())
-
     def _program(self, member: str) -> list[str]:
         # Without trailing entries, a member that misses a snapshot gets it from the leader.
         return ["rafthttp", "serve", "--listen", member, "--trailing-logs", "0"]
@@ -375,6 +388,11 @@ class KeyValueCluster(Cluster):
         count = len(self.acknowledged)
         kept = (number for number in range(count) if number % 3 != 1 or number == count - 1)
         assert state == {f"größe/{number}": _value(number) for number in kept}
+
+
+def format_of(backup: bytes) -> int:
+    """Return the format of the snapshot in a backup."""
+    return gzip.decompress(backup).partition(_SNAPSHOT_MAGIC)[2][0]
 
 
 def _value(number: int) -> bytes:

@@ -30,6 +30,10 @@ from harness.servers.ports import free_ports
 from rafthttp.admin import admin_app
 
 _IMPORT: Final = re.compile(r"^ *from (rafthttp[\w.]*) import ([\w, ]+)", re.MULTILINE)
+_HOME: Final = re.compile(r"^## `(rafthttp[\w.]*)`", re.MULTILINE)
+"""A heading of the page of public names."""
+_ADAPTER: Final = re.compile(r"\b(rafthttp\.contrib(?:\.[a-z]+)+)(?:\.([A-Z]\w+))?")
+"""Users name an adapter in their settings, or import it for its effect."""
 _ERRORS: Final = "rafthttp.raft.errors"
 
 
@@ -37,7 +41,9 @@ def _public_names(release: Path) -> Iterator[tuple[str, Any]]:
     """Yield the names that the modules export, or else those that the manual imports."""
     imported: dict[str, set[str]] = {_ERRORS: set()}
     for page in (*release.rglob("*.md"), *release.glob("examples/**/*.py")):
-        for module_name, names in _IMPORT.findall(page.read_text("utf-8")):
+        text = page.read_text("utf-8")
+        homes = [(module_name, "") for module_name in _HOME.findall(text)]
+        for module_name, names in (*_IMPORT.findall(text), *_ADAPTER.findall(text), *homes):
             imported.setdefault(module_name, set()).update(names.replace(",", " ").split())
     for module_name, names in imported.items():
         try:
@@ -46,6 +52,9 @@ def _public_names(release: Path) -> Iterator[tuple[str, Any]]:
             continue  # `lacking` reports each of its names
         if module_name == _ERRORS:
             names.update(name for name, one in vars(module).items() if is_own_class(one))
+        elif _ADAPTER.fullmatch(module_name):
+            classes = inspect.getmembers(module, is_own_class)
+            names.update(name for name, one in classes if one.__module__ == module_name)
         for name in names.union(getattr(module, "__all__", ())):
             if not name.startswith("_") and hasattr(module, name):
                 yield f"{module_name}.{name}", getattr(module, name)

@@ -1,7 +1,8 @@
 """Build earlier releases from the git history, and run programs with them or with today's code.
 
 A release is pure Python, so its files on `PYTHONPATH` are all that it needs besides the packages of
-the test environment. Every process checks which `rafthttp` it has imported before it does anything.
+the test environment. Its metadata lie beside them, so that it reports its own version. Every
+process checks which `rafthttp` it has imported before it does anything.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import os
 import subprocess
 import sys
 import tempfile
+import tomllib
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -19,10 +21,10 @@ from harness.waiting import TIMEOUT_SECONDS
 ROOT: Final = Path(__file__).parents[1]
 
 FIRST: Final = "ac141fb5bfa60288d9fa677c1cc8221be15ceb4f"
-"""The first release. Its programs and its data still work, after a stop of all members."""
+"""Release 0.1. Its programs and its data still work, after a stop of all members."""
 
 LAST_WITH_FORMAT_1: Final = "298b5b0299303c5b01066e11c61b884b7cc24ae1"
-"""The last release that writes the values of a `StateMachine` in format 1."""
+"""Release 0.2, the last that writes the values of a `StateMachine` in format 1."""
 
 LAST_WITH_LARGE_SAMPLES: Final = "b330583a52ff19f65f95405d5b0071c11ed07762"
 """The last commit with version 3 of `ClusterState`, whose samples of the state have no bound."""
@@ -30,8 +32,14 @@ LAST_WITH_LARGE_SAMPLES: Final = "b330583a52ff19f65f95405d5b0071c11ed07762"
 LAST_WITHOUT_CACHE: Final = "5f45420ef9bfa886b2cacff57db714454c0530c0"
 """The last commit with version 4 of `ClusterState`, which has no cache."""
 
-RELEASES: Final = (LAST_WITH_FORMAT_1,)
-"""The commits with which today's code must stay compatible. `tests/release` runs with each."""
+LAST_WITH_FORMAT_2: Final = "222706da52933751deb05a08ed2649458bbd2bbf"
+"""Release 0.3, the last that stores no checksums. It has the cache, workers and adapters."""
+
+NUMBERS: Final = {FIRST: "0.1", LAST_WITH_FORMAT_1: "0.2", LAST_WITH_FORMAT_2: "0.3"}
+"""The number of each release, by its commit."""
+
+RELEASES: Final = tuple(commit for commit in NUMBERS if commit != FIRST)
+"""The commits with which today's code must share a cluster. `tests/release` runs with each."""
 
 _FILES: Final = ("src", "docs", "examples", "README.md")
 """The code, and what tells users which modules to import."""
@@ -103,7 +111,7 @@ def build(commit: str, repository: Path = ROOT) -> Library:
     """
     target = repository / "build" / "releases" / commit
     if not target.exists():
-        archive = _archive(commit, repository)
+        archive = _git(commit, repository, "archive", "--format=tar", commit, *_FILES)
         target.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=target.parent) as scratch:
             files = Path(scratch, "files")
@@ -114,11 +122,29 @@ def build(commit: str, repository: Path = ROOT) -> Library:
             except OSError:
                 if not target.exists():  # otherwise another process was faster
                     raise
-    return Library(commit[:7], target / "src")
+    _add_metadata(commit, repository, target / "src" / "raft_http.dist-info" / "METADATA")
+    return Library(name_of(commit), target / "src")
 
 
-def _archive(commit: str, repository: Path) -> bytes:
-    command = ["git", "archive", "--format=tar", commit, *_FILES]
+def name_of(commit: str) -> str:
+    """Return the number of a release, or the short form of another commit."""
+    return NUMBERS.get(commit, commit[:7])
+
+
+def _add_metadata(commit: str, repository: Path, file: Path) -> None:
+    if file.exists():
+        return
+    project = tomllib.loads(_git(commit, repository, "show", f"{commit}:pyproject.toml").decode())
+    file.parent.mkdir(exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=file.parent) as scratch:
+        draft = Path(scratch, file.name)
+        version = project["project"]["version"]
+        draft.write_text(f"Metadata-Version: 2.1\nName: raft-http\nVersion: {version}\n")
+        draft.replace(file)
+
+
+def _git(commit: str, repository: Path, *arguments: str) -> bytes:
+    command = ["git", *arguments]
     try:
         return subprocess.run(command, cwd=repository, capture_output=True, check=True).stdout  # noqa: S603
     except subprocess.CalledProcessError as error:

@@ -21,7 +21,7 @@ from typing import Final
 
 from bench.figures.figure import Figure, Line, main
 from bench.peers import ours
-from harness.releases import LAST_WITH_FORMAT_1, ROOT, Library, build
+from harness.releases import LAST_WITH_FORMAT_1, ROOT, Library, build, name_of
 
 _CALLS: Final = {"scalars": "scalars", "dataclass": "a dataclass", "model": "a model"}
 _STATES: Final = {
@@ -105,7 +105,7 @@ def measure(quick: bool, _: Path | None) -> Figure:
         lines += _compare(
             (_compiled_release(), Library("compiled", ours.COMPILED)), "compiled", runs
         )
-    return Figure(f"Exact values against the release {LAST_WITH_FORMAT_1[:7]}", lines)
+    return Figure(f"Exact values against release {name_of(LAST_WITH_FORMAT_1)}", lines)
 
 
 if __name__ == "__main__":

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from harness.releases import RELEASES, ROOT, Library, build
+from harness.releases import RELEASES, ROOT, Library, build, name_of
 
 
-@pytest.fixture(scope="session", params=RELEASES, ids=lambda commit: commit[:7])
+@pytest.fixture(scope="session", params=RELEASES, ids=name_of)
 def release(request):
     return build(request.param)
 

@@ -5,7 +5,14 @@ import random
 
 import pytest
 
-from harness.releases import LAST_WITH_FORMAT_1, LAST_WITH_LARGE_SAMPLES, ROOT, build
+from harness.releases import (
+    LAST_WITH_FORMAT_1,
+    LAST_WITH_FORMAT_2,
+    LAST_WITH_LARGE_SAMPLES,
+    ROOT,
+    build,
+    name_of,
+)
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
@@ -16,8 +23,10 @@ pytestmark = [pytest.mark.slow, pytest.mark.process]
         (LAST_WITH_FORMAT_1,),
         (LAST_WITH_LARGE_SAMPLES,),
         (LAST_WITH_FORMAT_1, LAST_WITH_LARGE_SAMPLES),
+        (LAST_WITH_FORMAT_2,),
+        (LAST_WITH_FORMAT_1, LAST_WITH_FORMAT_2),
     ],
-    ids=lambda commits: "-".join(commit[:7] for commit in commits),
+    ids=lambda commits: "-".join(map(name_of, commits)),
 )
 def test_a_rolling_upgrade_and_its_replay_find_no_difference(commits, today, tmp_path):
     seeds = random.Random(0)
@@ -37,5 +46,5 @@ def test_a_rolling_upgrade_and_its_replay_find_no_difference(commits, today, tmp
     *checksums, refusal = run(release, "replay")
     assert "version 6 of ClusterState is active" in refusal
     assert len(checksums) == len(mixed) + 1  # it applies the activation, and stops behind it
-    count = len(mixed) if commits[-1] == LAST_WITH_FORMAT_1 else len(checksums)
-    assert checksums[:count] == upgraded[:count]
+    assert checksums[:-1] == mixed
+    assert checksums[-1] != upgraded[len(mixed)]  # the new checksums begin with the activation

@@ -3,12 +3,19 @@
 `applications/shop_client.py` checks commands, queries, exceptions and locks.
 """
 
+import itertools
 import json
 
 import pytest
 
 from harness.release_clusters import KeyValueCluster, TypedCluster
-from harness.releases import LAST_WITH_LARGE_SAMPLES, RELEASES, build
+from harness.releases import (
+    LAST_WITH_FORMAT_1,
+    LAST_WITH_FORMAT_2,
+    LAST_WITH_LARGE_SAMPLES,
+    build,
+    name_of,
+)
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
@@ -29,12 +36,25 @@ def test_clients_and_members_of_both_versions_work_together(release, today, tmp_
         for members, other in ((release, today), (today, release)):
             cluster.start(members)
             if members is today:
-                cluster.wait_for_format_2()
+                cluster.wait_for_format_3()
             cluster.write(2)
             for client in (members, other):
                 fences += use_client(client, cluster)
             cluster.check_copies()
         assert fences == sorted(set(fences))
+
+
+def test_clients_and_members_of_both_versions_share_the_cache(today, tmp_path):
+    release = build(LAST_WITH_FORMAT_2)
+    with TypedCluster(tmp_path, 1, "theatre") as cluster:
+        (member,) = cluster.members
+        runs = map(str, itertools.count())
+        for server in (release, today):
+            cluster.start(server)
+            if server is today:
+                cluster.wait_for_format_3()
+            for client in (release, today):
+                client.run(cluster.environment(client, member), "cache_client", next(runs))
 
 
 def test_the_commands_of_each_version_work_with_members_of_the_other(release, today, tmp_path):
@@ -43,7 +63,7 @@ def test_the_commands_of_each_version_work_with_members_of_the_other(release, to
         for server, client in ((release, today), (today, release)):
             cluster.start(server)
             if server is today:
-                cluster.wait_for_format_2()
+                cluster.wait_for_format_3()
             backup = tmp_path / f"{client.name}.tar.gz"
             cluster.command_line(client, member, "kv", "put", "writer", client.name)
             assert cluster.command_line(client, member, "kv", "get", "writer") == client.name
@@ -52,9 +72,7 @@ def test_the_commands_of_each_version_work_with_members_of_the_other(release, to
             assert "correct" in cluster.command_line(server, member, "inspect", backup)
 
 
-@pytest.mark.parametrize(
-    "commit", [*RELEASES, LAST_WITH_LARGE_SAMPLES], ids=lambda commit: commit[:7]
-)
+@pytest.mark.parametrize("commit", [LAST_WITH_FORMAT_1, LAST_WITH_LARGE_SAMPLES], ids=name_of)
 def test_a_member_without_streams_for_clients_costs_one_handshake(commit, today, tmp_path):
     with TypedCluster(tmp_path, 1) as cluster:
         cluster.start(build(commit))

@@ -5,6 +5,7 @@ import shutil
 import pytest
 
 from harness.release_clusters import KeyValueCluster, TypedCluster
+from harness.releases import LAST_WITH_FORMAT_1, name_of
 from harness.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
@@ -33,8 +34,8 @@ def open_with(today, release, cluster, kept_as):
     if kept_as == "backup":
         cluster.command_line(release, member, "backup", backup)
     cluster.kill(member)
-    has_snapshot = any(cluster.data_dir(member).glob("snapshots/*"))
-    assert has_snapshot == (kept_as != "log")
+    snapshots = cluster.data_dir(member) / "snapshots"
+    assert any(snapshots.glob("*")) == (kept_as != "log")
     if kept_as == "backup":
         shutil.rmtree(cluster.data_dir(member))
         cluster.command_line(today, member, "restore", backup)
@@ -45,12 +46,13 @@ def go_on(today, cluster):
     """Writes more, and restarts: first with the new entries in the log, then without."""
     (member,) = cluster.members
     cluster.write(5)
-    cluster.wait_for_format_2()
+    cluster.wait_for_format_3()
     for takes_snapshot in (False, True):
         cluster.write(5)
         state = cluster.check_copies()
         if takes_snapshot:
             cluster.snapshot(member)
+        cluster.kill(member)  # a clean stop would take a snapshot
         cluster.start(today)
         assert cluster.check_copies() == state
 
@@ -75,6 +77,9 @@ def test_the_values_locks_and_jobs_of_a_release_open_whole(release, today, kept_
         wait_until(lambda: cluster.ask(member, "jobs")["ticks"], "the scheduled job has run")
         jobs = cluster.ask(member, "jobs")
         fence = cluster.ask(member, "hold", name="held")
+        has_cache = release.name != name_of(LAST_WITH_FORMAT_1)
+        if has_cache:
+            release.run(cluster.environment(release, member), "cache_client", "0")
         state = fill(cluster, kept_as)
 
         open_with(today, release, cluster, kept_as)
@@ -82,6 +87,8 @@ def test_the_values_locks_and_jobs_of_a_release_open_whole(release, today, kept_
         opened = cluster.ask(member, "jobs")
         go_on(today, cluster)
 
+        if has_cache:
+            today.run(cluster.environment(today, member), "cache_client", "1")
         assert not cluster.ask(member, "is_free", name="held")
         assert cluster.ask(member, "is_free", name="other")
         assert cluster.ask(member, "fence", name="till") > fence

@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness.releases import RELEASES, ROOT, Library, build
+from harness.releases import RELEASES, ROOT, Library, build, name_of
 
 
 def git(repository, *arguments):
@@ -14,7 +14,7 @@ def git(repository, *arguments):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("commit", RELEASES, ids=lambda commit: commit[:7])
+@pytest.mark.parametrize("commit", RELEASES, ids=name_of)
 def test_builds_at_the_same_time_all_get_the_files_of_the_commit(commit, tmp_path):
     git(tmp_path, "clone", "--shared", "--no-checkout", ROOT, ".")
     names = git(tmp_path, "ls-tree", "-r", "--name-only", commit, "src").splitlines()

@@ -10,7 +10,7 @@ import pytest
 
 from harness.name_surface import lacking
 from harness.release_clusters import KeyValueCluster
-from harness.releases import LAST_WITH_FORMAT_1, Library, build
+from harness.releases import LAST_WITH_FORMAT_1, LAST_WITH_FORMAT_2, Library, build
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
@@ -89,8 +89,22 @@ def test_all_that_a_release_offers_still_exists(release, today, surface, tmp_pat
 
 def test_the_surface_has_every_variable_that_the_code_of_a_release_names(release, surface):
     code = "".join(path.read_text("utf-8") for path in release.source.rglob("*.py"))
-    named = set(re.findall(r"RAFTHTTP_[A-Z_]*[A-Z]\b", code))
+    named = set(re.findall(r"\bRAFTHTTP_[A-Z_]*[A-Z]\b", code))
     assert named == {fact.split()[-1] for fact in surface(release, release) if " reads " in fact}
+
+
+def test_the_surface_has_the_cache_the_workers_and_the_adapters(surface):
+    release = build(LAST_WITH_FORMAT_2)
+    assert surface(release, release).keys() >= {
+        "rafthttp.Node.wsgi",
+        "rafthttp.Node reads RAFTHTTP_WORKERS",
+        "rafthttp.cache.Cache.incr",
+        "rafthttp.cache.AsyncCache.incr",
+        "rafthttp.contrib.django.Cache.get_many",
+        "rafthttp.contrib.limits.Storage.acquire_entry",
+        "rafthttp.contrib.limits.AsyncStorage.acquire_entry",
+        "rafthttp.kv.client.KVClient.put",
+    }
 
 
 def test_each_kind_of_incompatible_change_is_found(surface, tmp_path):

@@ -12,6 +12,8 @@ def test_a_rolling_upgrade_with_rollbacks_loses_nothing(release, today, kind, tm
     with kind(tmp_path) as cluster:
         first, second, third = cluster.members
         cluster.start(release)
+        cluster.write()
+        formats = cluster.formats()
         with cluster.writing() as more_writes:
 
             def lead(member):
@@ -40,15 +42,17 @@ def test_a_rolling_upgrade_with_rollbacks_loses_nothing(release, today, kind, tm
             lead(second)
             start_behind(release, third)  # an old follower gets the snapshot of a new leader
             more_writes()
+            cluster.wait_for_comparison()  # by a new leader, of an old copy, too
             cluster.kill(second)
             cluster.start(release, second)  # back, after a crash of the leader
             more_writes()
 
             cluster.start(today, second)
             lead(third)
+            assert cluster.formats() == formats != {3}
             cluster.start(today, third)  # the last old member stops while it leads
             lead(third)
-            cluster.wait_for_format_2()
+            cluster.wait_for_format_3()
             more_writes()
         cluster.check_none_is_reported()
         cluster.check_copies()

@@ -185,10 +185,10 @@ def test_locks_and_jobs_hold_during_a_rolling_upgrade(release, today, tmp_path):
         depot.check_killed_holders(third, doomed_old, heir=first)
         depot.restart(release, third)  # it applies what today's code wrote to remove its claims
         depot.check_all_goes_on(second, clients)
-        assert not depot.ask(second, "keeps_offsets")
+        assert 3 not in depot.formats()
 
         depot.restart(today, third)
-        depot.wait_for_format_2()
+        depot.wait_for_format_3()
         depot.check_all_goes_on(third, clients)
         depot.check_many_waiters(old, 40)  # from 32 on, those of the release poll
         depot.check_none_is_reported()

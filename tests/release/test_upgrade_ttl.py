@@ -8,7 +8,7 @@ import httpx
 import pytest
 
 from harness.release_clusters import KeyValueCluster
-from harness.releases import LAST_WITH_FORMAT_1, build
+from harness.releases import LAST_WITH_FORMAT_1, build, name_of
 from harness.waiting import TIMEOUT_SECONDS
 from rafthttp import Outcome
 from rafthttp.kv.client import KVClient, ServiceError
@@ -41,7 +41,7 @@ async def watch_expiry(cluster, earlier, today):
         await watcher.communicate()
 
 
-@pytest.mark.parametrize("commit", [LAST_WITH_FORMAT_1], ids=lambda commit: commit[:7])
+@pytest.mark.parametrize("commit", [LAST_WITH_FORMAT_1], ids=name_of)
 def test_a_ttl_is_refused_until_the_last_member_is_upgraded(commit, today, tmp_path):
     earlier = build(commit)
     with KeyValueCluster(tmp_path, 2) as cluster:

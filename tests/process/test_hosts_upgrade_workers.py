@@ -1,0 +1,117 @@
+"""Hosts with the workers and adapters of release 0.3 are upgraded one by one, under writes."""
+
+import io
+from dataclasses import replace
+
+import pytest
+
+from harness.hosts import FASTAPI, Hosts, gunicorn, uvicorn
+from harness.hosts.history import check
+from harness.hosts.load import HOLD, Load
+from harness.hosts.servers import TODAY
+from harness.release_clusters import DIFFERS, format_of
+from harness.releases import LAST_WITH_FORMAT_2, build
+from harness.waiting import TIMEOUT_SECONDS, wait_until
+
+pytestmark = pytest.mark.process
+
+HITS_LEFT = """
+def hits_left(_):
+    return JsonResponse(limiter.get_window_stats(parse("1000/year"), "all").remaining, safe=False)
+
+urlpatterns = [
+    path("left", hits_left),
+"""
+
+
+def formats(hosts):
+    """Returns the formats of the members' backups. Each takes a snapshot for that."""
+
+    def backup(host):
+        file = io.BytesIO()
+        done = hosts.administer(lambda one: one.backup(host.address, file, TIMEOUT_SECONDS))
+        return done and file.getvalue()
+
+    return {format_of(wait_until(lambda host=host: backup(host))) for host in hosts}
+
+
+def change(host, library):
+    host.stop()
+    host.start(replace(host.server, library=library))
+    host.wait_ready()
+
+
+def test_a_rolling_upgrade_of_workers_with_a_rollback_fails_no_call_at_the_other_hosts(tmp_path):
+    release = build(LAST_WITH_FORMAT_2)
+    servers = [uvicorn(workers=2), gunicorn(workers=2), gunicorn(app=FASTAPI, workers=2)]
+    with Hosts(tmp_path, [replace(one, library=release) for one in servers]) as hosts:
+        first, second, third = hosts
+        calls = []
+
+        def change_under_load(host, library):
+            hosts.lead(host)
+            with Load(hosts.others(host), with_locks=True) as load:
+                change(host, library)
+                load.wait_for_more()
+            assert load.failures() == []
+            calls.extend(load.calls)
+            assert (
+                host.request("GET", "/process").value()["package"].startswith(str(library.source))
+            )
+
+        def versions():
+            reports = [one["report"] for one in hosts.overview()["servers"]]
+            return [one and one["version"] == "0.1.0" for one in reports]
+
+        change_under_load(first, TODAY)
+        assert formats(hosts) == {2}
+        change_under_load(first, release)  # back, on a snapshot of today's code
+        change_under_load(first, TODAY)
+        change_under_load(second, TODAY)
+        wait_until(lambda: versions() == [False, False, True], "only one member has the release")
+        assert formats(hosts) == {2}
+        change_under_load(third, TODAY)
+
+        with Load(hosts, with_locks=True) as load:
+            wait_until(lambda: formats(hosts) == {3}, "format 3 is active")
+            load.wait_for_more()
+            load.wait_for_more(1, HOLD)
+        assert load.failures() == []
+        check(calls + load.calls, hosts)
+        for host in hosts:
+            assert len(host.members()) == 1
+            assert DIFFERS not in host.output()
+
+
+def test_the_sessions_and_rate_limits_of_django_outlast_a_rolling_upgrade(tmp_path):
+    server = gunicorn("--preload", app="limited_wsgi:application", workers=2)
+    variables = {"DJANGO_SETTINGS_MODULE": "limited_django"}
+    release = replace(server, library=build(LAST_WITH_FORMAT_2))
+    hosts = Hosts(tmp_path, release, variables=variables)
+    for host in hosts:
+        host.edit("limited_django.py", "urlpatterns = [", HITS_LEFT)
+    cookies = {}
+
+    def visit():
+        """At each host, a user logs in and is counted. Every host knows all users and hits."""
+        for host in hosts:
+            user = f"user{len(cookies)}"
+            cookies[user] = f"sessionid={host.request('POST', f'/login/{user}').value()}"
+            assert host.request("GET", "/limited").status == 200
+        for host in hosts:
+            assert host.request("GET", "/left").value() == 1000 - len(cookies)
+            for user, cookie in cookies.items():
+                assert host.request("GET", "/user", None, {"Cookie": cookie}).value() == user
+
+    with hosts:
+        visit()
+        wait_until(
+            lambda: hosts.administer(lambda one: one.snapshot(hosts[0].address, TIMEOUT_SECONDS))
+        )  # the others replay their logs
+        for host in hosts:
+            visit()
+            change(host, TODAY)
+        wait_until(lambda: formats(hosts) == {3}, "format 3 is active")
+        visit()
+        for host in hosts:
+            assert DIFFERS not in host.output()

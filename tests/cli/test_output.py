@@ -15,6 +15,17 @@ def test_a_size_is_printed_with_a_fitting_unit(size: int, text: str) -> None:
     assert size_text(size) == text
 
 
+@pytest.mark.parametrize(
+    ("version", "shown"), [("0.1.0", "0.3 or earlier"), ("0.4.0", "0.4.0"), (None, "-")]
+)
+def test_status_shows_the_release_of_a_member(version: str | None, shown: str) -> None:
+    server: dict[str, Any] = dict.fromkeys(("id", "address", "suffrage", "reason"), "n1")
+    server |= dict.fromkeys(("answers", "healthy", "lag", "may_stop"))
+    server["report"] = version and {"version": version}
+    *_, head, row = describe({"headline": "", "detail": "", "servers": [server], "leaders": []})
+    assert row[head.index("version") : head.index("may stop")].strip() == shown
+
+
 def test_names_from_a_node_cannot_control_the_terminal(capsys: pytest.CaptureFixture[str]) -> None:
     name = "n1\nforged\x1b[2J"
     server: dict[str, Any] = dict.fromkeys(("id", "address", "suffrage", "reason"), name)

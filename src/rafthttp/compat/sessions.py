@@ -67,7 +67,7 @@ def _converted(store: LogStore, snapshot_index: Index) -> tuple[LogBatch, ...]:
             if log.index > snapshot_index and sequence < raised.get(session, 0):
                 raise DataDirectoryError(
                     f"entry {log.index} of the log is a request whose number is 2**32 or more below"
-                    " an earlier one of its session, which only the first release can apply. Start"
+                    " an earlier one of its session, which only release 0.1 can apply. Start"
                     " that release, take a snapshot on every member, and upgrade again; the data"
                     " are unchanged"
                 )

@@ -39,6 +39,8 @@ _COLUMNS: Final = (
     *("id", "address", "role", "behind", "flush p99"),
     *("disk free", "version", "may stop", "health"),
 )
+_RELEASES: Final = {"0.1.0": "0.3 or earlier"}
+"""The releases before 0.4.0 all report one version, and their reports do not tell them apart."""
 _JOB_COLUMNS: Final = ("job", "schedule", "runs on", "last run", "next run", "outcome")
 _LOCK_COLUMNS: Final = ("lock", "holder", "holder asked", "waiters", "first waiter", "longest wait")
 _CACHE_COLUMNS: Final = ("cache namespace", "keys", "size", "limit", "hits", "misses", "evictions")
@@ -103,6 +105,7 @@ def _server(server: dict[str, Any]) -> list[object]:
     last: dict[str, Any] = server["report"] or {}
     report = last if server["answers"] else {}
     flush, free = report.get("store_logs"), report.get("disk_free_bytes")
+    version: Any = last.get("version")
     health = {True: "healthy", False: None, None: "unknown"}[server["healthy"]]
     return [
         server["id"],
@@ -111,7 +114,7 @@ def _server(server: dict[str, Any]) -> list[object]:
         server["lag"],
         None if flush is None else f"{flush['p99'] * 1000:.1f} ms",
         None if free is None else size_text(free),
-        last.get("version"),
+        _RELEASES.get(version, version),
         "yes" if server["may_stop"] else "no",
         "; ".join(filter(None, (health, server["reason"]))),
     ]

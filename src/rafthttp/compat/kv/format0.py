@@ -166,7 +166,7 @@ def refusal(data_dir: str | Path) -> str:
     """Return why a server does not start on a directory in format 0, and what to do."""
     directory = Path(data_dir).absolute()
     return (
-        f"data directory {directory} has the keys of the first release of the key-value service,"
+        f"data directory {directory} has the keys of release 0.1 of the key-value service,"
         " which this release stores in another format. The data are unchanged. Stop all members,"
         f" run `rafthttp migrate {shlex.quote(str(directory))} backup.tar.gz`, and restore that"
         ' file into a new directory with `rafthttp restore`. The page "Upgrade" has the steps'

@@ -1,0 +1,38 @@
+"""One table has the commits of the releases. Every other page uses their numbers."""
+
+import re
+import subprocess
+import tomllib
+
+import pytest
+
+from harness.pages import Terminal, block
+from harness.releases import NUMBERS, ROOT, Library, build, name_of
+
+UPGRADE = "docs/how-to/operating/upgrade.md"
+VERSION = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]["version"]
+
+
+def test_only_the_table_of_releases_names_their_commits():
+    patterns = [f"-e{commit[:7]}" for commit in NUMBERS]
+    places = ["*.md", "mkdocs.yml", "docs", "deploy", "examples", "src"]
+    command = ["git", "grep", "--untracked", "--no-line-number", *patterns, "--", *places]
+    lines = subprocess.check_output(command, cwd=ROOT, text=True).splitlines()
+    assert len(lines) == len(NUMBERS), lines
+    for line, (commit, number) in zip(lines, NUMBERS.items(), strict=True):
+        assert re.match(rf"{UPGRADE}:\| \[{re.escape(number)}\]\S+ \| `{commit[:7]}\w*` \|", line)
+
+
+def test_the_changelog_has_a_section_for_each_release_and_for_this_version():
+    sections = re.findall(r"^## (\S+)", (ROOT / "CHANGELOG.md").read_text("utf-8"), re.MULTILINE)
+    assert sections == list(dict.fromkeys([VERSION, *reversed(NUMBERS.values())]))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("commit", [*NUMBERS, None], ids=lambda one: name_of(one or "today"))
+def test_one_line_tells_which_release_is_installed(commit, tmp_path):
+    library = build(commit) if commit else Library(VERSION, ROOT / "src")
+    command, _ = block(UPGRADE, "$ python -c").splitlines()
+    with Terminal(tmp_path) as terminal:
+        terminal.environment["PYTHONPATH"] = str(library.source)
+        assert terminal.run(command) == f"{library.name}\n"

@@ -32,6 +32,7 @@ FIGURES = (
     "dial",
     "typed_calls",
     "exact_values",
+    "releases",
     "locks_and_jobs",
     "workers",
     "snapshot",

@@ -1,0 +1,92 @@
+"""Compare today's code with release 0.3: the rate of commands, a clean stop, and the next start.
+
+    python -m bench.figures.releases [--quick]
+
+Each run is a new process (`bench.peers.release_node`) with a sole voter on disk, as plain Python.
+The versions take turns, and each goes first in every other pair. A ratio is today's value divided
+by the release's, and the median of those of the pairs.
+
+Each version writes its own data directory, with a thousand commands. Release 0.3 takes no snapshot
+at a stop, so it either replays them all, or has a snapshot that was requested. Both are measured.
+A start lasts from the creation of the `Node` to the answer to a query, without Python's own start.
+One command precedes each stop. A quick run has 20,000 items in place of a million.
+"""
+
+from __future__ import annotations
+
+import json
+import statistics
+import subprocess
+import tempfile
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Final, TypeAlias
+
+from bench.figures.figure import Figure, Line, main
+from bench.peers.release_node import CALLERS
+from harness.releases import LAST_WITH_FORMAT_2, ROOT, Library, build
+
+_PROCESS_SECONDS: Final = 300.0
+_FILLS: Final = {"fill": "0.3 has only its log", "fill-and-snapshot": "0.3 has a snapshot"}
+
+Values: TypeAlias = dict[str, float]
+Pair: TypeAlias = tuple[Values, Values]
+"""What a run of the release has measured, and the run of today's code next to it."""
+
+
+def _pair(
+    libraries: Sequence[Library], directory: Path, number: int, action: str, amount: float
+) -> Pair:
+    found: dict[Library, Values] = {}
+    for library in reversed(libraries) if number % 2 else libraries:
+        data_dir = directory / library.name
+        command = library.command("bench.peers.release_node", data_dir, action, str(amount))
+        environment = library.environment(directory)
+        printed = subprocess.check_output(command, env=environment, timeout=_PROCESS_SECONDS)
+        found[library] = json.loads(printed)
+    old, new = libraries
+    return found[old], found[new]
+
+
+def line(what: str, pairs: Sequence[Pair], key: str, goal: str = "") -> Line:
+    """Return the line for one value of the runs. The goal for the ratio is `≥ 1`, `≤ 1` or none."""
+    old, new = ([pair[side][key] for pair in pairs] for side in (0, 1))
+    ratios = [after / before for before, after in zip(old, new, strict=True)]
+    ratio, unit = statistics.median(ratios), "ms" if key.endswith("_ms") else "a second"
+    measured = (
+        f"{ratio:.2f} x ({min(ratios):.2f}-{max(ratios):.2f}, n={len(ratios)}):"
+        f" {statistics.median(new):,.0f} against {statistics.median(old):,.0f} {unit}"
+    )
+    is_met = {"≥ 1": ratio >= 1, "≤ 1": ratio <= 1, "": None}[goal]
+    return Line(what, measured, goal, is_met, {"unit": unit, "old": old, "new": new})
+
+
+def _rates(libraries: Sequence[Library], root: Path, quick: bool) -> Iterator[Line]:
+    runs, seconds = (1, 0.2) if quick else (8, 1.5)
+    pairs = [_pair(libraries, root / f"rates-{one}", one, "rates", seconds) for one in range(runs)]
+    for callers in CALLERS:
+        yield line(f"commands, {callers} at a time", pairs, f"rate_{callers}", "≥ 1")
+
+
+def _restarts(libraries: Sequence[Library], root: Path, items: int, runs: int) -> Iterator[Line]:
+    for fill, text in _FILLS.items():
+        directory = root / f"{fill}-{items}"
+        _pair(libraries, directory, 0, fill, items)
+        pairs = [_pair(libraries, directory, one, "restart", items) for one in range(runs)]
+        yield line(f"start to the first read, {items:,} items; {text}", pairs, "start_ms", "≤ 1")
+        yield line(f"clean stop, {items:,} items; {text}", pairs, "stop_ms")
+
+
+def measure(quick: bool, directory: Path | None) -> Figure:
+    """Measure both versions in turn."""
+    libraries = release, _ = build(LAST_WITH_FORMAT_2), Library("today", ROOT / "src")
+    runs_by_items = {1000: 1, 20_000: 1} if quick else {1000: 8, 1_000_000: 4}
+    with tempfile.TemporaryDirectory(dir=directory, prefix="bench-") as name:
+        lines = list(_rates(libraries, Path(name), quick))
+        for items, runs in runs_by_items.items():
+            lines += _restarts(libraries, Path(name), items, runs)
+    return Figure(f"A sole voter on disk, against release {release.name}", lines)
+
+
+if __name__ == "__main__":
+    main(measure)

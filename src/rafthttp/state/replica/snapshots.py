@@ -2,13 +2,19 @@
 
 It is a magic number, the head of `History`, and pieces of fields. The library's state comes first,
 as its schemas say how to read the application's.
+
+It has only what is active, so a release that is withdrawn leaves no trace. Under `CHECKED_REPLAYS`,
+the next activation resets all else. Before that, the log may go on with an activation that keeps
+it. So there is no snapshot while a new field or attribute has another value than its default.
 """
 
 from __future__ import annotations
 
+import copy
 import itertools
 import struct
-from collections.abc import Callable, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterator, Sequence, Sized
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from functools import partial
 from operator import itemgetter
@@ -17,17 +23,19 @@ from typing import Any, BinaryIO, Final, NamedTuple
 from rafthttp.raft.errors import ReplicaFailedError, describe_error
 from rafthttp.raft.support.object_graphs import free
 from rafthttp.state.encoding.definition import Definition
+from rafthttp.state.encoding.schema import Schema
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.active_rules import ActiveRules
 from rafthttp.state.replica.history import History
-from rafthttp.state.replica.rules import Rules
+from rafthttp.state.replica.rules import ExactRules, OldRules, Rules
 from rafthttp.state.sessions.snapshot import read_parts, read_up_to
 from rafthttp.state.values.checksums import Checksums
 from rafthttp.state.values.fields import FieldReader, FieldWriter
+from rafthttp.state.values.format1.shapes import UnknownPartError, decode_plain, reduced
 from rafthttp.state.values.format1.unusual_values import encode_piece
 from rafthttp.state.values.large_trees import Data, joined, pack_in_steps
 from rafthttp.state.values.packing import RefusedError
-from rafthttp.state.values.table import Table
+from rafthttp.state.values.table import NotActiveError, Table
 
 _OLD_MAGIC: Final = b"\xf7RHSTA\x01"
 _MAGIC: Final = b"\xf7RHSTA\x02"
@@ -38,6 +46,9 @@ _RESULTS_SIZE_BYTES: Final = 4
 _PIECE: Final = struct.Struct(">BHQ")
 """Number of the state machine, and the sizes of a field's name and of its content."""
 _END: Final = _PIECE.pack(0xFF, 0, 0)
+_NOT_YET: Final = (
+    "can only be stored once all members run this release. Until then, this member keeps its log"
+)
 
 
 class _Captured(NamedTuple):
@@ -56,7 +67,7 @@ class Snapshot:
         history: the last commands.
 
     Raises:
-        TypeError: a field has a value that cannot be kept. The text names the field.
+        TypeError: a field has a value that cannot be kept, or is not active. The text names the field.
     """
 
     def __init__(self, rules: ActiveRules, history: History) -> None:
@@ -67,10 +78,9 @@ class Snapshot:
             self._head += history.time_ns.to_bytes(_TIME_SIZE_BYTES, signed=True)
         if rules.is_checked:
             self._head += history.results.to_bytes(_RESULTS_SIZE_BYTES)
-        capture = _capture if is_format_2 else _capture_old
         # Before the first activation no command has run, and every release can read "no pieces".
         numbered = list(enumerate(rules.of.values())) if rules.active else []
-        self._captured = [capture(number, one) for number, one in reversed(numbered)]
+        self._captured = [_capture_active(number, one, rules) for number, one in reversed(numbered)]
 
     def persist(self, sink: BinaryIO) -> None:
         """Write the pieces (`FSMSnapshot`)."""
@@ -93,7 +103,9 @@ def trial(rules: Rules) -> Callable[[], None]:
 
     Both steps raise `TypeError` if a snapshot could not keep a field.
     """
-    _, pieces, encoder = _capture(0, rules)
+    definition, table = rules.machine._definition, copy.copy(rules.compared)
+    table.new_parts = {}  # they have to be kept once they are active
+    _, pieces, encoder = _capture(0, rules, definition.fields, FieldWriter(table))
 
     def write() -> None:
         with encoder() as encode:
@@ -103,12 +115,34 @@ def trial(rules: Rules) -> Callable[[], None]:
     return write
 
 
-def _capture(number: int, rules: Rules) -> _Captured:
+def _capture_active(number: int, rules: Rules, active: ActiveRules) -> _Captured:
+    if not active.is_format_2:
+        return _capture_old(number, rules, active.active.get(rules.machine._prefix))
+    if not active.is_checked:
+        _check_unused(rules, rules.fields)
+    table = copy.copy(rules.compared)
+    table.is_checked = active.is_checked
+    names = [name for name in rules.machine._definition.fields if name in rules.fields]
+    return _capture(number, rules, names, FieldWriter(table, is_strict=True))
+
+
+def _check_unused(rules: Rules, active: Collection[str]) -> None:
+    """Raise `TypeError` unless each field that is not active has its initial value."""
+    definition, checksums = rules.machine._definition, Checksums(rules.table)
+    for name in definition.fields:
+        if name not in active:
+            value, initial = vars(rules.machine)[name], definition.initial_value(name)
+            if type(value) is type(initial) is defaultdict:  # format 1 takes some factories away
+                initial.default_factory = value.default_factory
+            sizes = {len(one) if isinstance(one, Sized) else 0 for one in (value, initial)}
+            if len(sizes) > 1 or checksums.of(value) != checksums.of(initial):
+                raise TypeError(f"the field {name} of {definition.name} {_NOT_YET}")
+
+
+def _capture(number: int, rules: Rules, names: Collection[str], writer: FieldWriter) -> _Captured:
     definition, values = rules.machine._definition, vars(rules.machine)
-    writer = FieldWriter(rules.compared)
     pieces: list[tuple[str, Any]] = []
-    # A program that lacks the new fields leaves them out, so no other field may refer to them.
-    for name in sorted(definition.fields, key=lambda name: name not in rules.fields):
+    for name in names:
         try:
             captured = writer.capture(values[name], definition.fields[name].default)
             pieces += zip(itertools.repeat(name), captured)
@@ -137,25 +171,32 @@ def _encode(definition: Definition, reader: FieldReader, name: str, piece: Any) 
 
 def _field_error(definition: Definition, name: str, error: Exception) -> TypeError:
     text = str(error) if isinstance(error, RefusedError) else describe_error(error)
+    if isinstance(error, NotActiveError | UnknownPartError):
+        text = f"{error} {_NOT_YET}"
     return TypeError(f"the field {name} of {definition.name}: {text}")
 
 
-def _capture_old(number: int, rules: Rules) -> _Captured:
+def _capture_old(number: int, rules: Rules, schema: Schema | None) -> _Captured:
     definition, values = rules.machine._definition, vars(rules.machine)
-    fields, checksums = definition.old_fields, Checksums(rules.table)
-    for name, field in definition.fields.items():
-        if name not in fields.types and checksums.of(values[name]) != checksums.of(field.default):
-            raise TypeError(
-                f"the field {name} of {definition.name} can only be stored once all members run"
-                " this release of raft-http"
-            )
+    fields = definition.old_fields
+    active = {} if schema is None else schema.fields["object"]
+    own = rules.program.fields["object"] if isinstance(rules, OldRules) else {}
+    names = [name for name in fields.types if name in active]
+    _check_unused(rules, names)
 
     def encode(name: str, piece: Any) -> bytes:
         data = encode_piece(piece)
+        if own[name][0] != active[name][0]:
+            try:
+                data = encode_piece(
+                    reduced(decode_plain(data), own[name][0], active[name][0], name)
+                )
+            except Exception as error:
+                raise _field_error(definition, name, error) from error
         fields.decode_piece(name, data)
         return data
 
-    return _Captured(number, list(fields.capture(values)), lambda: nullcontext(encode))
+    return _Captured(number, list(fields.capture(values, names)), lambda: nullcontext(encode))
 
 
 class SnapshotContents(NamedTuple):
@@ -186,13 +227,13 @@ def read_snapshot(source: BinaryIO, machines: Sequence[StateMachine]) -> Snapsho
     if magic == _CHECKED_MAGIC:
         history.begin_results(int.from_bytes(read_up_to(source, _RESULTS_SIZE_BYTES)))
     values = [machine._definition.initial_values() for machine in machines]
-    tables = [machine._definition.table for machine in machines]
+    known = [Rules(machine) for machine in machines]
     for number, group in itertools.groupby(_read_pieces(source), itemgetter(0)):
         pieces = map(itemgetter(1, 2), group)
         try:
             definition = machines[number]._definition
             if magic != _OLD_MAGIC:
-                _read_fields(definition, tables[number], pieces, values[number])
+                _read_fields(known[number], pieces, values[number], magic == _CHECKED_MAGIC)
             else:
                 old_pieces = ((name, bytes(data)) for name, data in pieces)
                 definition.old_fields.decode(old_pieces, values[number])
@@ -202,29 +243,46 @@ def read_snapshot(source: BinaryIO, machines: Sequence[StateMachine]) -> Snapsho
             rules = ActiveRules(machines, values[number]["schemas"])
             if rules.refusal is not None:
                 raise ReplicaFailedError(rules.refusal)
-            tables = [one.table for one in rules.of.values()]
+            known = list(rules.of.values())
     if source.read(1):
         raise ValueError("the snapshot has data behind its end")
     return SnapshotContents(history, values)
 
 
 def _read_fields(
-    definition: Definition,
-    table: Table,
-    pieces: Iterator[tuple[str, Data]],
-    values: dict[str, Any],
+    rules: Rules, pieces: Iterator[tuple[str, Data]], values: dict[str, Any], is_checked: bool
 ) -> None:
-    """Replace initial values by those in a snapshot, which may have fewer or more fields."""
-    reader = FieldReader(table)
+    """Replace initial values by those in a snapshot, which may have fewer or more fields.
+
+    Release 0.3 also wrote fields that were not active. They are read, because an activation may
+    follow in the log that keeps them. One that cannot be read is of a withdrawn release.
+    """
+    definition, table = rules.machine._definition, copy.copy(rules.table)
+    table.is_checked = is_checked
+    reader, withdrawn = FieldReader(table), set[str]()
     for name, data in pieces:
-        if name in values:
+        if name in values and name not in withdrawn:
             try:
                 values[name] = reader.read(data, partial(definition.initial_value, name))
             except MemoryError:
                 raise
             except Exception as error:
-                raise _field_error(definition, name, error) from error
+                if isinstance(error, NotActiveError):
+                    raise _declared_error(error) from None
+                if name in rules.fields or not isinstance(rules, ExactRules):
+                    raise _field_error(definition, name, error) from error
+                reader.give_up()
+                withdrawn.add(name)
+                values[name] = definition.initial_value(name)
     reader.close()
+
+
+def _declared_error(attribute: NotActiveError) -> ReplicaFailedError:
+    return ReplicaFailedError(
+        f"this program cannot go on with the state of its cluster: it declares {attribute}, which"
+        " stored objects already have as an undeclared attribute. The activation of this release"
+        " would reset their values. Give the new attribute another name"
+    )
 
 
 def _read_pieces(source: BinaryIO) -> Iterator[tuple[int, str, Data]]:

@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
+import copy
 import io
 from dataclasses import dataclass
 
 from rafthttp.state.machine import StateMachine
-from rafthttp.state.replica.comparison import whole_checksum
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.snapshots import Snapshot
+from rafthttp.state.values.checksums import Checksums
 
 
 @dataclass(frozen=True, slots=True)
 class WholeState:
-    """Checksums of all fields of a copy of the state.
+    """Checksums of the fields of a copy of the state.
 
     Attributes:
         index: of the last command that it has.
@@ -47,5 +48,11 @@ class WholeState:
 
 
 def _checksum(fsm: TypedFSM[StateMachine]) -> int:
-    application, cluster = map(whole_checksum, fsm.rules.of.values())
-    return application ^ cluster
+    """Return the checksum of what a snapshot has: under `CHECKED_REPLAYS`, only what is active."""
+    checksum = 0
+    for rules in fsm.rules.of.values():
+        table, values = copy.copy(rules.compared), vars(rules.machine)
+        table.is_checked = fsm.rules.is_checked
+        names = rules.fields if table.is_checked else sorted(values)
+        checksum ^= Checksums(table).of([values[name] for name in names])
+    return checksum

@@ -60,7 +60,7 @@ def opened(table: Table, value: Any) -> Opened:
                 if name in table.defaults[kind]:
                     attributes[name] = load(table.own, table.defaults[kind][name])
             if kind in table.new_parts:
-                leave_out_new(table, kind, attributes)
+                leave_out_new(table, record, value, attributes)
             given = attributes.pop(GIVEN, None)
             names = sorted(attributes)
             return [table.names[kind], names, given], None, [attributes[name] for name in names]

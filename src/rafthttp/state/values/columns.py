@@ -87,7 +87,7 @@ class ColumnWriter(Writer):
         kinds = set(map(type, paced(items)))
         if kinds <= SCALARS:
             return items
-        if all(map(self._is_leaf, kinds)):
+        if all(map(self.table.is_leaf, kinds)):
             return {"": _MIXED, "#": len(items), "v": Later(partial(self._leaves, items))}
         if len(kinds) == 1:
             columns = self._columns(items, kinds.pop(), left)
@@ -108,16 +108,9 @@ class ColumnWriter(Writer):
             "i": [self.many(group, left) for group in groups],
         }
 
-    def _is_leaf(self, kind: type) -> bool:
-        if kind in SCALARS:
-            return True
-        if kind in self.table.records or not self.table.has(kind):
-            return False
-        row = self.table.row(kind)
-        return isinstance(row, Value) and row.is_leaf
-
     def _leaves(self, items: list[Any]) -> Any:
         writer = Writer(self.table)
+        writer.is_strict = self.is_strict
         trees: list[Any] = []
         for some in steps(items):
             trees += writer.many(some, 0)
@@ -126,7 +119,11 @@ class ColumnWriter(Writer):
     def _columns(self, items: list[Any], kind: type, left: int) -> dict[str, Any] | None:
         """Return the columns of values of one class, or None if they have no common form."""
         record = self.table.records.get(kind)
-        if kind in self.table.new_parts or not self.table.has(kind) or (record and record.custom):
+        if not self.table.has(kind) or (record and record.custom):
+            return None
+        self._check_active(kind)
+        new = self.table.new_parts.get(kind, frozenset())
+        if new and (record is None or record.allows_extra or not self.table.is_checked):
             return None
         if record is None and issubclass(kind, tuple):
             row = self.table.row(kind)
@@ -152,10 +149,11 @@ class ColumnWriter(Writer):
         if columns is not None:
             tree[""] = self.table.names[kind]
             tree["c"] = {
-                name: Later(partial(_sorted_sets, column))
+                name: Later(partial(_sorted_sets, column, new))
                 if name == GIVEN
                 else self.many(column, left)
                 for name, column in columns.items()
+                if name not in new
             }
         else:
             tree[""], tree["n"] = f".{kind.__name__}", listed(map(len, items))
@@ -237,10 +235,11 @@ def _add_columns(columns: dict[str, list[Any]], slot: Any, items: list[Any]) -> 
     return True
 
 
-def _sorted_sets(column: list[tuple[str, ...]]) -> list[Any]:
-    """Return the sets that differ, sorted, and then the number of each row's set."""
+def _sorted_sets(column: list[tuple[str, ...]], new: frozenset[str]) -> list[Any]:
+    """Return the sets that differ, sorted and without `new`, and the number of each row's set."""
     numbers = {names: number for number, names in enumerate(dict.fromkeys(paced(column)))}
-    return [list(map(sorted, numbers)), listed(map(numbers.__getitem__, column))]
+    sets = [sorted(set(names) - new) for names in numbers]
+    return [sets, listed(map(numbers.__getitem__, column))]
 
 
 class ColumnReader(Reader):
@@ -347,7 +346,8 @@ class ColumnReader(Reader):
         }
         if any(len(column) != len(made) for column in columns.values()):
             raise ValueError("the columns differ in length")
-        if columns.keys() == record.fields and record.takes_setattr:
+        is_active = record.kind not in self.table.new_parts
+        if is_active and columns.keys() == record.fields and record.takes_setattr:
             for name, column in columns.items():
                 _run(map(object.__setattr__, paced(made), repeat(name), column))
         else:

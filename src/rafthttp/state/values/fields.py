@@ -20,7 +20,7 @@ from rafthttp.state.values.columns import ColumnReader, ColumnWriter
 from rafthttp.state.values.large_trees import Data, unpack_in_steps
 from rafthttp.state.values.library import Box, keys_and_items
 from rafthttp.state.values.packing import DEPTH_MAX, SCALARS, RefusedError
-from rafthttp.state.values.table import Table
+from rafthttp.state.values.table import NotActiveError, Table
 
 _WHOLE: Final = 0
 """The form of a piece with the tree of a whole value."""
@@ -42,12 +42,17 @@ _SMALL_BYTES_MAX: Final = 32 << 10
 class FieldWriter:
     """Captures the fields of one state machine.
 
+    Args:
+        table: has the stored names.
+        is_strict: see `Writer`.
+
     Attributes:
         referred: the numbers of the objects that stand in several places.
     """
 
-    def __init__(self, table: Table) -> None:
+    def __init__(self, table: Table, is_strict: bool = False) -> None:
         self._writer = ColumnWriter(table)
+        self._writer.is_strict = is_strict
         self.referred = self._writer.referred
 
     def capture(self, value: Any, initial: Any) -> Iterator[list[Any]]:
@@ -82,6 +87,8 @@ class FieldWriter:
             return True
         try:
             self._writer.settings(value, box)
+        except NotActiveError:
+            raise
         except RefusedError:  # its factory, or the function by which it sorts
             return type(value) is defaultdict or hasattr(value, "key")
         return False
@@ -154,6 +161,10 @@ class FieldReader:
             self._forget(first, form)
         return self._field
 
+    def give_up(self) -> None:
+        """Prepare for the next field, after `read` has raised."""
+        self._reader.give_up()
+
     def close(self) -> None:
         """Free the objects that were kept for later pieces."""
         if self._referred is None:
@@ -169,6 +180,12 @@ class FieldReader:
                 objects[number] = None
         if form == _WHOLE:
             self._field = None
-        elif form == _ITEMS:
+        elif form == _ITEMS and not self._needs_keys():
             self._field.clear()
         clear(self._reader.made or [])
+
+    def _needs_keys(self) -> bool:
+        """Return whether a later piece may have an equal key, as keys have lost new attributes."""
+        if not self._reader.table.new_parts or not isinstance(self._field, dict):
+            return False
+        return not SCALARS.issuperset(map(type, dict.keys(self._field)))

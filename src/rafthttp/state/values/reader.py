@@ -11,7 +11,7 @@ from rafthttp.state.values.custom import CUSTOM, load_field
 from rafthttp.state.values.library import Box, put_all
 from rafthttp.state.values.packing import SCALARS, UnreadableError, unpack
 from rafthttp.state.values.records import ABSENT, EXTRA, GIVEN, Record
-from rafthttp.state.values.table import Table
+from rafthttp.state.values.table import NotActiveError, Table
 from rafthttp.state.values.writer import EXCEPTION
 
 _UNFINISHED: Final = None
@@ -33,6 +33,7 @@ class Reader:
         self.objects: list[Any] = []
         self.unknown: list[tuple[type, str, Any]] = []
         self._late: list[tuple[Any, list[Any], list[Any]]] = []
+        self._constants: dict[bytes, Any] = {}
 
     def value(self, tree: Any) -> Any:
         """Return the value of a tree.
@@ -65,6 +66,10 @@ class Reader:
             self.put_now(container, keys, items)
             if len(container) != size:
                 raise ValueError("two keys of a dictionary are equal")
+
+    def give_up(self) -> None:
+        """Forget the dictionaries that wait for `finish`, after a tree could not be read."""
+        self._late.clear()
 
     def put_now(self, container: Any, keys: list[Any], items: list[Any]) -> None:
         """Add keys and items to a dictionary. This may use the lists up."""
@@ -109,12 +114,21 @@ class Reader:
             for name in self.table.unknown_fields.get(record.kind, ()):
                 if name in attributes:
                     self.unknown.append((record.kind, name, attributes.pop(name)))
+        if self.table.is_checked and record.kind in self.table.new_parts:
+            self._check_not_stored(record, attributes)
         if not record.fields.issubset(attributes):
             attributes = self._completed(record, attributes)
         if record.is_simple and GIVEN not in attributes:
             record.own_dict.__set__(made, attributes)
         else:
             record.fill(made, attributes)
+
+    def _check_not_stored(self, record: Record, attributes: dict[str, Any]) -> None:
+        """Raise `NotActiveError` if the active program has stored what an activation would reset."""
+        extra = () if record.allows_extra else attributes.get(EXTRA) or ()
+        for name in self.table.new_parts[record.kind]:
+            if name in attributes or name in extra:
+                raise NotActiveError(f"{record.kind.__name__}.{name}")
 
     def _completed(self, record: Record, attributes: dict[str, Any]) -> dict[str, Any]:
         absent = attributes.pop(ABSENT, "").split()
@@ -126,11 +140,22 @@ class Reader:
         for name in new:
             if name in extra:  # the release has declared what was an extra field of a model
                 attributes[name] = extra.pop(name)
+                if GIVEN in attributes:  # so that `drop_new` knows it for one
+                    attributes[GIVEN] = sorted({*attributes[GIVEN], name})
                 continue
             if name not in defaults:
                 raise LookupError(f"{record.kind.__name__}.{name} is new and needs a default")
-            attributes[name] = load(self.table.own, defaults[name])
+            attributes[name] = self.default(defaults[name])
         return {name: attributes[name] for name in record.order if name in attributes} | attributes
+
+    def default(self, data: bytes) -> Any:
+        """Return an encoded default. All objects share one that cannot change."""
+        if data in self._constants:
+            return self._constants[data]
+        value = load(self.table.own, data)
+        if self.table.is_leaf(type(value)):
+            self._constants[data] = value
+        return value
 
     def other(self, name: Any, tree: dict[str, Any]) -> Any:
         """Return a value that is neither plain nor a record."""

@@ -63,6 +63,7 @@ class Record:
         slots: the descriptors of the slots, by name.
         given: the slot of a model's `model_fields_set`, or None.
         extra: the slot of a model's extra fields, or None.
+        allows_extra: whether the class is a model that takes extra fields.
         private: the slot of a model's private attributes, or None.
         private_names: the attributes in that slot.
         caches: attributes that are left out, because they are computed again.
@@ -93,7 +94,7 @@ class Record:
         # A `RootModel` hides the last two slots, and has its private attributes in `__dict__`.
         self.given: Any = self.slots.pop("__pydantic_fields_set__", None)
         self.extra: Any = self.slots.pop("__pydantic_extra__", None)
-        self._allows_extra: bool = is_model(kind) and kind.model_config.get("extra") == "allow"
+        self.allows_extra: bool = is_model(kind) and kind.model_config.get("extra") == "allow"
         self.private: Any = self.slots.pop("__pydantic_private__", None)
         self.private_names: tuple[str, ...] = (
             () if self.private is None else tuple(kind.__private_attributes__)
@@ -175,7 +176,7 @@ class Record:
         given, extra = attributes.pop(GIVEN, None), attributes.pop(EXTRA, None)
         if self.extra is not None:
             # The model may have allowed no extra fields when the object was written.
-            self.extra.__set__(made, {} if extra is None and self._allows_extra else extra)
+            self.extra.__set__(made, {} if extra is None and self.allows_extra else extra)
         if self.private is not None:
             private = None
             if self.private_names:

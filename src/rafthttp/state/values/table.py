@@ -44,6 +44,8 @@ class Table:
             5.0, and the class of a fixed offset.
         compares_copies: whether checksums ignore a model's `model_fields_set`. If a release adds a
             field, that differs between the objects that the old and the new program have made.
+        is_checked: whether the table is for snapshots and checksums under `CHECKED_REPLAYS`. They
+            leave out new fields whatever their values, because the activation resets them.
     """
 
     def __init__(
@@ -68,10 +70,20 @@ class Table:
         self.drops_new_fields = False
         self.is_tolerant = False
         self.compares_copies = False
+        self.is_checked = False
 
     def has(self, kind: type) -> bool:
         """Return whether objects of exactly this class can be kept."""
         return kind in self.records or kind in self.rows or library.name_of(kind) is not None
+
+    def is_leaf(self, kind: type) -> bool:
+        """Return whether objects of this class can be kept, and nothing in them can change."""
+        if kind in SCALARS:
+            return True
+        if kind in self.records or not self.has(kind):
+            return False
+        row = self.row(kind)
+        return isinstance(row, Value) and row.is_leaf
 
     def row(self, kind: type) -> Row:
         """Return how to keep objects of a class that is no record.

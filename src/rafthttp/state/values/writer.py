@@ -18,7 +18,7 @@ from rafthttp.state.values import exceptions
 from rafthttp.state.values.custom import CUSTOM, dump_field
 from rafthttp.state.values.library import Box, keys_and_items
 from rafthttp.state.values.packing import DEPTH_MAX, SCALARS, RefusedError, TooDeepError, pack
-from rafthttp.state.values.records import GIVEN, Record
+from rafthttp.state.values.records import ABSENT, EXTRA, GIVEN, Record
 from rafthttp.state.values.stand_ins import stand_in
 from rafthttp.state.values.table import NotActiveError, Table, enum_key
 
@@ -133,7 +133,9 @@ class Writer:
         attributes = record.attributes(value)
         if table.new_classes or table.new_parts:
             self._check_active(kind)
-            self._check_known(kind, leave_out_new(table, kind, attributes))
+            self._check_known(kind, leave_out_new(table, record, value, attributes))
+            if record.allows_extra:  # `drop_new` may have made the dictionary of extra fields
+                self._made.append(attributes.get(EXTRA))
         tree = {"": table.names[kind]}
         for name, item in attributes.items():
             if type(item) not in SCALARS and name != GIVEN:
@@ -182,6 +184,8 @@ class Writer:
         try:
             row = table.row(kind)
             parts = list(self.settings(value, row) if isinstance(row, Box) else row.parts(value))
+        except NotActiveError:
+            raise
         except RefusedError:
             equal = stand_in(value) if self.is_tolerant else None
             if equal is None:
@@ -256,8 +260,14 @@ def dump(table: Table, value: Any) -> bytes:
     return pack(Writer(table).tree(value))
 
 
-def leave_out_new(table: Table, kind: type, attributes: dict[str, Any]) -> list[str]:
+def leave_out_new(
+    table: Table, record: Record, value: Any, attributes: dict[str, Any]
+) -> list[str]:
     """Remove the new fields of an object that have their default, and return the other new ones."""
+    kind = record.kind
+    if table.is_checked and kind in table.new_parts:
+        drop_new(record, value, attributes, table.new_parts[kind])
+        return []
     used: list[str] = []
     for name in sorted(table.new_parts.get(kind, ())):
         if name in attributes:
@@ -268,6 +278,22 @@ def leave_out_new(table: Table, kind: type, attributes: dict[str, Any]) -> list[
             else:
                 used.append(name)
     return used
+
+
+def drop_new(record: Record, value: Any, attributes: dict[str, Any], new: frozenset[str]) -> None:
+    """Make the attributes of an object those that a program without some fields has.
+
+    If the object is a model that takes extra fields, that program has the given ones among them.
+    """
+    given = record.given.__get__(value) if record.allows_extra else ()
+    for name in sorted(new):
+        if name in given and name in attributes:
+            attributes[EXTRA] = {**attributes.get(EXTRA, {}), name: attributes[name]}
+        attributes.pop(name, None)
+    if GIVEN in attributes and not record.allows_extra:
+        attributes[GIVEN] = [one for one in attributes[GIVEN] if one not in new]
+    if absent := [one for one in attributes.pop(ABSENT, "").split() if one not in new]:
+        attributes[ABSENT] = " ".join(absent)
 
 
 def leave_out_new_items(table: Table, value: Any, parts: list[Any]) -> list[str]:
@@ -284,7 +310,8 @@ def leave_out_new_items(table: Table, value: Any, parts: list[Any]) -> list[str]
     if isinstance(value, Enum):
         return [value.name] if enum_key(value) in new else []
     while parts and (name := kind._fields[len(parts) - 1]) in new:
-        if not table.drops_new_fields and not is_default(table, kind, name, parts[-1]):
+        is_dropped = table.drops_new_fields or table.is_checked
+        if not is_dropped and not is_default(table, kind, name, parts[-1]):
             return [name]
         parts.pop()
     return []

@@ -42,9 +42,9 @@ class OldFields:
         self._decoders = {one: make_decoder(kind) for one, kind in self.types.items()}
         self._splits = {one: can_split(type_info(kind)) for one, kind in self.types.items()}
 
-    def capture(self, values: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
-        """Yield every field with its name. One with many items comes in several pieces."""
-        for name in self.types:
+    def capture(self, values: Mapping[str, Any], names: list[str]) -> Iterator[tuple[str, Any]]:
+        """Yield some fields with their names. One with many items comes in several pieces."""
+        for name in names:
             for piece in capture(values[name], split=self._splits[name]):
                 yield name, piece
 

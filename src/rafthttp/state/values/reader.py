@@ -153,7 +153,7 @@ class Reader:
         if data in self._constants:
             return self._constants[data]
         value = load(self.table.own, data)
-        if self.table.is_leaf(type(value)):
+        if self.table.is_constant(value):
             self._constants[data] = value
         return value
 

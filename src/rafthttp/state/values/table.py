@@ -85,6 +85,16 @@ class Table:
         row = self.row(kind)
         return isinstance(row, Value) and row.is_leaf
 
+    def is_constant(self, value: Any) -> bool:
+        """Return whether nothing in a value can change."""
+        if type(value) is tuple:
+            return all(map(self.is_constant, value))
+        return self.is_leaf(type(value))
+
+    def record_of(self, kind: type) -> Record | None:
+        """Return where the objects of a class have their attributes, or None if it is no record."""
+        return self.records.get(kind)
+
     def row(self, kind: type) -> Row:
         """Return how to keep objects of a class that is no record.
 

@@ -12,7 +12,7 @@ fields of an object are `{name: [shape]}`, or `{name: [shape, default]}`.
 from __future__ import annotations
 
 import typing
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, TypeAlias, TypeGuard
 
 import msgspec
@@ -139,6 +139,51 @@ def reduced(value: Any, shape: Shape, active: Shape, where: str) -> Any:
     elif value in shape.get("enum", ()) and value not in active["enum"]:
         raise UnknownPartError(f"{where}={value!r}")
     return value
+
+
+def new_attributes(fields: Mapping[str, Any], active: Shape) -> dict[type, frozenset[str]]:
+    """Return the attributes of each class that the active shape of some annotated fields lacks."""
+    known, new = active["object"], dict[type, frozenset[str]]()
+    for name in fields.keys() & known.keys():
+        for cls, names in _new_attributes(kinds.type_info(fields[name]), known[name][0]):
+            new[cls] = names & new.get(cls, names)  # one class may have replaced two
+    return new
+
+
+def _new_attributes(info: Any, active: Shape) -> Iterator[tuple[type, frozenset[str]]]:
+    parts: list[tuple[Any, Shape]] = []
+    if isinstance(info, kinds.UnionType):
+        tags = [tag for one in info.types for tag in _describe(one, ())]
+        if tags.count("object") < 2 and tags.count("tuple") < 2:  # a shape has only one of each
+            parts = [(one, active) for one in info.types]
+    elif isinstance(info, kinds.DictType):
+        parts += zip((info.key_type, info.value_type), active.get("dict", ()), strict=False)
+    elif isinstance(info, kinds.ListType | kinds.VarTupleType):
+        parts += zip((info.item_type,), active.get("list", ()), strict=False)
+    elif isinstance(info, kinds.TupleType):
+        parts += zip(info.item_types, active.get("tuple", ()), strict=False)
+    elif isinstance(info, kinds.NamedTupleType) or getattr(info, "array_like", False):
+        parts += zip((one.type for one in info.fields), active.get("tuple", ()), strict=False)
+    elif "object" in active and (fields := _attributes(info)):
+        known = active["object"]
+        yield info.cls, frozenset(name for key, name, _ in fields if key not in known)
+        parts = [(inner, known[key][0]) for key, _, inner in fields if key in known]
+    for part in parts:
+        yield from _new_attributes(*part)
+
+
+def _attributes(info: Any) -> list[tuple[str, str, kinds.Type]]:
+    """Return the key in a shape, the name and the type of each attribute of a class."""
+    if not is_model(getattr(info, "cls", None)):
+        return [(one.encode_name, one.name, one.type) for one in getattr(info, "fields", ())]
+    found: list[tuple[str, str, kinds.Type]] = []
+    for name, field in info.cls.model_fields.items():
+        try:
+            inner = kinds.type_info(field.annotation)
+        except TypeError:  # pydantic has types that msgspec does not know
+            inner = kinds.AnyType()
+        found.append((field.serialization_alias or field.alias or name, name, inner))
+    return found
 
 
 def is_dict(value: object) -> TypeGuard[dict[Any, Any]]:

@@ -1,0 +1,270 @@
+"""Give some attributes their defaults in all objects of a state.
+
+Commands wait meanwhile, and as a rule few objects have another value. So the search reads many
+objects of one class at a time, in loops that are written in C, and changes nothing.
+
+An object that has another value is replaced by a copy, and so are all objects that lead to it. To
+change it would also change a constant of the program that a command has stored, a key in a
+dictionary would not be found again, and a cached property would keep its result.
+"""
+
+from __future__ import annotations
+
+import copy
+import gc
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import cache
+from itertools import chain, compress, repeat
+from operator import attrgetter, is_, itemgetter
+from sys import getrefcount
+from typing import Any, Final, TypeAlias
+
+from rafthttp.raft.support.collector import without_collections
+from rafthttp.state.values import library
+from rafthttp.state.values.packing import RefusedError
+from rafthttp.state.values.reader import Reader
+from rafthttp.state.values.records import ABSENT, EXTRA, GIVEN, Record
+from rafthttp.state.values.table import Table
+from rafthttp.state.values.writer import is_default
+
+NewAttributes: TypeAlias = Mapping[type, frozenset[str]]
+
+_GROUP_MAX: Final = 512
+"""Objects that are read at a time. They stay in the processor's cache from one pass to the next."""
+_SMALL_MAX: Final = 32
+"""To read a container with at most so many items again is cheaper than to remember it."""
+_CONTAINERS: Final = (dict, list, tuple, deque)
+_HAVE_GC: Final = 1 << 14
+"""CPython's flag of classes whose objects show their values to `gc.get_referents`."""
+
+
+def with_defaults(table: Table, new: NewAttributes, values: list[Any]) -> list[Any]:
+    """Return values in which these attributes of objects and named tuples have their defaults."""
+    with without_collections():
+        found = _Search(table, new).run(values)
+        return _Replacer(table, new, found).run(values) if found else values
+
+
+def _references_max(values: list[Any]) -> int:
+    return max(map(getrefcount, values))
+
+
+_PROBE: Final = [object()]
+_UNSHARED: Final = _references_max(_PROBE.copy())
+"""The reference count of a value that only one object and one list hold."""
+
+
+class _Search:
+    """Finds the objects that must be replaced."""
+
+    def __init__(self, table: Table, new: NewAttributes) -> None:
+        self._table, self._new, self._defaults = table, new, Reader(table)
+        self._has_values = cache(self._is_opened)
+        self._found: set[int] = set()
+        self._seen: set[int] = set()
+        self._groups: list[tuple[list[Any], list[Any]]] = []
+        """Objects of one class that hold further objects, and all values in them."""
+
+    def run(self, roots: list[Any]) -> set[int]:
+        """Return the ids of the objects with other values, and of all that lead to one."""
+        self._read_all(roots)
+        for _, inner in self._groups:  # the list grows meanwhile
+            self._read_all(inner)
+        count = 0
+        while count < len(self._found):  # with shared objects and cycles, one pass is not enough
+            count = len(self._found)
+            self._groups = [group for group in reversed(self._groups) if self._add_holders(*group)]
+        return self._found
+
+    def _is_opened(self, kind: type) -> bool:
+        if self._table.record_of(kind) is not None or library.name_of(kind) == ".Secret":
+            return True
+        return issubclass(kind, _CONTAINERS) and not self._table.is_leaf(kind)
+
+    def _read_all(self, values: list[Any]) -> None:
+        for first in range(0, len(values), _GROUP_MAX):
+            some = values[first : first + _GROUP_MAX]
+            kinds = set(map(type, some))
+            for kind in filter(self._has_values, kinds):
+                is_of_kind = map(is_, map(type, some), repeat(kind))
+                self._read(kind, some if len(kinds) == 1 else list(compress(some, is_of_kind)))
+
+    def _read(self, kind: type, objects: list[Any]) -> None:
+        record = self._table.record_of(kind)
+        known = kind if record is None else record.kind
+        for name in self._new.get(known, ()):
+            self._found.update(map(id, self._filled(known, record, name, objects)))
+        inner = None
+        if not issubclass(kind, _CONTAINERS) or sum(map(len, objects)) <= _SMALL_MAX * len(objects):
+            inner = self._values_in(objects)
+            if not any(map(self._has_values, set(map(type, inner)))):
+                return
+        ids = set(map(id, objects))
+        if len(ids) < len(objects) or not self._seen.isdisjoint(ids):
+            by_id = dict(zip(map(id, objects), objects, strict=True))
+            objects, inner = [by_id[one] for one in ids - self._seen], None
+        self._seen |= ids
+        if objects:
+            self._groups.append((objects, self._values_in(objects) if inner is None else inner))
+
+    def _values_in(self, objects: list[Any]) -> list[Any]:
+        """Return the values in objects of one class, perhaps with their classes or `__dict__`."""
+        kind = type(objects[0])
+        record = self._table.record_of(kind)
+        if record is None:
+            return gc.get_referents(*objects)
+        if not kind.__flags__ & _HAVE_GC:
+            slots = record.slots.values()
+            return list(chain.from_iterable(map(slot.__get__, objects) for slot in slots))
+        if record.given is None or record.slots:
+            return gc.get_referents(*objects)
+        inner = gc.get_referents(*map(record.own_dict.__get__, objects))
+        if record.allows_extra and record.extra is not None:
+            inner += gc.get_referents(*map(record.extra.__get__, objects))
+        if record.private_names:
+            inner += gc.get_referents(*map(record.private.__get__, objects))
+        return inner
+
+    def _filled(self, kind: Any, record: Record | None, name: str, objects: list[Any]) -> list[Any]:
+        """Return the objects in which an attribute may differ from that of a restored copy."""
+        try:
+            column = list(_column(kind, record, name, objects))
+        except (AttributeError, LookupError, TypeError):  # an object lacks it
+            return objects
+        filled = list(compress(objects, self._differ(kind, name, column)))
+        if record is not None and record.given is not None and not record.allows_extra:
+            given = map(record.given.__get__, objects)
+            filled += compress(objects, map(set.__contains__, given, repeat(name)))
+        return filled
+
+    def _differ(self, kind: type, name: str, column: list[Any]) -> Iterable[bool]:
+        default = self._defaults.default(self._table.defaults[kind][name])
+        if self._table.is_constant(default):
+            if all(map(is_, column, repeat(column[0]))):
+                return repeat(not is_default(self._table, kind, name, column[0]), len(column))
+            distinct = dict(zip(map(id, column), column, strict=True))
+            others = {
+                key for key, one in distinct.items() if not is_default(self._table, kind, name, one)
+            }
+            return map(others.__contains__, map(id, column))
+        is_empty = type(default) in (list, dict) and not default
+        is_own = _references_max(column) <= _UNSHARED  # a shared one would change in two places
+        if is_empty and is_own and set(map(type, column)) == {type(default)}:
+            return map(bool, column)
+        return repeat(True)
+
+    def _add_holders(self, objects: list[Any], inner: list[Any]) -> bool:
+        """Add those objects that hold one that was found, and return whether others are left."""
+        found = self._found
+        if found.isdisjoint(map(id, inner)):
+            return True
+        for one in objects:
+            if id(one) not in found and (
+                len(objects) == 1 or not found.isdisjoint(map(id, self._values_in([one])))
+            ):
+                found.add(id(one))
+        return not found.issuperset(map(id, objects))
+
+
+def _column(kind: Any, record: Record | None, name: str, objects: list[Any]) -> Iterator[Any]:
+    """Return an attribute of each object, without running code of the class."""
+    if record is None:
+        return map(itemgetter(kind._fields.index(name)), objects)
+    if name in record.private_names:
+        return map(itemgetter(name), map(record.private.__get__, objects))
+    if record.takes_setattr or name in record.slots:  # Python then makes no `__dict__` for it
+        return map(attrgetter(name), objects)
+    return map(itemgetter(name), map(record.own_dict.__get__, objects))
+
+
+class _Replacer:
+    """Copies the objects that a `_Search` has found. What was shared stays shared."""
+
+    def __init__(self, table: Table, new: NewAttributes, found: set[int]) -> None:
+        self._table, self._new, self._found = table, new, found
+        self._defaults = Reader(table)
+        self._made: dict[int, Any] = {}
+        self._waiting: list[tuple[Callable[[Any, Any], None], Any, Any]] = []
+        self._late: list[tuple[Any, list[Any]]] = []
+        """Dictionaries with new keys, which only at the end have all that a hash needs."""
+        self._originals: list[Any] = []
+        """If they were freed, new objects could get their ids."""
+
+    def run(self, roots: list[Any]) -> list[Any]:
+        """Return the replacements of the roots."""
+        replaced = list(map(self._of, roots))
+        while self._waiting:
+            fill, made, content = self._waiting.pop()
+            fill(made, content)
+        for container, items in reversed(self._late):
+            container.clear()
+            library.put_all(container, items)
+        return replaced
+
+    def _of(self, value: Any) -> Any:
+        if id(value) not in self._found:
+            return value
+        if id(value) not in self._made:
+            self._originals.append(value)
+            self._made[id(value)] = self._begin(value)
+        return self._made[id(value)]
+
+    def _begin(self, value: Any) -> Any:
+        kind: Any = type(value)
+        record = self._table.record_of(kind)
+        if record is not None:
+            try:
+                attributes = record.attributes(value)
+            except RefusedError:  # each snapshot reports it
+                return value
+            made = record.new()
+            self._waiting.append((self._fill_record, made, attributes))
+            return made
+        if isinstance(value, tuple):
+            items = list(map(self._of, tuple.__iter__(value)))
+            for name in self._new.get(kind, ()):
+                items[kind._fields.index(name)] = self._default(kind, name)
+            return tuple.__new__(kind, items)
+        if not isinstance(value, _CONTAINERS):
+            return kind(self._of(value.get_secret_value()))
+        made = value if library.name_of(kind) is None else copy.copy(value)
+        self._waiting.append((self._fill_container, made, None))
+        return made
+
+    def _default(self, kind: type, name: str) -> Any:
+        return self._defaults.default(self._table.defaults[kind][name])
+
+    def _fill_record(self, made: Any, attributes: dict[str, Any]) -> None:
+        record = self._table.records[type(made)]
+        attributes.pop(ABSENT, None)
+        reset = self._new.get(record.kind, frozenset())
+        if record.allows_extra:  # the given ones were extra fields until now
+            reset = reset.difference(attributes[GIVEN])
+        elif GIVEN in attributes:
+            attributes[GIVEN] = [name for name in attributes[GIVEN] if name not in reset]
+        for name, value in attributes.items():
+            if name == EXTRA:
+                attributes[name] = {key: self._of(item) for key, item in value.items()}
+            elif name not in reset:
+                attributes[name] = self._of(value)
+        for name in reset:
+            attributes[name] = self._default(record.kind, name)
+        record.fill(made, attributes)
+
+    def _fill_container(self, made: Any, _: None) -> None:
+        is_found = self._found.__contains__
+        keys, items = library.keys_and_items(made)
+        if keys is not None and any(map(is_found, map(id, keys))):
+            pairs = zip(map(self._of, keys), map(self._of, items), strict=True)
+            self._late.append((made, list(pairs)))
+        elif keys is not None:
+            for key in list(compress(keys, map(is_found, map(id, items)))):
+                dict.__setitem__(made, key, self._of(dict.__getitem__(made, key)))
+        elif isinstance(made, list):
+            for at in list(compress(range(len(made)), map(is_found, map(id, made)))):
+                made[at] = self._of(made[at])
+        else:
+            replaced = list(map(self._of, made))
+            made.clear()
+            made.extend(replaced)

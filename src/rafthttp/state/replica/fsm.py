@@ -340,8 +340,8 @@ class TypedFSM(FSM, Generic[_S]):
         if before.active:
             self.activated_index = log.index
         if self.rules.is_checked:
-            if before.is_format_2:
-                reset_new_parts(before.of[self.application._prefix])
+            prefix = self.application._prefix
+            reset_new_parts(before.of[prefix], before.active.get(prefix))
             if not before.is_checked:
                 self.history.begin_afresh()
 

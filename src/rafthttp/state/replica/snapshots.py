@@ -104,7 +104,7 @@ def trial(rules: Rules) -> Callable[[], None]:
     Both steps raise `TypeError` if a snapshot could not keep a field.
     """
     definition, table = rules.machine._definition, copy.copy(rules.compared)
-    table.new_parts = {}  # they have to be kept once they are active
+    table.new_parts, table.is_checked = {}, True  # as after the activation of this program
     _, pieces, encoder = _capture(0, rules, definition.fields, FieldWriter(table))
 
     def write() -> None:

@@ -18,7 +18,7 @@ from rafthttp.state.values.packing import SCALARS, pack
 from rafthttp.state.values.reader import load
 from rafthttp.state.values.records import ABSENT, GIVEN
 from rafthttp.state.values.stand_ins import stand_in
-from rafthttp.state.values.table import Table
+from rafthttp.state.values.table import Table, has_only_parameters
 from rafthttp.state.values.writer import leave_out_new, leave_out_new_items
 
 Opened: TypeAlias = tuple[Any, Collection[Any] | None, Collection[Any]]
@@ -53,8 +53,9 @@ def opened(table: Table, value: Any) -> Opened:
     try:
         if table.is_tolerant and isinstance(value, tzinfo) and value.utcoffset(None) is not None:
             return "offset", None, [value.utcoffset(None)]
-        record = table.records.get(kind)
+        record = table.record_of(kind) if table.is_checked else table.records.get(kind)
         if record is not None:
+            kind = record.kind
             attributes = record.attributes(value, not table.compares_copies)
             for name in attributes.pop(ABSENT, "").split():  # as a reader may have filled it in
                 if name in table.defaults[kind]:
@@ -72,7 +73,8 @@ def opened(table: Table, value: Any) -> Opened:
             return [table.factory_name(factory) if is_named else None], *keys_and_items(value)
         row = table.row(kind)
         if isinstance(row, Box):
-            return [row.name, row.settings(value)], *keys_and_items(value)
+            is_bare = table.is_checked and has_only_parameters(value)
+            return [row.name, () if is_bare else row.settings(value)], *keys_and_items(value)
         if kind is tuple:  # it may be too large to copy
             return row.name, None, value
         parts = list(row.parts(value))

@@ -14,7 +14,7 @@ from types import GetSetDescriptorType, MemberDescriptorType, ModuleType
 from typing import Any, Final
 
 from rafthttp.raft.errors import CommandError, RaftError
-from rafthttp.state.values.records import HEAP_TYPE
+from rafthttp.state.values.records import HEAP_TYPE, ORIG_CLASS
 
 LOADED: Final = ".loaded"
 """Names the tree of an exception class, or of a member of an enum that no annotation names."""
@@ -45,6 +45,7 @@ def take_apart(error: Exception) -> tuple[str, Sequence[Any], dict[str, Any]]:
     kind = type(error)
     name = _name_of(kind)
     attributes = dict(_ERROR_DICT.__get__(error))
+    attributes.pop(ORIG_CLASS, None)
     if name == _VALIDATION_ERROR:
         return name, _validation_parts(error), attributes
     for key, slot in _slots(kind).items():

@@ -26,6 +26,9 @@ _RESERVED: Final = frozenset({"", "#", GIVEN, EXTRA, ABSENT})
 HEAP_TYPE: Final = 1 << 9
 """CPython's flag of classes that were not compiled into the interpreter (`Py_TPFLAGS_HEAPTYPE`)."""
 
+ORIG_CLASS: Final = "__orig_class__"
+"""The attribute that Python gives an object that was made as `Box[int]()`. It is not kept."""
+
 _ATTRS_HASH: Final = "_attrs_cached_hash"
 _SET_CLASS: Final = vars(object)["__class__"].__set__
 
@@ -100,7 +103,7 @@ class Record:
             () if self.private is None else tuple(kind.__private_attributes__)
         )
         caches = [name for name, one in found.items() if type(one).__name__ == "cached_property"]
-        caches += ["__orig_class__", _ATTRS_HASH]
+        caches += [ORIG_CLASS, _ATTRS_HASH]
         self.has_hash = _ATTRS_HASH in found or _caches_hash(kind)
         # attrs turns a cached property of a class with slots into a slot.
         caches += [

@@ -96,7 +96,8 @@ class _SampleReader:
     def _open(self, value: Any) -> Sequence[Any]:
         """Read the label and the length of an object, and return the newest values in it."""
         self.work += _OBJECT_WORK
-        record = self._table.records.get(type(value))
+        table, kind = self._table, type(value)
+        record = table.record_of(kind) if table.is_checked else table.records.get(kind)
         if record is not None and record.own_dict is not None:
             # Copies may differ in their cached properties and in the fields of a new release.
             certain = len(record.own_dict.__get__(value)) - len(record.fields) - len(record.caches)

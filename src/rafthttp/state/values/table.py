@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter, OrderedDict
 from collections.abc import Mapping, Sequence
 from enum import Enum, Flag
 from functools import partial
@@ -10,7 +11,7 @@ from typing import Any, TypeAlias
 from rafthttp.state.values import library
 from rafthttp.state.values.library import Row, Value
 from rafthttp.state.values.packing import SCALARS, RefusedError, UnnamedClassError
-from rafthttp.state.values.records import Record, slot_names
+from rafthttp.state.values.records import ORIG_CLASS, Record, is_model, slot_names
 
 Layout: TypeAlias = Record | Value
 """How the objects of an application's class are taken apart and made again."""
@@ -45,7 +46,8 @@ class Table:
         compares_copies: whether checksums ignore a model's `model_fields_set`. If a release adds a
             field, that differs between the objects that the old and the new program have made.
         is_checked: whether the table is for snapshots and checksums under `CHECKED_REPLAYS`. They
-            leave out new fields whatever their values, because the activation resets them.
+            leave out new fields whatever their values, because the activation resets them, and
+            ignore the type parameters with which an object was made.
     """
 
     def __init__(
@@ -92,8 +94,14 @@ class Table:
         return self.is_leaf(type(value))
 
     def record_of(self, kind: type) -> Record | None:
-        """Return where the objects of a class have their attributes, or None if it is no record."""
-        return self.records.get(kind)
+        """Return where the objects of a class have their attributes, or None if it is no record.
+
+        pydantic makes a subclass for `Page[int]`. Unless the table has that, it counts as `Page`.
+        """
+        record = self.records.get(kind)
+        if record is None and is_model(kind):
+            return self.records.get(vars(kind)["__pydantic_generic_metadata__"]["origin"])
+        return record
 
     def row(self, kind: type) -> Row:
         """Return how to keep objects of a class that is no record.
@@ -141,6 +149,11 @@ class FactoryError(RefusedError):
             f"a defaultdict with the factory {getattr(factory, '__name__', factory)} cannot be kept"
             " here: use a class such as int or list, or make the defaultdict a field's default"
         )
+
+
+def has_only_parameters(container: Any) -> bool:
+    """Return whether a container was made as `Counter[str]()`, and has no further attribute."""
+    return type(container) in (Counter, OrderedDict) and vars(container).keys() == {ORIG_CLASS}
 
 
 def is_set(kind: type) -> bool:

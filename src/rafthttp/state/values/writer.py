@@ -20,7 +20,7 @@ from rafthttp.state.values.library import Box, keys_and_items
 from rafthttp.state.values.packing import DEPTH_MAX, SCALARS, RefusedError, TooDeepError, pack
 from rafthttp.state.values.records import ABSENT, EXTRA, GIVEN, Record
 from rafthttp.state.values.stand_ins import stand_in
-from rafthttp.state.values.table import NotActiveError, Table, enum_key
+from rafthttp.state.values.table import NotActiveError, Table, enum_key, has_only_parameters
 
 _log = logging.getLogger("rafthttp.node")
 
@@ -39,6 +39,8 @@ class Writer:
     Attributes:
         is_strict: whether to refuse classes, fields and enum values that are not active yet.
         takes_exceptions: whether exceptions can be written.
+        ignores_parameters: whether an object that was made as `Page[int]()` may count as a `Page`.
+            In the checksums of release 0.3 it does not, so a restored copy would seem to differ.
         is_plain: whether msgpack alone reads everything that was written so far.
         count: how many objects were numbered.
         referred: the numbers of the objects that were met again.
@@ -50,6 +52,7 @@ class Writer:
         self.is_strict = False
         self.is_tolerant = table.is_tolerant
         self.takes_exceptions = False
+        self.ignores_parameters = table.is_checked or not table.compares_copies
         self.is_plain = True
         self.count = 0
         self.numbers: dict[int, int] = {}
@@ -79,7 +82,10 @@ class Writer:
             return value
         record = self.table.records.get(kind)
         if record is None and kind is not list and kind is not dict:
-            return self._other(value, left)
+            if self.ignores_parameters and kind not in self.table.rows:
+                record = self.table.record_of(kind)
+            if record is None:
+                return self._other(value, left)
         reference = self.number(value)
         if reference is not None:
             return reference
@@ -121,6 +127,8 @@ class Writer:
 
     def settings(self, value: Any, box: Box) -> Sequence[Any]:
         """Return the settings of a container as plain values."""
+        if self.ignores_parameters and has_only_parameters(value):
+            return ()
         settings = box.settings(value)
         if type(value) is defaultdict and settings[0] is not None:
             self._check_active(settings[0])
@@ -129,7 +137,7 @@ class Writer:
 
     def _record(self, value: Any, record: Record, left: int) -> Any:
         self.is_plain = False
-        table, kind = self.table, type(value)
+        table, kind = self.table, record.kind
         attributes = record.attributes(value)
         if table.new_classes or table.new_parts:
             self._check_active(kind)
@@ -257,7 +265,9 @@ def _report(kind: str, instead: str) -> None:
 
 def dump(table: Table, value: Any) -> bytes:
     """Return one value as bytes, or raise `RefusedError`."""
-    return pack(Writer(table).tree(value))
+    writer = Writer(table)
+    writer.ignores_parameters = False  # or a default would differ from that of release 0.3
+    return pack(writer.tree(value))
 
 
 def leave_out_new(

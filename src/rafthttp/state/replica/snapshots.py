@@ -35,6 +35,7 @@ from rafthttp.state.values.format1.shapes import UnknownPartError, decode_plain,
 from rafthttp.state.values.format1.unusual_values import encode_piece
 from rafthttp.state.values.large_trees import Data, joined, pack_in_steps
 from rafthttp.state.values.packing import RefusedError
+from rafthttp.state.values.settings import check_like_default
 from rafthttp.state.values.table import NotActiveError, Table
 
 _OLD_MAGIC: Final = b"\xf7RHSTA\x01"
@@ -183,6 +184,14 @@ def _capture_old(number: int, rules: Rules, schema: Schema | None) -> _Captured:
     own = rules.program.fields["object"] if isinstance(rules, OldRules) else {}
     names = [name for name in fields.types if name in active]
     _check_unused(rules, names)
+    for name in names:  # a dictionary is read into its default
+        value, default = values[name], definition.fields[name].default
+        is_alike = type(value) is type(default) and name not in definition.factories
+        if is_alike and isinstance(value, dict):
+            try:
+                check_like_default(value, default)
+            except RefusedError as error:
+                raise _field_error(definition, name, error) from error
 
     def encode(name: str, piece: Any) -> bytes:
         data = encode_piece(piece)

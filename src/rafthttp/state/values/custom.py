@@ -17,6 +17,9 @@ from rafthttp.state.values.records import is_model
 
 CUSTOM: Final = ".custom"
 
+_SETTINGS: Final = ("dtype", "shape", "default_factory", "key", "maxlen")
+"""Attributes of numpy's arrays and of containers that their comparisons ignore."""
+
 
 @cache
 def _adapter(model: Any, name: str) -> Any:
@@ -44,6 +47,8 @@ def _is_same(one: Any, other: Any) -> bool:
     kind: Any = type(one)
     if kind is not type(other) or is_model(kind) or dataclasses.is_dataclass(kind):
         return False
+    if any(getattr(one, name, None) != getattr(other, name, None) for name in _SETTINGS):
+        return False
     if isinstance(one, dict):
         return _is_same(list(one.items()), list(other.items()))
     if isinstance(one, list | tuple):
@@ -52,7 +57,5 @@ def _is_same(one: Any, other: Any) -> bool:
         return one == other and (one.tzname() in ("UTC", other.tzname()))
     if kind.__eq__ is vars(object)["__eq__"] and one is not other:
         return str(one) == str(other)
-    if any(getattr(one, name, None) != getattr(other, name, None) for name in ("dtype", "shape")):
-        return False  # numpy's comparison ignores both
     equal = one == other
     return bool(equal.all() if hasattr(equal, "all") else equal)

@@ -20,6 +20,7 @@ from rafthttp.state.values.columns import ColumnReader, ColumnWriter
 from rafthttp.state.values.large_trees import Data, unpack_in_steps
 from rafthttp.state.values.library import Box, keys_and_items
 from rafthttp.state.values.packing import DEPTH_MAX, SCALARS, RefusedError
+from rafthttp.state.values.settings import check_like_default
 from rafthttp.state.values.table import NotActiveError, Table
 
 _WHOLE: Final = 0
@@ -62,6 +63,7 @@ class FieldWriter:
         if id(value) in writer.numbers:
             box = None
         elif type(value) is type(initial) and all(map(self._is_filled_again, (value, initial))):
+            check_like_default(value, initial)
             writer.number(value)
             yield [first, _INITIAL]
             yield from self._items(*keys_and_items(value), _ITEMS_MAX)

@@ -19,6 +19,7 @@ from rafthttp.state.values.custom import CUSTOM, dump_field
 from rafthttp.state.values.library import Box, keys_and_items
 from rafthttp.state.values.packing import DEPTH_MAX, SCALARS, RefusedError, TooDeepError, pack
 from rafthttp.state.values.records import ABSENT, EXTRA, GIVEN, Record
+from rafthttp.state.values.settings import check_no_attributes
 from rafthttp.state.values.stand_ins import stand_in
 from rafthttp.state.values.table import NotActiveError, Table, enum_key, has_only_parameters
 
@@ -130,6 +131,8 @@ class Writer:
         if self.ignores_parameters and has_only_parameters(value):
             return ()
         settings = box.settings(value)
+        if box.name == ".SortedDict":  # not in its row, as checksums must stay those of release 0.3
+            check_no_attributes(value)
         if type(value) is defaultdict and settings[0] is not None:
             self._check_active(settings[0])
             return (self.table.factory_name(settings[0]),)

@@ -5,8 +5,9 @@ It serves dataclasses, classes of attrs, structs of msgspec, and models of pydan
 
 from __future__ import annotations
 
+import gc
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from types import BuiltinFunctionType, GetSetDescriptorType, MemberDescriptorType
 from typing import Any, Final
@@ -30,7 +31,6 @@ ORIG_CLASS: Final = "__orig_class__"
 """The attribute that Python gives an object that was made as `Box[int]()`. It is not kept."""
 
 _ATTRS_HASH: Final = "_attrs_cached_hash"
-_SET_CLASS: Final = vars(object)["__class__"].__set__
 
 
 def is_model(kind: Any) -> bool:
@@ -113,7 +113,7 @@ class Record:
         ]
         if issubclass(kind, msgspec.Struct):
             self.slots = {name: self.slots[name] for name in kind.__struct_fields__}
-            self.new = _struct_maker(kind)
+            self.new = _struct_maker(kind, self.slots.values())
         self.caches = frozenset(caches) - self.fields
         self.slots = {name: one for name, one in self.slots.items() if name not in self.caches}
         self.is_simple = (
@@ -196,20 +196,21 @@ def _caches_hash(kind: Any) -> bool:
     return code is not None and _ATTRS_HASH in code.co_names
 
 
-def _struct_maker(kind: Any) -> Callable[[], Any]:
-    """Return what makes an empty struct. Only its constructor can, which calls `__post_init__`."""
-    blanks = dict.fromkeys(kind.__struct_fields__)
+def _struct_maker(kind: Any, slots: Iterable[Any]) -> Callable[[], Any]:
+    """Return what makes a struct whose fields are None.
+
+    msgspec only has the constructor for that, which calls `__post_init__`. A copy does not, so
+    CPython's allocator makes the first object of such a class, and all others are copies of it.
+    """
     if not hasattr(kind, "__post_init__"):
-        return partial(kind, **blanks)
-    twin = type(kind)(kind.__name__, (kind,), {"__post_init__": _do_nothing})
+        return partial(kind, **dict.fromkeys(kind.__struct_fields__))
+    import ctypes
 
-    def new() -> Any:
-        made = twin(**blanks)
-        _SET_CLASS(made, kind)
-        return made
-
-    return new
-
-
-def _do_nothing(*_: object) -> None:
-    """Take the place of `__post_init__`."""
+    allocator = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.py_object, ctypes.c_ssize_t)
+    blank = allocator(("PyType_GenericAlloc", ctypes.pythonapi))(kind, 0)
+    for slot in slots:
+        slot.__set__(blank, None)
+    if gc.is_tracked(blank) and not kind.__struct_config__.dict:  # as the constructor does
+        ctypes.PYFUNCTYPE(None, ctypes.py_object)(("PyObject_GC_UnTrack", ctypes.pythonapi))(blank)
+    copy: Any = msgspec.Struct.__copy__  # type: ignore[attr-defined]  # its stubs lack it
+    return partial(copy, blank)

@@ -23,7 +23,7 @@ def test_keeping_a_struct_defines_no_subclass_and_calls_no_hook(options, format_
 
     class Payment(Event):
         cents: int
-        notes: list[str] = []
+        notes: list[str] = msgspec.field(default_factory=list)
 
         def __post_init__(self):
             checked.append(self.cents)

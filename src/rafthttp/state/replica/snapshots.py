@@ -68,7 +68,7 @@ class Snapshot:
         history: the last commands.
 
     Raises:
-        TypeError: a field has a value that cannot be kept, or is not active. The text names the field.
+        TypeError: a value cannot be kept, or is not active. The text names its field.
     """
 
     def __init__(self, rules: ActiveRules, history: History) -> None:

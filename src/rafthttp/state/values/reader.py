@@ -124,8 +124,8 @@ class Reader:
             record.fill(made, attributes)
 
     def _check_not_stored(self, record: Record, attributes: dict[str, Any]) -> None:
-        """Raise `NotActiveError` if the active program has stored what an activation would reset."""
-        extra = () if record.allows_extra else attributes.get(EXTRA) or ()
+        """Raise `NotActiveError` if stored data has what an activation would reset."""
+        extra: Any = () if record.allows_extra else attributes.get(EXTRA) or ()
         for name in self.table.new_parts[record.kind]:
             if name in attributes or name in extra:
                 raise NotActiveError(f"{record.kind.__name__}.{name}")

@@ -1,7 +1,7 @@
 """Compare what two dictionaries have beside their items: a factory, a sort key and attributes.
 
-No data can name a function. So a snapshot keeps such a dictionary only as a field, by filling a copy
-of the field's default with its items. That is exact only if the two have the same settings.
+No data can name a function. So a snapshot keeps such a dictionary only as a field, by filling a
+copy of the field's default with its items. That is exact only if the two have the same settings.
 """
 
 from __future__ import annotations

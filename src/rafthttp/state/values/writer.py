@@ -298,7 +298,7 @@ def drop_new(record: Record, value: Any, attributes: dict[str, Any], new: frozen
 
     If the object is a model that takes extra fields, that program has the given ones among them.
     """
-    given = record.given.__get__(value) if record.allows_extra else ()
+    given: Any = record.given.__get__(value) if record.allows_extra else ()
     for name in sorted(new):
         if name in given and name in attributes:
             attributes[EXTRA] = {**attributes.get(EXTRA, {}), name: attributes[name]}

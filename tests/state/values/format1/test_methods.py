@@ -172,7 +172,7 @@ def test_what_only_format_2_knows_waits_for_it():
     del members.members[1]
     change_format(members)
     members.call(MoreBank.note, PAST, 1 << 70, deque())
-    assert members.first.restarted().state.recent == deque([5, 1 << 70])
+    assert members.first.restarted().state.recent == deque([1 << 70])  # the activation reset it
 
 
 def test_a_defaultdict_gets_its_factory_at_the_change_so_that_a_replay_does_the_same():

@@ -5,8 +5,9 @@ It serves dataclasses, classes of attrs, structs of msgspec, and models of pydan
 
 from __future__ import annotations
 
+import gc
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from types import BuiltinFunctionType, GetSetDescriptorType, MemberDescriptorType
 from typing import Any, Final
@@ -26,8 +27,10 @@ _RESERVED: Final = frozenset({"", "#", GIVEN, EXTRA, ABSENT})
 HEAP_TYPE: Final = 1 << 9
 """CPython's flag of classes that were not compiled into the interpreter (`Py_TPFLAGS_HEAPTYPE`)."""
 
+ORIG_CLASS: Final = "__orig_class__"
+"""The attribute that Python gives an object that was made as `Box[int]()`. It is not kept."""
+
 _ATTRS_HASH: Final = "_attrs_cached_hash"
-_SET_CLASS: Final = vars(object)["__class__"].__set__
 
 
 def is_model(kind: Any) -> bool:
@@ -63,6 +66,7 @@ class Record:
         slots: the descriptors of the slots, by name.
         given: the slot of a model's `model_fields_set`, or None.
         extra: the slot of a model's extra fields, or None.
+        allows_extra: whether the class is a model that takes extra fields.
         private: the slot of a model's private attributes, or None.
         private_names: the attributes in that slot.
         caches: attributes that are left out, because they are computed again.
@@ -93,13 +97,13 @@ class Record:
         # A `RootModel` hides the last two slots, and has its private attributes in `__dict__`.
         self.given: Any = self.slots.pop("__pydantic_fields_set__", None)
         self.extra: Any = self.slots.pop("__pydantic_extra__", None)
-        self._allows_extra: bool = is_model(kind) and kind.model_config.get("extra") == "allow"
+        self.allows_extra: bool = is_model(kind) and kind.model_config.get("extra") == "allow"
         self.private: Any = self.slots.pop("__pydantic_private__", None)
         self.private_names: tuple[str, ...] = (
             () if self.private is None else tuple(kind.__private_attributes__)
         )
         caches = [name for name, one in found.items() if type(one).__name__ == "cached_property"]
-        caches += ["__orig_class__", _ATTRS_HASH]
+        caches += [ORIG_CLASS, _ATTRS_HASH]
         self.has_hash = _ATTRS_HASH in found or _caches_hash(kind)
         # attrs turns a cached property of a class with slots into a slot.
         caches += [
@@ -109,7 +113,7 @@ class Record:
         ]
         if issubclass(kind, msgspec.Struct):
             self.slots = {name: self.slots[name] for name in kind.__struct_fields__}
-            self.new = _struct_maker(kind)
+            self.new = _struct_maker(kind, self.slots.values())
         self.caches = frozenset(caches) - self.fields
         self.slots = {name: one for name, one in self.slots.items() if name not in self.caches}
         self.is_simple = (
@@ -175,7 +179,7 @@ class Record:
         given, extra = attributes.pop(GIVEN, None), attributes.pop(EXTRA, None)
         if self.extra is not None:
             # The model may have allowed no extra fields when the object was written.
-            self.extra.__set__(made, {} if extra is None and self._allows_extra else extra)
+            self.extra.__set__(made, {} if extra is None and self.allows_extra else extra)
         if self.private is not None:
             private = None
             if self.private_names:
@@ -192,20 +196,21 @@ def _caches_hash(kind: Any) -> bool:
     return code is not None and _ATTRS_HASH in code.co_names
 
 
-def _struct_maker(kind: Any) -> Callable[[], Any]:
-    """Return what makes an empty struct. Only its constructor can, which calls `__post_init__`."""
-    blanks = dict.fromkeys(kind.__struct_fields__)
+def _struct_maker(kind: Any, slots: Iterable[Any]) -> Callable[[], Any]:
+    """Return what makes a struct whose fields are None.
+
+    msgspec only has the constructor for that, which calls `__post_init__`. A copy does not, so
+    CPython's allocator makes the first object of such a class, and all others are copies of it.
+    """
     if not hasattr(kind, "__post_init__"):
-        return partial(kind, **blanks)
-    twin = type(kind)(kind.__name__, (kind,), {"__post_init__": _do_nothing})
+        return partial(kind, **dict.fromkeys(kind.__struct_fields__))
+    import ctypes
 
-    def new() -> Any:
-        made = twin(**blanks)
-        _SET_CLASS(made, kind)
-        return made
-
-    return new
-
-
-def _do_nothing(*_: object) -> None:
-    """Take the place of `__post_init__`."""
+    allocator = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.py_object, ctypes.c_ssize_t)
+    blank = allocator(("PyType_GenericAlloc", ctypes.pythonapi))(kind, 0)
+    for slot in slots:
+        slot.__set__(blank, None)
+    if gc.is_tracked(blank) and not kind.__struct_config__.dict:  # as the constructor does
+        ctypes.PYFUNCTYPE(None, ctypes.py_object)(("PyObject_GC_UnTrack", ctypes.pythonapi))(blank)
+    copy: Any = msgspec.Struct.__copy__  # type: ignore[attr-defined]  # its stubs lack it
+    return partial(copy, blank)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter, OrderedDict
 from collections.abc import Mapping, Sequence
 from enum import Enum, Flag
 from functools import partial
@@ -10,7 +11,7 @@ from typing import Any, TypeAlias
 from rafthttp.state.values import library
 from rafthttp.state.values.library import Row, Value
 from rafthttp.state.values.packing import SCALARS, RefusedError, UnnamedClassError
-from rafthttp.state.values.records import Record, slot_names
+from rafthttp.state.values.records import ORIG_CLASS, Record, is_model, slot_names
 
 Layout: TypeAlias = Record | Value
 """How the objects of an application's class are taken apart and made again."""
@@ -44,6 +45,9 @@ class Table:
             5.0, and the class of a fixed offset.
         compares_copies: whether checksums ignore a model's `model_fields_set`. If a release adds a
             field, that differs between the objects that the old and the new program have made.
+        is_checked: whether the table is for snapshots and checksums under `CHECKED_REPLAYS`. They
+            leave out new fields whatever their values, because the activation resets them, and
+            ignore the type parameters with which an object was made.
     """
 
     def __init__(
@@ -68,10 +72,36 @@ class Table:
         self.drops_new_fields = False
         self.is_tolerant = False
         self.compares_copies = False
+        self.is_checked = False
 
     def has(self, kind: type) -> bool:
         """Return whether objects of exactly this class can be kept."""
         return kind in self.records or kind in self.rows or library.name_of(kind) is not None
+
+    def is_leaf(self, kind: type) -> bool:
+        """Return whether objects of this class can be kept, and nothing in them can change."""
+        if kind in SCALARS:
+            return True
+        if kind in self.records or not self.has(kind):
+            return False
+        row = self.row(kind)
+        return isinstance(row, Value) and row.is_leaf
+
+    def is_constant(self, value: Any) -> bool:
+        """Return whether nothing in a value can change."""
+        if type(value) is tuple:
+            return all(map(self.is_constant, value))
+        return self.is_leaf(type(value))
+
+    def record_of(self, kind: type) -> Record | None:
+        """Return where the objects of a class have their attributes, or None if it is no record.
+
+        pydantic makes a subclass for `Page[int]`. Unless the table has that, it counts as `Page`.
+        """
+        record = self.records.get(kind)
+        if record is None and is_model(kind):
+            return self.records.get(vars(kind)["__pydantic_generic_metadata__"]["origin"])
+        return record
 
     def row(self, kind: type) -> Row:
         """Return how to keep objects of a class that is no record.
@@ -119,6 +149,11 @@ class FactoryError(RefusedError):
             f"a defaultdict with the factory {getattr(factory, '__name__', factory)} cannot be kept"
             " here: use a class such as int or list, or make the defaultdict a field's default"
         )
+
+
+def has_only_parameters(container: Any) -> bool:
+    """Return whether a container was made as `Counter[str]()`, and has no further attribute."""
+    return type(container) in (Counter, OrderedDict) and vars(container).keys() == {ORIG_CLASS}
 
 
 def is_set(kind: type) -> bool:

@@ -18,9 +18,10 @@ from rafthttp.state.values import exceptions
 from rafthttp.state.values.custom import CUSTOM, dump_field
 from rafthttp.state.values.library import Box, keys_and_items
 from rafthttp.state.values.packing import DEPTH_MAX, SCALARS, RefusedError, TooDeepError, pack
-from rafthttp.state.values.records import GIVEN, Record
+from rafthttp.state.values.records import ABSENT, EXTRA, GIVEN, Record
+from rafthttp.state.values.settings import check_no_attributes
 from rafthttp.state.values.stand_ins import stand_in
-from rafthttp.state.values.table import NotActiveError, Table, enum_key
+from rafthttp.state.values.table import NotActiveError, Table, enum_key, has_only_parameters
 
 _log = logging.getLogger("rafthttp.node")
 
@@ -39,6 +40,8 @@ class Writer:
     Attributes:
         is_strict: whether to refuse classes, fields and enum values that are not active yet.
         takes_exceptions: whether exceptions can be written.
+        ignores_parameters: whether an object that was made as `Page[int]()` may count as a `Page`.
+            In the checksums of release 0.3 it does not, so a restored copy would seem to differ.
         is_plain: whether msgpack alone reads everything that was written so far.
         count: how many objects were numbered.
         referred: the numbers of the objects that were met again.
@@ -50,6 +53,7 @@ class Writer:
         self.is_strict = False
         self.is_tolerant = table.is_tolerant
         self.takes_exceptions = False
+        self.ignores_parameters = table.is_checked or not table.compares_copies
         self.is_plain = True
         self.count = 0
         self.numbers: dict[int, int] = {}
@@ -79,7 +83,10 @@ class Writer:
             return value
         record = self.table.records.get(kind)
         if record is None and kind is not list and kind is not dict:
-            return self._other(value, left)
+            if self.ignores_parameters and kind not in self.table.rows:
+                record = self.table.record_of(kind)
+            if record is None:
+                return self._other(value, left)
         reference = self.number(value)
         if reference is not None:
             return reference
@@ -121,7 +128,11 @@ class Writer:
 
     def settings(self, value: Any, box: Box) -> Sequence[Any]:
         """Return the settings of a container as plain values."""
+        if self.ignores_parameters and has_only_parameters(value):
+            return ()
         settings = box.settings(value)
+        if box.name == ".SortedDict":  # not in its row, as checksums must stay those of release 0.3
+            check_no_attributes(value)
         if type(value) is defaultdict and settings[0] is not None:
             self._check_active(settings[0])
             return (self.table.factory_name(settings[0]),)
@@ -129,11 +140,13 @@ class Writer:
 
     def _record(self, value: Any, record: Record, left: int) -> Any:
         self.is_plain = False
-        table, kind = self.table, type(value)
+        table, kind = self.table, record.kind
         attributes = record.attributes(value)
         if table.new_classes or table.new_parts:
             self._check_active(kind)
-            self._check_known(kind, leave_out_new(table, kind, attributes))
+            self._check_known(kind, leave_out_new(table, record, value, attributes))
+            if record.allows_extra:  # `drop_new` may have made the dictionary of extra fields
+                self._made.append(attributes.get(EXTRA))
         tree = {"": table.names[kind]}
         for name, item in attributes.items():
             if type(item) not in SCALARS and name != GIVEN:
@@ -182,6 +195,8 @@ class Writer:
         try:
             row = table.row(kind)
             parts = list(self.settings(value, row) if isinstance(row, Box) else row.parts(value))
+        except NotActiveError:
+            raise
         except RefusedError:
             equal = stand_in(value) if self.is_tolerant else None
             if equal is None:
@@ -253,11 +268,19 @@ def _report(kind: str, instead: str) -> None:
 
 def dump(table: Table, value: Any) -> bytes:
     """Return one value as bytes, or raise `RefusedError`."""
-    return pack(Writer(table).tree(value))
+    writer = Writer(table)
+    writer.ignores_parameters = False  # or a default would differ from that of release 0.3
+    return pack(writer.tree(value))
 
 
-def leave_out_new(table: Table, kind: type, attributes: dict[str, Any]) -> list[str]:
+def leave_out_new(
+    table: Table, record: Record, value: Any, attributes: dict[str, Any]
+) -> list[str]:
     """Remove the new fields of an object that have their default, and return the other new ones."""
+    kind = record.kind
+    if table.is_checked and kind in table.new_parts:
+        drop_new(record, value, attributes, table.new_parts[kind])
+        return []
     used: list[str] = []
     for name in sorted(table.new_parts.get(kind, ())):
         if name in attributes:
@@ -268,6 +291,22 @@ def leave_out_new(table: Table, kind: type, attributes: dict[str, Any]) -> list[
             else:
                 used.append(name)
     return used
+
+
+def drop_new(record: Record, value: Any, attributes: dict[str, Any], new: frozenset[str]) -> None:
+    """Make the attributes of an object those that a program without some fields has.
+
+    If the object is a model that takes extra fields, that program has the given ones among them.
+    """
+    given: Any = record.given.__get__(value) if record.allows_extra else ()
+    for name in sorted(new):
+        if name in given and name in attributes:
+            attributes[EXTRA] = {**attributes.get(EXTRA, {}), name: attributes[name]}
+        attributes.pop(name, None)
+    if GIVEN in attributes and not record.allows_extra:
+        attributes[GIVEN] = [one for one in attributes[GIVEN] if one not in new]
+    if absent := [one for one in attributes.pop(ABSENT, "").split() if one not in new]:
+        attributes[ABSENT] = " ".join(absent)
 
 
 def leave_out_new_items(table: Table, value: Any, parts: list[Any]) -> list[str]:
@@ -284,7 +323,8 @@ def leave_out_new_items(table: Table, value: Any, parts: list[Any]) -> list[str]
     if isinstance(value, Enum):
         return [value.name] if enum_key(value) in new else []
     while parts and (name := kind._fields[len(parts) - 1]) in new:
-        if not table.drops_new_fields and not is_default(table, kind, name, parts[-1]):
+        is_dropped = table.drops_new_fields or table.is_checked
+        if not is_dropped and not is_default(table, kind, name, parts[-1]):
             return [name]
         parts.pop()
     return []

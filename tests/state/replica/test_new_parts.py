@@ -236,3 +236,21 @@ def test_the_state_is_not_read_if_no_attribute_is_new(monkeypatch):
     cluster.call(More.add)
     cluster.apply(cluster.first.fsm.activation())
     assert "count" in cluster.first.fsm.rules.of[""].fields
+
+
+def test_copies_agree_and_answer_alike_while_an_old_command_fills_a_new_attribute():
+    def program(kind, make):
+        class Plans(StateMachine):
+            last: kind | None = None
+
+            @command
+            def add(self) -> kind:
+                self.last = make()
+                return self.last
+
+        return Plans
+
+    old = program(Plan, lambda: Plan(1))
+    cluster = Members(old, program(TaxedPlan, lambda: TaxedPlan(1, 2)))
+    assert cluster.call(old.add) == Plan(1)  # `Members` also compares the bytes of the answers
+    assert len({one.fsm.history.head() for one in cluster.members}) == 1

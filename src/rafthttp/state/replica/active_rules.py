@@ -84,6 +84,9 @@ class ActiveRules:
         version = 1 if self.is_format_1 else self.of[ClusterState._prefix].version
         self.earlier_version = version if version < ClusterState.version else 0
         self.is_checked = self.is_format_2 and version >= CHECKED_REPLAYS
+        for rules in self.of.values():
+            if self.is_checked and isinstance(rules, ExactRules):
+                rules.compared.is_checked = rules.answers.is_checked = True
         self.differ = any(rules.differ for rules in self.of.values())
         self.by_head: dict[bytes, Runnable] = {}
         if self.is_format_2 and self.refusal is None:

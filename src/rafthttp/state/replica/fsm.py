@@ -295,7 +295,7 @@ class TypedFSM(FSM, Generic[_S]):
             result = machine._run(log, function, values)
         except BaseException as error:  # noqa: BLE001 - a result, or raised again
             raised = _refusal(error, method, log)
-            answer = results.encode_error(None if is_old else rules.table, raised)
+            answer = results.encode_error(None if is_old else rules.answers, raised)
             seen, data, has_raised = type(raised).__name__.encode(), b"", True
         else:
             if result is None:
@@ -304,7 +304,7 @@ class TypedFSM(FSM, Generic[_S]):
                 answer = _old_answer(rules, method, result)
                 seen = b"" if self.rules.is_format_2 else answer
             else:
-                answer = results.encode_result(method, rules.table, result)
+                answer = results.encode_result(method, rules.answers, result)
                 seen = results.comparable(result, answer, rules.compared.is_tolerant)
         history = self.history
         if machine is self.application:

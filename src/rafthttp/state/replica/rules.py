@@ -38,6 +38,7 @@ class Rules:
         fields: the names of the active fields, sorted.
         table: has the stored names of this program's classes.
         compared: the same, for snapshots and for the checksums with which copies are compared.
+        answers: the same, for the answers of commands, which the table of sessions remembers.
         differ: whether this program knows more than what is active.
         why_unfit: why this program must not apply entries, or None.
     """
@@ -47,7 +48,7 @@ class Rules:
         self.version = machine.version
         self.commands: Collection[str] = ()
         self.fields: Sequence[str] = ()
-        self.table = self.compared = machine._definition.table
+        self.table = self.compared = self.answers = machine._definition.table
         self.differ = True
         self.why_unfit: str | None = None
 
@@ -113,7 +114,7 @@ class ExactRules(Rules):
                 one: field for one, field in active.commands[command].items() if one != RETURN
             }
             binding.require(arguments, f"{name}.{command}()")
-        self.compared = _compared(self.table, was_format_1)
+        self.compared, self.answers = _compared(self.table, was_format_1), copy.copy(self.table)
         self.why_unfit = next(iter(binding.differences), None) or self._why_too_old()
         self._active, self._own = active, self.description()
         self.differ = self._own != active

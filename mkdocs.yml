@@ -82,6 +82,8 @@ nav:
       - Repair:
           - how-to/operating/troubleshoot.md
           - how-to/operating/full-disk.md
+          - how-to/operating/repair-a-copy.md
+          - how-to/operating/fatal-command.md
           - how-to/operating/recover.md
   - Extending:
       - how-to/extending/use-the-parts.md

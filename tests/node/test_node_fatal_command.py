@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from harness.pages import block, run_python
 from harness.servers.typed_nodes import TypedNodes
 from harness.waiting import until
 from rafthttp import FSM, Node, RaftError, ReplicaFailedError, StateMachine, command
@@ -62,6 +63,21 @@ async def test_a_correction_without_the_index_is_refused_as_it_would_delete_a_wr
             await node.call(first.add, "typo", 10**15)
     with pytest.raises(ReplicaFailedError, match="the replay of the log differs"):
         await Node(halls(refuses_from=0), data_dir=tmp_path).start()
+
+
+async def test_the_correction_of_the_manual_gets_past_the_command(tmp_path):
+    first = halls()
+    async with Node(first, data_dir=tmp_path) as node:
+        await node.call(first.add, "arena", 2000)
+        index = node.raft.applied_index + 1
+        with pytest.raises(RaftError, match=f"Halls.add.. at log index {index} raised MemoryError"):
+            await node.call(first.add, "typo", 10**15)
+    code = block("docs/how-to/operating/fatal-command.md", "self.entry.index >= 4711")
+    page = await run_python(
+        code.replace("4711", str(index)), StateMachine=StateMachine, command=command
+    )
+    async with Node(page.Halls, data_dir=tmp_path) as node:
+        assert list((await node.read()).seats) == ["arena"]
 
 
 class Greedy(FSM):

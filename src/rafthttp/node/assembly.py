@@ -112,6 +112,7 @@ class _Owner(Protocol):
     settings: NodeSettings
     admission: MemberSetup
     hands_over: bool
+    snapshot_seconds: float
     initial_state: SavedInitialState
     running: NodeParts | None
 
@@ -332,6 +333,7 @@ class Assembly:
             copy=copy,
             clocks=[] if typed is None else list(filter(None, (typed.cache.clock, typed.clock))),
             hands_over=self._owner.hands_over,
+            snapshot_seconds=self._owner.snapshot_seconds,
         )
 
     async def _prepared_fsm(self, stores: Stores) -> SessionFSM:

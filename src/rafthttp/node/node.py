@@ -252,7 +252,7 @@ class Node(Generic[M]):
     async def stop(self, *, hand_over: Duration = HAND_OVER_SECONDS) -> None:
         """Stop serving and close everything. Idempotent.
 
-        A member with a `StateMachine` ends with a snapshot, for which it takes up to 5 s. If this
+        A member with a `StateMachine` ends with a snapshot, for which it takes up to 3 s. If this
         is cancelled, the node stops all the same, and the next call waits for that.
 
         Args:

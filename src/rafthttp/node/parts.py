@@ -76,6 +76,8 @@ class NodeParts:
     """Of the state machines whose keys expire."""
     hands_over: bool
     """Whether a leader transfers leadership when its web server stops."""
+    snapshot_seconds: float
+    """How long the snapshot at a stop may take."""
     backlog: Backlog = field(default_factory=Backlog)
 
     @property
@@ -157,8 +159,6 @@ class NodeParts:
 
     async def prepare_stop(self, seconds: float) -> None:
         """Give back the locks and the leadership, each within these seconds."""
-        if self.copy is not None:
-            self.copy.snapshots.take_at_shutdown()
         if self.coordination is not None:
             await self.coordination.close(seconds)
         if seconds > 0:
@@ -171,6 +171,8 @@ class NodeParts:
         stack.push_async_callback(_finish, tasks)
         stack.push_async_callback(self.requests.close)
         stack.push_async_callback(self.raft.shutdown)
+        if self.copy is not None:  # also if the event loop ends without a call of `stop`
+            stack.callback(self.copy.snapshots.take_at_shutdown, self.snapshot_seconds)
         stack.push_async_callback(self.leader_client.close)
         stack.push_async_callback(self.monitor.close)
         stack.push_async_callback(partial(tasks.close, but=_CHANGES))

@@ -15,6 +15,7 @@ from typing import Final
 from rafthttp.node import web_server
 from rafthttp.node.assembly import Arguments, Assembly, MemberSetup, NodeOfParts
 from rafthttp.node.coordination import Coordination
+from rafthttp.node.copies.snapshot_times import STOP_SECONDS
 from rafthttp.node.given_state import GivenState, SavedInitialState, TypedState
 from rafthttp.node.lifetime import Lifetime
 from rafthttp.node.parts import NodeParts
@@ -83,6 +84,8 @@ class Runner:
         self.admission = MemberSetup()
         self.hands_over = True
         """See `NodeParts`. It is false for `rafthttp serve --hand-over 0`."""
+        self.snapshot_seconds = STOP_SECONDS
+        """See `NodeParts`. `rafthttp serve` has less time."""
         self._assembly = Assembly(self, node, state, typed, jobs)
         self.lifetime = Lifetime(self._name, self._start, self._hand_over)
 

@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from harness.pages import block
 from harness.servers.typed_nodes import TypedNodes
 from harness.shop_releases import (
     call,
@@ -190,9 +191,13 @@ async def test_a_copy_that_differs_from_a_majority_is_withheld_until_an_operator
 
         source = nodes.running[(number + 1) % 3]
         secret = str(canary._runner.settings.secret_file)
-        arguments = ["--url", canary.address, "--from", source.id, "--secret-file", secret]
-        assert not await asyncio.to_thread(run, ["repair", *arguments])
-        backup = re.search(r"is the backup (.*) on its host", capsys.readouterr().out)[1]
+        typed, shown = block("docs/how-to/operating/repair-a-copy.md", "$ rafthttp").splitlines()
+        words = {"http://10.0.0.3:8000": canary.address, "n1": source.id, "secret": secret}
+        assert not await asyncio.to_thread(run, [words.get(one, one) for one in typed.split()[2:]])
+        printed = capsys.readouterr().out.strip()
+        backup = re.search(r"is the backup (.*/replaced/state-.*) on its host", printed)[1]
+        shown = re.sub(r"/var/\S+", backup, shown)
+        assert printed == re.sub(r"n[13]", lambda at: words.get(at[0], canary.id), shown, count=2)
         assert list(canary.state.orders) == await orders(canary) == ["small", "large", "through it"]
         await until_healthy(nodes)
         await crash(nodes, number)

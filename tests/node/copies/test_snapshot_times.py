@@ -32,6 +32,17 @@ async def test_a_clean_stop_leaves_no_command_to_replay(tmp_path):
         assert set(acknowledged) <= set(await orders(node))
 
 
+def test_a_node_that_ends_with_its_event_loop_takes_a_snapshot_too(tmp_path):
+    async def serve(machine):
+        node = Node(machine, data_dir=tmp_path)
+        await node.start()
+        if not await orders(node):
+            await call(node, "order", "large", 20)
+        return await orders(node)
+
+    assert asyncio.run(serve(release())) == asyncio.run(serve(release(9))) == ["large"]
+
+
 async def test_a_stop_keeps_its_time_limit_and_logs_the_missing_snapshot(
     tmp_path, monkeypatch, caplog
 ):
@@ -39,7 +50,7 @@ async def test_a_stop_keeps_its_time_limit_and_logs_the_missing_snapshot(
         while not threading.Event().wait(0.001):
             sink.flush()  # raises once the server gives up
 
-    monkeypatch.setattr(snapshot_times, "STOP_SECONDS", 0.05)
+    monkeypatch.setattr("rafthttp.node.runner.STOP_SECONDS", 0.05)
     with monkeypatch.context() as patch:
         async with Node(release(), data_dir=tmp_path) as node:
             await call(node, "order", "a", 1)

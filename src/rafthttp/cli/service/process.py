@@ -49,6 +49,7 @@ _log: Final = logging.getLogger("rafthttp.serve")
 # 4. After `_GRACE_SECONDS`, uvicorn closes the connections that are left.
 _NODE_GRACE_SECONDS: Final = 0.5
 _GRACE_SECONDS: Final = 1
+_SNAPSHOT_SECONDS: Final = 0.5
 # Time for two elections. `KVClient` waits twice as long for a node.
 _REQUEST_SECONDS: Final = 5.0
 _POLL_SECONDS: Final = 0.5
@@ -148,6 +149,7 @@ async def _serve(options: ServeOptions) -> None:
             ),
         )
         node._runner.hands_over = options.hand_over > 0
+        node._runner.snapshot_seconds = _SNAPSHOT_SECONDS
         if options.before_start is not None:
             options.before_start(node)
         await node.start()

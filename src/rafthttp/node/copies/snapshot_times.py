@@ -21,8 +21,8 @@ from rafthttp.state.replica.fsm import TypedFSM
 
 _log: Final = logging.getLogger("rafthttp.node")
 
-STOP_SECONDS = 5.0
-"""For the snapshot at a stop: half of the time after which Docker kills a container."""
+STOP_SECONDS: Final = 3.0
+"""For the snapshot at a stop. With its other steps, a web server then ends within five seconds."""
 AGE_SECONDS = 600.0
 """A change is in a snapshot after one half to all of this time. Each member chooses its own."""
 _PAUSE_FACTOR: Final = 200
@@ -51,10 +51,10 @@ class SnapshotTimes:
         self._tried: Index = 0
         self._control.send_fresh_snapshots(lambda: fsm.rules.is_format_2)
 
-    def take_at_shutdown(self) -> None:
+    def take_at_shutdown(self, seconds: float) -> None:
         """Let the server take a snapshot behind its last entry. Call this for a clean stop."""
         if self._keeps_data:
-            self._control.take_last_snapshot(STOP_SECONDS, self._is_due_at_shutdown)
+            self._control.take_last_snapshot(seconds, self._is_due_at_shutdown)
 
     async def run(self) -> None:
         """Take a snapshot whenever one is due. Never return."""

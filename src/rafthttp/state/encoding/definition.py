@@ -14,6 +14,7 @@ from typing import Any, ClassVar, Final, get_args, get_origin, get_type_hints
 from rafthttp.state.encoding.methods import Method, MethodSignature, copier
 from rafthttp.state.encoding.schema import Description, Schema
 from rafthttp.state.values import library
+from rafthttp.state.values.annotations.aliases import unwrapped
 from rafthttp.state.values.annotations.descriptions import Typed, describe_classes, describe_fields
 from rafthttp.state.values.annotations.kinds import Check, Kind, MisfitError
 from rafthttp.state.values.annotations.types import Types
@@ -82,17 +83,21 @@ class Definition:
         machine, where = self.machine, self._place(name)
         if name in vars(machine.__mro__[-2]):
             raise TypeError(f"{where} needs another name: StateMachine uses this one")
-        origin: Any = get_origin(annotation)
+        plain = annotation if hasattr(machine, name) else unwrapped(annotation)
+        origin: Any = get_origin(plain)
         self._annotations[name] = checked = annotation
-        is_subclass = _is_dict_subclass(origin) and len(get_args(annotation)) == 2
+        is_subclass = _is_dict_subclass(origin) and len(get_args(plain)) == 2
         if is_subclass:  # format 1 writes it like a dictionary
-            self._annotations[name] = GenericAlias(dict, get_args(annotation))
+            self._annotations[name] = GenericAlias(dict, get_args(plain))
             checked = annotation if library.name_of(origin) else self._annotations[name]
         kind = self.types.add(checked, where)
         if hasattr(machine, name):
             default = getattr(machine, name)
         elif origin is defaultdict:
-            default = self._implied_defaultdict(name, get_args(annotation)[-1])
+            # Stored data have `defaultdict[str, Alias]` without a factory, so it must not get one.
+            item = get_args(plain)[-1]
+            item = item if plain is annotation else unwrapped(item)
+            default = self._implied_defaultdict(name, item)
         else:
             default = origin() if is_subclass else _empty(annotation, kind, where)
         self.fields[name] = Typed(kind, default)
@@ -180,7 +185,8 @@ def _empty(annotation: Any, kind: Kind, where: str) -> Any:
     """Return the value with which a field without a default begins."""
     if NoneType in get_args(annotation) and get_origin(annotation) not in (dict, list, tuple):
         return None
-    plain: Any = get_origin(annotation) or annotation
+    inner = unwrapped(annotation)
+    plain: Any = get_origin(inner) or inner
     if _begins_empty(plain) or (plain is tuple and kind.accepts(())):
         return plain()
     if annotation is not Any and kind.accepts(None):

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import sys
-import typing
 from collections import Counter, abc, deque
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
-from types import NoneType, SimpleNamespace, UnionType
+from types import NoneType, UnionType
 from typing import Annotated, Any, Final, Literal, TypeVar, Union, get_args, get_origin
 
 from rafthttp.state.values import library, limits
+from rafthttp.state.values.annotations.aliases import value_of
 from rafthttp.state.values.annotations.declared import (
     NO_DEFAULT,
     Form,
@@ -189,11 +188,7 @@ class Types:
 
     def _aliased(self, alias: Any, args: tuple[Any, ...], place: _AnnotationPlace) -> Kind:
         """Return the kind of the statement `type`. Where it names itself, anything is accepted."""
-        value = alias.__value__
-        with suppress(NameError, KeyError):  # it may name other types in quotes
-            holder: Any = SimpleNamespace(__annotations__={"it": value})
-            names = vars(sys.modules[alias.__module__])
-            value = typing.get_type_hints(holder, names, include_extras=True)["it"]
+        value = value_of(alias)
         parts = [self._kind(one, place) for one in args]
         variables = dict(zip(alias.__type_params__, parts, strict=False))
         return self._kind(

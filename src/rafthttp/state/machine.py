@@ -8,11 +8,12 @@ from __future__ import annotations
 import functools
 import inspect
 import itertools
+import logging
 import random
 import sys
 import time
 import warnings
-from collections.abc import Callable, MutableMapping, MutableSequence, MutableSet
+from collections.abc import Callable, Collection, MutableMapping, MutableSequence, MutableSet
 from contextlib import AbstractContextManager, nullcontext
 from contextvars import ContextVar
 from datetime import UTC, datetime, timedelta
@@ -20,7 +21,16 @@ from functools import cached_property
 from typing import Any, ClassVar, Final, TypeVar
 
 from rafthttp.raft.types import Log, LogType
+from rafthttp.state.encoding.caches import Uncached, remove_attributes, uncache
+from rafthttp.state.encoding.context import (
+    CommandContext,
+    DecimalSettings,
+    ProgramDecimals,
+    inside,
+)
 from rafthttp.state.encoding.definition import COMMAND, KIND, OWNER, QUERY, Definition
+
+_logger: Final = logging.getLogger("rafthttp.node")
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -67,7 +77,8 @@ def command(function: _F) -> _F:
     """Declare a method that changes the state. It runs on every copy, in the same order.
 
     It must do the same everywhere: use `self.entry` in place of clocks and random numbers, read
-    nothing but the state and the arguments, and raise before it changes anything.
+    nothing but the state and the arguments, and raise before it changes anything. It sees no
+    context variable of its caller, and has the decimal settings with which the program has started.
 
     Raises:
         TypeError: the method is async.
@@ -102,7 +113,7 @@ def query(function: _F) -> _F:
 
     @functools.wraps(function)
     def call(self: StateMachine, *args: Any, **kwargs: Any) -> Any:
-        if self._log is not None or _query_entry.get() is not None:  # a command or query calls it
+        if inside.get() is self._context or _query_entry.get():  # a command or query calls it
             return function(self, *args, **kwargs)
         return self._ask(function.__name__, functools.partial(function, self, *args, **kwargs))
 
@@ -140,7 +151,8 @@ class StateMachine:
     changes all of them. In a unit test, `Seats().book("A1", "ann")` is a plain call.
 
     A field begins with its default, or else empty. Snapshots contain every field and nothing else,
-    so a command cannot set an attribute that is not annotated in the class.
+    so a command cannot set an attribute that is not annotated in the class, and a
+    `cached_property` is computed at each read.
 
     Attributes:
         version: raise it when an old command is to do something else (`Entry.version`).
@@ -150,17 +162,20 @@ class StateMachine:
     __slots__ = (
         "_active_version",
         "_around_query",
+        "_context",
         "_definition",
         "_entry",
         "_is_copy",
         "_last_command",
         "_log",
+        "_removed",
     )
 
     version: ClassVar[int] = 1
     oldest: ClassVar[int] = 1
     _prefix: ClassVar[str] = ""
     _defined: ClassVar[Definition]
+    _decimals: ClassVar[ProgramDecimals] = ProgramDecimals()
 
     def __init_subclass__(cls, *, prefix: str = "", **kwargs: Any) -> None:
         """Declare a state machine. `prefix` begins the names of its commands in the log.
@@ -174,9 +189,13 @@ class StateMachine:
                 f"{cls.__name__} has an __init__: give its fields defaults in the class instead"
             )
         cls._prefix = prefix or cls._prefix
+        cls._decimals = ProgramDecimals()
+        annotated = {name for base in cls.__mro__ for name in _annotated_names(base)}
         for base in cls.__mro__:
             if base is cls or not issubclass(base, StateMachine):
                 _adopt(cls, base)
+                if not base.__module__.startswith("rafthttp."):
+                    uncache(cls, base, annotated)
 
     @classmethod
     def _define(cls) -> Definition:
@@ -199,6 +218,9 @@ class StateMachine:
         self._last_command: Callable[[], tuple[int, int]] = lambda: (0, 0)
         """Returns the index and the time of the last entry that this copy has applied."""
         self._around_query: Callable[[str], AbstractContextManager[object]] = nullcontext
+        self._context = CommandContext(self._decimals.settings())
+        self._removed: set[str] = set()
+        """The attributes whose removal was logged."""
         self._definition = self._define()
         vars(self).update(self._definition.initial_values())
 
@@ -209,44 +231,78 @@ class StateMachine:
         Raises:
             RuntimeError: no command or query runs.
         """
+        if (entry := _query_entry.get()) is not None:  # a command may run on another thread
+            return entry
         log, entry = self._log, self._entry
         if log is None:
-            entry = _query_entry.get()
-            if entry is None:
-                raise RuntimeError("self.entry exists only while a command runs, or a query")
-        elif entry is None or entry.index != log.index:
+            raise RuntimeError("self.entry exists only while a command runs, or a query")
+        if entry is None or entry.index != log.index:
             self._entry = entry = Entry(log.index, log.appended_at_ns or 0, self._active_version)
         return entry
 
     def _ask(self, name: str, function: Callable[[], Any]) -> Any:
         """Run a query, with everything that it may use."""
         index, time_ns = self._last_command()
-        token = _query_entry.set(Entry(index, max(time_ns, time.time_ns()), self._active_version))
+        entry = Entry(index, max(time_ns, time.time_ns()), self._active_version)
+        context = self._context.new()
+        context.run(_query_entry.set, entry)
+        values, fields = self.__dict__, self._definition.fields
+        kept = fields if len(values) == len(fields) else set(values)
         try:
             with self._around_query(name):
-                return function()
+                return context.run(function)
         finally:
-            _query_entry.reset(token)
+            if len(values) != len(kept) and self._log is None:
+                self._drop_attributes(kept)
+
+    def _go_on_with(self, version: int, decimals: DecimalSettings | None) -> None:
+        """Use the rules of an activation or a snapshot. Without `decimals`, use the program's."""
+        if decimals is None:
+            self._decimals.fix()
+        self._active_version = version
+        self._context = CommandContext(decimals or self._decimals.settings())
+        self._drop_attributes(self._definition.fields)
 
     def _run(self, log: Log, function: Callable[..., Any], args: tuple[Any, ...]) -> Any:
         """Run a command as the entry `log`, with everything that it may use."""
+        values, count = self.__dict__, len(self._definition.fields)
+        if len(values) != count:
+            self._drop_attributes(self._definition.fields)
         self._log = log
         try:
-            return function(*args)
+            return self._context.new().run(function, *args)
         finally:
             self._log = self._entry = None
-            if len(self.__dict__) != len(self._definition.fields):
+            if len(values) != count:
                 self._refuse_attributes()
+
+    def _drop_attributes(self, kept: Collection[str]) -> None:
+        """Remove what was set outside a command. Other copies lack it, so no command may see it."""
+        for name in set(remove_attributes(self, kept)) - self._removed:
+            self._removed.add(name)
+            _logger.warning(
+                "%s is no field of %s, and was set outside a command. It was removed, because other"
+                " copies of the state do not have it. Keep it outside the state machine",
+                name,
+                type(self).__name__,
+            )
 
     def _refuse_attributes(self) -> None:
         """Remove attributes that are no fields, as snapshots would not contain them."""
-        unknown = [name for name in vars(self) if name not in self._definition.fields]
-        for name in unknown:
-            delattr(self, name)
+        unknown = remove_attributes(self, self._definition.fields)
+        is_whole = len(vars(self)) == len(self._definition.fields)
+        unknown = [one for one in unknown if not _is_cache(type(self), one)]
+        if is_whole and not unknown:
+            return
         raise AttributeError(
             f"{', '.join(unknown)} is no field of {type(self).__name__}, and was removed: annotate"
             " it in the class, so that all copies keep it"
         )
+
+
+def _is_cache(machine: type, name: str) -> bool:
+    """Return whether a descriptor stores an attribute, as it may do on another thread right now."""
+    return isinstance(inspect.getattr_static(machine, name, None), Uncached)
 
 
 def _adopt(machine: type[StateMachine], base: type) -> None:

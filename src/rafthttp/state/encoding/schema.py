@@ -14,6 +14,7 @@ from typing import Final, TypeAlias
 
 import msgspec
 
+from rafthttp.state.encoding.context import DecimalSettings
 from rafthttp.state.values.annotations.descriptions import Classes, Fields
 from rafthttp.state.values.format1.shapes import Shape, aligned, decode_plain, first_difference
 
@@ -73,7 +74,7 @@ Schemas: TypeAlias = dict[str, Schema]
 """The schemas of a program's state machines by the prefix of their commands, and `FORMAT_2`."""
 
 
-class Description(msgspec.Struct):
+class Description(msgspec.Struct, omit_defaults=True):
     """The rules, fields, commands and classes of a state machine in one program, in format 2.
 
     Attributes:
@@ -81,12 +82,15 @@ class Description(msgspec.Struct):
         fields: By name.
         commands: By the name in the log: the arguments, and the result under the name `return`.
         classes: By their stored names.
+        decimals: With which commands compute. Only an activation has them, and only for the
+            application. They are no part of the `digest`: all copies use those of the leader.
     """
 
     version: int
     fields: Fields
     commands: dict[str, Fields]
     classes: Classes
+    decimals: DecimalSettings | None = None
 
 
 class _Activation(msgspec.Struct):

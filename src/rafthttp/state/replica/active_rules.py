@@ -84,7 +84,9 @@ class ActiveRules:
         version = 1 if self.is_format_1 else self.of[ClusterState._prefix].version
         self.earlier_version = version if version < ClusterState.version else 0
         self.is_checked = self.is_format_2 and version >= CHECKED_REPLAYS
-        self.differ = any(rules.differ for rules in self.of.values())
+        own = self.of[machines[0]._prefix]
+        has_other_decimals = own.decimals not in (None, own.machine._decimals.settings())
+        self.differ = has_other_decimals or any(rules.differ for rules in self.of.values())
         self.by_head: dict[bytes, Runnable] = {}
         if self.is_format_2 and self.refusal is None:
             for rules in self.of.values():
@@ -94,7 +96,7 @@ class ActiveRules:
         for name, method in rules.machine._definition.commands().items():
             if name in rules.commands:
                 function = MethodType(method.with_values, rules.machine)
-                read_walked = partial(method.read_walked, rules.table)
+                read_walked = partial(_read_walked, rules, method)
                 self.by_head[method.head + PLAIN] = (rules, method, function, method.read_plain)
                 self.by_head[method.head + WALKED] = (rules, method, function, read_walked)
 
@@ -123,13 +125,16 @@ class ActiveRules:
                 an earlier release still applies the activation after which it stops.
         """
         rules = next(iter(self.of.values()))
+        run = rules.machine._context.run
         if before.is_format_2 and before.of[ClusterState._prefix].version >= SMALL_SAMPLES:
-            return sample(rules.compared, vars(rules.machine), rules.fields, index)
-        return rules.newest_items()
+            return run(sample, rules.compared, vars(rules.machine), rules.fields, index)
+        return run(rules.newest_items)
 
     def activation(self) -> bytes:
         """Return the log entry after which all members use what this program knows."""
         descriptions = {prefix: rules.description() for prefix, rules in self.of.items()}
+        prefix, own = next(iter(self.of.items()))
+        descriptions[prefix].decimals = own.machine._decimals.settings()
         return _encode(with_descriptions(self.active, descriptions, self._commands()))
 
     def _commands(self) -> list[str]:
@@ -141,6 +146,11 @@ class ActiveRules:
         if not isinstance(rules, OldRules) or rules.program == self.active[prefix]:
             return None
         return _encode({**self.active, prefix: rules.program})
+
+
+def _read_walked(rules: Rules, method: Method, data: bytes) -> Any:
+    """Read arguments whose types may have validators, hashes or sort keys of their own."""
+    return rules.machine._context.run(method.read_walked, rules.table, data)
 
 
 def _encode(schemas: Schemas) -> bytes:

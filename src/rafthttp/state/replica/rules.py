@@ -11,7 +11,10 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from rafthttp.raft.errors import VersionError, describe_error
+from rafthttp.state.encoding.context import DecimalSettings
 from rafthttp.state.encoding.methods import PLAIN, RETURN, Method
 from rafthttp.state.encoding.schema import Description, Schema
 from rafthttp.state.machine import StateMachine
@@ -40,6 +43,7 @@ class Rules:
         compared: the same, for snapshots and for the checksums with which copies are compared.
         differ: whether this program knows more than what is active.
         why_unfit: why this program must not apply entries, or None.
+        decimals: with which commands compute, or None if the log does not say.
     """
 
     def __init__(self, machine: StateMachine) -> None:
@@ -50,6 +54,7 @@ class Rules:
         self.table = self.compared = machine._definition.table
         self.differ = True
         self.why_unfit: str | None = None
+        self.decimals: DecimalSettings | None = None
 
     def description(self) -> Description:
         """Return what this program knows, as an activation has it."""
@@ -115,8 +120,9 @@ class ExactRules(Rules):
             binding.require(arguments, f"{name}.{command}()")
         self.compared = _compared(self.table, was_format_1)
         self.why_unfit = next(iter(binding.differences), None) or self._why_too_old()
+        self.decimals = active.decimals
         self._active, self._own = active, self.description()
-        self.differ = self._own != active
+        self.differ = self._own != replace(active, decimals=None)
 
     def encode(
         self, method: Method, args: Sequence[Any], kwargs: Mapping[str, Any], is_exact: bool

@@ -75,7 +75,8 @@ class SnapshotLoad:
         if not source.peek(1):
             return SessionTable(), initial_contents(self._typed.machines)
         table, rest = split(source)
-        return table, read_snapshot(rest, self._typed.machines)
+        run = self._typed.application._context.run
+        return table, run(read_snapshot, rest, self._typed.machines)
 
 
 class _Pieces(io.RawIOBase):

@@ -89,6 +89,7 @@ class TypedFSM(FSM, Generic[_S]):
         """By the functions that callers pass."""
         for machine in self.machines:
             machine._is_copy = True
+            machine._decimals.follow()
             machine._last_command = self._last_command
         self.rules = ActiveRules(self.machines, {})
         self.digest: Final = digest(
@@ -222,7 +223,7 @@ class TypedFSM(FSM, Generic[_S]):
         size = HEAD_SIZES[data[NAME_AT]] if len(data) > NAME_AT else 0
         found = self.rules.by_head.get(data[:size])
         if found is None:  # a long name, format 1, or no active command
-            return self._apply_other(log)
+            return self.application._context.run(self._apply_other, log)
         rules, method, function, read = found
         try:
             values = astuple(read(data[size:]))
@@ -370,7 +371,7 @@ class TypedFSM(FSM, Generic[_S]):
             ReplicaFailedError: the snapshot has a state that this program does not know.
             ValueError: the snapshot is incomplete or damaged. The states are unchanged.
         """
-        self.adopt(read_snapshot(source, self.machines))
+        self.adopt(self.application._context.run(read_snapshot, source, self.machines))
 
     def adopt(self, restored: SnapshotContents) -> None:
         """Put the states of a snapshot in place. This is quick, whatever their size."""
@@ -394,7 +395,7 @@ class TypedFSM(FSM, Generic[_S]):
         """Apply later entries by the schemas that are active now."""
         self.rules = ActiveRules(self.machines, self.cluster.schemas)
         for rules in self.rules.of.values():
-            rules.machine._active_version = rules.version
+            rules.machine._go_on_with(rules.version, rules.decimals)
         is_format_1 = self.rules.is_format_1
         self.earlier_version = self.earlier_version or self.rules.earlier_version
         if is_format_1 != was_format_1:  # in format 1, these fields have no factory

@@ -121,7 +121,12 @@ class Calls:
             await self.wait_active(seconds)
         with suppress(VersionError):
             return fsm.encode(function, args, kwargs, self._may_wait)
+        deadline = asyncio.get_running_loop().time() + seconds / 2
         await self.read_index(timeout=seconds)
+        if fsm.rules.is_too_old and fsm.rules.refusal is None:  # as after a restore
+            with suppress(TimeoutError):
+                async with asyncio.timeout_at(deadline):
+                    await fsm.cluster_waiters.until(lambda: not fsm.rules.is_too_old)
         if self._may_wait and fsm.rules.is_format_1 and fsm.rules.refusal is None:
             with suppress(TimeoutError):
                 async with asyncio.timeout(min(_FORMAT_2_SECONDS, seconds / 2)):

@@ -25,12 +25,16 @@ from rafthttp.state.encoding.schema import (
 )
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.rules import ExactRules, OldRules, Rules
+from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES
+from rafthttp.state.sessions.envelope import MAGIC as ENVELOPE_MAGIC
 from rafthttp.state.values.format1.values import ENCODER
 from rafthttp.state.values.samples import sample
 
 ACTIVATE: Final = "raft.activate"
 """The only command that is always active."""
 ACTIVATION_HEAD: Final = head_of(ACTIVATE)
+
+_CANNOT_GO_ON: Final = "this program cannot go on with the state of its cluster"
 
 Runnable: TypeAlias = tuple[Rules, Method, Callable[..., Any], Callable[[bytes], Any]]
 """A command with its rules, its bound function, and what reads its arguments."""
@@ -52,6 +56,8 @@ class ActiveRules:
         is_checked: whether `CHECKED_REPLAYS` or a later version of `ClusterState` is active.
         by_head: commands that may be applied now, by all that is before the map of their arguments.
         refusal: why this program must not apply entries now, or None.
+        is_too_old: whether it lacks the active rules of the application (`StateMachine.oldest`).
+            It then applies only the library's commands, of which one makes it active.
         differ: whether the program knows more than what is active.
     """
 
@@ -76,11 +82,8 @@ class ActiveRules:
                     self.of[machine._prefix] = OldRules(machine, active[machine._prefix])
         for rules in self.of.values():
             found = found or rules.why_unfit
-        self.refusal = (
-            None
-            if found is None
-            else f"this program cannot go on with the state of its cluster: {found}"
-        )
+        self.refusal = None if found is None else f"{_CANNOT_GO_ON}: {found}"
+        self.is_too_old = any(rules.why_too_old is not None for rules in self.of.values())
         version = 1 if self.is_format_1 else self.of[ClusterState._prefix].version
         self.earlier_version = version if version < ClusterState.version else 0
         self.is_checked = self.is_format_2 and version >= CHECKED_REPLAYS
@@ -94,7 +97,7 @@ class ActiveRules:
 
     def _add_commands(self, rules: Rules) -> None:
         for name, method in rules.machine._definition.commands().items():
-            if name in rules.commands:
+            if name in rules.commands and rules.why_too_old is None:
                 function = MethodType(method.with_values, rules.machine)
                 read_walked = partial(_read_walked, rules, method)
                 self.by_head[method.head + PLAIN] = (rules, method, function, method.read_plain)
@@ -107,6 +110,25 @@ class ActiveRules:
             if method is not None:
                 return rules, method
         return None
+
+    def refusal_of(self, name: str) -> str | None:
+        """Return why this program must not apply an entry with a command, or None."""
+        if self.is_too_old and self.refusal is None:
+            for rules in self.of.values():
+                if rules.why_too_old is not None and name in rules.commands:
+                    return f"{_CANNOT_GO_ON}: {rules.why_too_old}"
+        return self.refusal
+
+    def check_writable(self, entry: bytes) -> None:
+        """Raise `VersionError` for an entry, with any envelope, that `is_too_old` rules out.
+
+        The sender may have had other rules: it runs an earlier release, or a backup was restored.
+        """
+        if self.is_too_old:
+            start = ENVELOPE_SIZE_BYTES if entry.startswith(ENVELOPE_MAGIC) else 0
+            for rules in self.of.values():
+                if any(entry.startswith(head_of(name), start) for name in rules.commands):
+                    rules.check_not_too_old()
 
     def is_active(self, name: str) -> bool:
         """Return whether a command is active, also if this program does not have it."""

@@ -266,8 +266,8 @@ class TypedFSM(FSM, Generic[_S]):
         is_old = not arguments.startswith((PLAIN, WALKED))
         found = active.find(name)
         if name != ACTIVATE:
-            if active.refusal is not None:
-                raise ReplicaFailedError(f"{active.refusal} (at log index {log.index})")
+            if (refusal := active.refusal_of(name)) is not None:
+                raise ReplicaFailedError(f"{refusal} (at log index {log.index})")
             is_lacking = found is None or found[1].is_query
             if is_lacking and (active.is_active(name) or not active.may_have_had(name)):
                 raise _unreadable(log, f"the log has the command {name}, which this program lacks")

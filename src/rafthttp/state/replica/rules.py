@@ -43,6 +43,8 @@ class Rules:
         compared: the same, for snapshots and for the checksums with which copies are compared.
         differ: whether this program knows more than what is active.
         why_unfit: why this program must not apply entries, or None.
+        why_too_old: why it must not apply the commands of this state machine, or None. It may
+            have the state, and become active.
         decimals: with which commands compute, or None if the log does not say.
     """
 
@@ -54,6 +56,7 @@ class Rules:
         self.table = self.compared = machine._definition.table
         self.differ = True
         self.why_unfit: str | None = None
+        self.why_too_old: str | None = None
         self.decimals: DecimalSettings | None = None
 
     def description(self) -> Description:
@@ -80,6 +83,14 @@ class Rules:
     def newest_items(self) -> bytes:
         """Encode the last items of each field: the sample until `SMALL_SAMPLES` is active."""
         return b""
+
+    def check_not_too_old(self) -> None:
+        """Raise `VersionError` if no command may be written, as this program could not apply it."""
+        if self.why_too_old is not None:
+            raise VersionError(
+                f"{self.why_too_old}. Nothing was done. Commands can be called soon after the last"
+                " member was started with this release"
+            )
 
     def _why_too_old(self) -> str | None:
         if self.version >= self.machine.oldest:
@@ -119,7 +130,8 @@ class ExactRules(Rules):
             }
             binding.require(arguments, f"{name}.{command}()")
         self.compared = _compared(self.table, was_format_1)
-        self.why_unfit = next(iter(binding.differences), None) or self._why_too_old()
+        self.why_unfit = next(iter(binding.differences), None)
+        self.why_too_old = self._why_too_old()
         self.decimals = active.decimals
         self._active, self._own = active, self.description()
         self.differ = self._own != replace(active, decimals=None)
@@ -128,6 +140,7 @@ class ExactRules(Rules):
         self, method: Method, args: Sequence[Any], kwargs: Mapping[str, Any], is_exact: bool
     ) -> bytes:
         """Return a call as it is written to the log (`Rules.encode`)."""
+        self.check_not_too_old()
         if not self.differ:
             return method.encode(args, kwargs, self.table)
         values = method.bound(args, kwargs)
@@ -165,7 +178,8 @@ class OldRules(Rules):
         definition = machine._definition
         self.version, self.commands = active.version, active.commands
         self.program = definition.old_schema(machine.version).aligned(active)
-        self.why_unfit = self.program.why_unfit(active, definition.name) or self._why_too_old()
+        self.why_unfit = self.program.why_unfit(active, definition.name)
+        self.why_too_old = self._why_too_old()
         if self.why_unfit is not None and self.why_unfit.endswith(" is missing"):
             self.why_unfit += self._hint()
         self._active = active
@@ -186,6 +200,7 @@ class OldRules(Rules):
         self, method: Method, args: Sequence[Any], kwargs: Mapping[str, Any], is_exact: bool
     ) -> bytes:
         """Return a call as it is written to the log (`Rules.encode`)."""
+        self.check_not_too_old()
         values, old = method.bound(args, kwargs), method.old()
         active = self._active.commands.get(method.name)
         if old is None or active is None:

@@ -119,8 +119,8 @@ def check_marks(fsm: TypedFSM[Any], marks: Sequence[LogLandmark], commit_index: 
         if log_index <= fsm.history.index:
             continue
         if schemas is None:
-            if rules.refusal is not None:
-                raise ReplicaFailedError(_refusal(rules))
+            if (refusal := rules.refusal_of(name)) is not None:
+                raise ReplicaFailedError(_refusal(refusal))
             if rules.is_active(name) and rules.find(name) is None:
                 raise ReplicaFailedError(
                     f"the log has the command {name} at index {log_index}, which this program"
@@ -131,8 +131,8 @@ def check_marks(fsm: TypedFSM[Any], marks: Sequence[LogLandmark], commit_index: 
                 break
             rules = ActiveRules(fsm.machines, schemas)
     if rules.refusal is not None:
-        raise ReplicaFailedError(_refusal(rules))
+        raise ReplicaFailedError(_refusal(rules.refusal))
 
 
-def _refusal(rules: ActiveRules) -> str:
-    return f"{rules.refusal}. Start a release that has it as before; the data are unchanged"
+def _refusal(cause: str) -> str:
+    return f"{cause}. Start a release that has it as before; the data are unchanged"

@@ -6,15 +6,16 @@ import inspect
 import sys
 import warnings
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import cached_property
 from types import GenericAlias, NoneType
-from typing import Any, ClassVar, Final, get_args, get_origin, get_type_hints
+from typing import Any, ClassVar, Final, NamedTuple, get_args, get_origin, get_type_hints
 
 from rafthttp.state.encoding.methods import Method, MethodSignature, copier
 from rafthttp.state.encoding.schema import Description, Schema
 from rafthttp.state.values import library
 from rafthttp.state.values.annotations.aliases import unwrapped
+from rafthttp.state.values.annotations.declared import NO_DEFAULT
 from rafthttp.state.values.annotations.descriptions import Typed, describe_classes, describe_fields
 from rafthttp.state.values.annotations.kinds import Check, Kind, MisfitError
 from rafthttp.state.values.annotations.types import Types
@@ -30,6 +31,24 @@ OWNER: Final = "_raft_owner"
 
 _EMPTY: Final = (dict, list, str, bytes, int, float, bool, deque, Counter, OrderedDict, bytearray)
 """A field of one of these types needs no default: it begins empty, as zero or as False."""
+
+
+class Default(NamedTuple):
+    """The default of a field or an argument.
+
+    Attributes:
+        owner: the class or function that declares it.
+        key: stands for the owner in `Binding.kept_defaults`.
+        owner_name: for people.
+        name: of the field or argument.
+        value: the default.
+    """
+
+    owner: Any
+    key: type | str
+    owner_name: str
+    name: str
+    value: Any
 
 
 class Definition:
@@ -147,6 +166,20 @@ class Definition:
             {name: describe_fields(one.typed(), whole) for name, one in self.commands().items()},
             describe_classes(self.types, whole.names, whole),
         )
+
+    def defaults(self) -> Iterator[Default]:
+        """Yield the defaults that `describe` has."""
+        for name, field in self.fields.items():
+            yield Default(self.machine, self.name, self.name, name, field.default)
+        for command, method in self.commands().items():
+            where = f"{self.name}.{command}()"
+            for name, one in method.arguments.items():
+                if one.default is not NO_DEFAULT:
+                    yield Default(method.function, where, where, name, one.default)
+        for kind in self.table.names:
+            known = self.types.classes[kind]
+            for name in self.table.defaults[kind]:
+                yield Default(kind, kind, known.name, name, known.defaults[name])
 
     @cached_property
     def old_fields(self) -> OldFields:

@@ -8,9 +8,9 @@ the activation, is always in format 1, so that every release can tell whether it
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 import msgspec
 
@@ -68,6 +68,20 @@ class Schema:
             for name, shape in self.commands.items()
         }
         return Schema(self.version, aligned(self.fields, active.fields), commands)
+
+
+def changed_defaults(
+    own: Shape, active: Shape, where: str
+) -> Iterator[tuple[str, list[Any], list[Any]]]:
+    """Yield the place and both descriptions of each field in format 1 that has another default."""
+    for name, stored in active.get("object", {}).items():
+        if field := own.get("object", {}).get(name):
+            if stored[1:] and field[1:] != stored[1:]:
+                yield f"{where}.{name}", field, stored
+            yield from changed_defaults(field[0], stored[0], f"{where}.{name}")
+    for kind in ("list", "dict", "tuple"):
+        for pair in zip(own.get(kind, ()), active.get(kind, ()), strict=False):
+            yield from changed_defaults(pair[0], pair[1], where)
 
 
 Schemas: TypeAlias = dict[str, Schema]

@@ -11,13 +11,15 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
+import msgspec
 from msgspec.structs import replace
 
 from rafthttp.raft.errors import VersionError, describe_error
 from rafthttp.state.encoding.context import DecimalSettings
 from rafthttp.state.encoding.methods import PLAIN, RETURN, Method
-from rafthttp.state.encoding.schema import Description, Schema
+from rafthttp.state.encoding.schema import Description, Schema, changed_defaults
 from rafthttp.state.machine import StateMachine
+from rafthttp.state.values.annotations.acceptance import advice, is_accepted
 from rafthttp.state.values.annotations.admission import Admission
 from rafthttp.state.values.annotations.binding import Binding
 from rafthttp.state.values.checksums import Checksums
@@ -46,6 +48,7 @@ class Rules:
         why_too_old: why it must not apply the commands of this state machine, or None. It may
             have the state, and become active.
         decimals: with which commands compute, or None if the log does not say.
+        kept_defaults: see `Binding`.
     """
 
     def __init__(self, machine: StateMachine) -> None:
@@ -57,6 +60,7 @@ class Rules:
         self.differ = True
         self.why_unfit: str | None = None
         self.why_too_old: str | None = None
+        self.kept_defaults: Collection[tuple[type | str, str]] = ()
         self.decimals: DecimalSettings | None = None
 
     def description(self) -> Description:
@@ -132,7 +136,7 @@ class ExactRules(Rules):
         self.compared = _compared(self.table, was_format_1)
         self.why_unfit = next(iter(binding.differences), None)
         self.why_too_old = self._why_too_old()
-        self.decimals = active.decimals
+        self.decimals, self.kept_defaults = active.decimals, binding.kept_defaults
         self._active, self._own = active, self.description()
         self.differ = self._own != replace(active, decimals=None)
 
@@ -178,13 +182,37 @@ class OldRules(Rules):
         definition = machine._definition
         self.version, self.commands = active.version, active.commands
         self.program = definition.old_schema(machine.version).aligned(active)
+        changed = self._accept_defaults(active)
         self.why_unfit = self.program.why_unfit(active, definition.name)
+        if changed and self.why_unfit is not None and self.why_unfit.endswith(" another default"):
+            self.why_unfit += advice(changed)
         self.why_too_old = self._why_too_old()
         if self.why_unfit is not None and self.why_unfit.endswith(" is missing"):
             self.why_unfit += self._hint()
         self._active = active
         self.compared = _compared(self.table, True)
         self._has_grown = self.program != active
+
+    def _accept_defaults(self, active: Schema) -> list[str]:
+        """Give `program` the active defaults where a change is accepted; return the other places."""
+        definition = self.machine._definition
+        self.program = program = copy.deepcopy(self.program)
+        found = list(changed_defaults(program.fields, active.fields, definition.name))
+        for name in sorted(program.commands.keys() & active.commands.keys()):
+            where = f"{definition.name}.{name}()"
+            found += changed_defaults(program.commands[name], active.commands[name], where)
+        # In format 1, the data of such a struct lack each value that was equal to the old default.
+        omitted = {
+            one.encode_name
+            for kind in definition.types.classes
+            if issubclass(kind, msgspec.Struct) and kind.__struct_config__.omit_defaults
+            for one in msgspec.structs.fields(kind)
+        }
+        found = [one for one in found if one[0].rpartition(".")[2] not in omitted]
+        for where, own, stored in found:
+            if is_accepted(where):
+                own[1:] = stored[1:]
+        return [where for where, *_ in found if not is_accepted(where)]
 
     def _hint(self) -> str:
         definition = self.machine._definition

@@ -20,9 +20,12 @@ from rafthttp.raft.types import Index, LogType
 from rafthttp.raft.wire.entries import decode_log
 from rafthttp.state.encoding.methods import MAGIC, NAME_AT
 from rafthttp.state.encoding.schema import Schemas, may_follow, schemas_in
+from rafthttp.state.encoding.varying import VaryingDefaults
 from rafthttp.state.replica.active_rules import ACTIVATION_HEAD, ActiveRules
 from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.replica.rules import Rules
 from rafthttp.state.sessions import envelope
+from rafthttp.state.values.annotations.acceptance import ACCEPT_DEFAULTS, is_accepted, setting
 
 _READ_BYTES: Final = 4 << 20
 
@@ -106,13 +109,16 @@ def _schemas(record: bytes) -> Schemas | None:
         return None
 
 
-def check_marks(fsm: TypedFSM[Any], marks: Sequence[LogLandmark], commit_index: Index) -> None:
-    """Raise `ReplicaFailedError` if the state machine would stop in the log.
+def check_marks(
+    fsm: TypedFSM[Any], marks: Sequence[LogLandmark], commit_index: Index, *, is_durable: bool
+) -> None:
+    """Raise `ReplicaFailedError` if the state machine would stop in the log, or at its next start.
 
     Args:
         fsm: it has the state of the newest snapshot.
         marks: of the log.
         commit_index: as far as it is known. An activation behind it counts if a command follows.
+        is_durable: whether the data outlive this process.
     """
     rules = fsm.rules
     for log_index, schemas, name in marks:
@@ -132,7 +138,28 @@ def check_marks(fsm: TypedFSM[Any], marks: Sequence[LogLandmark], commit_index: 
             rules = ActiveRules(fsm.machines, schemas)
     if rules.refusal is not None:
         raise ReplicaFailedError(_refusal(rules.refusal))
+    if is_durable and not rules.is_format_1:  # which does not say whose defaults it has
+        _check_new_defaults(rules.of[fsm.application._prefix])
+
+
+def _check_new_defaults(rules: Rules) -> None:
+    """Refuse defaults that no later process would have, unless the data have them already."""
+    varying = VaryingDefaults()
+    found: dict[str, str] = {}
+    for one in rules.machine._definition.defaults():
+        name = f"{one.owner_name}.{one.name}"
+        is_new = (one.key, one.name) not in rules.kept_defaults and not is_accepted(name)
+        if is_new and (cause := varying.cause(one.owner, one.name, one.value)):
+            found[name] = f"the default of {name} is {cause}"
+    if found:
+        raise ReplicaFailedError(
+            f"{', and '.join(found.values())}. The next start would have another default, and"
+            " could not open the data. Nothing was written. Use None or a constant, and set the"
+            " value in a command (self.entry.time) or where it is called. A model may also have a"
+            f" default_factory. If the value never changes, start with {setting(found)}"
+        )
 
 
 def _refusal(cause: str) -> str:
-    return f"{cause}. Start a release that has it as before; the data are unchanged"
+    start = "Or start" if ACCEPT_DEFAULTS in cause else "Start"
+    return f"{cause}. {start} a release that has it as before; the data are unchanged"

@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
+from rafthttp.state.values.annotations.acceptance import advice, is_accepted
 from rafthttp.state.values.annotations.declared import NO_DEFAULT
 from rafthttp.state.values.annotations.descriptions import (
     OPTIONAL,
@@ -38,18 +39,21 @@ class Binding:
 
     Attributes:
         differences: each says why this program could not use the other one's data.
+        kept_defaults: the fields and arguments that have a stored default, each with its class, or
+            with the `where` of `add`.
     """
 
     def __init__(self, types: Types, own: Table, stored: Classes) -> None:
         self.differences: list[str] = []
         self._types, self._own, self._stored = types, own, stored
         self._classes: dict[str, type] = {}
-        self._waiting: deque[tuple[Mapping[str, Typed], Fields, str, frozenset[str]]] = deque()
-        self._defaults: list[tuple[Any, int, str]] = []
+        self._waiting: deque[tuple[Mapping[str, Typed], Fields, str, type | None]] = deque()
+        self._defaults: list[tuple[Any, int, str, str]] = []
+        self.kept_defaults: set[tuple[type | str, str]] = set()
 
     def add(self, own: Mapping[str, Typed], stored: Fields, where: str) -> None:
         """Compare the fields of a state machine, or the arguments of a command."""
-        self._waiting.append((own, stored, where, frozenset()))
+        self._waiting.append((own, stored, where, None))
 
     def end(self, *, adds_classes: bool) -> Table:
         """Return the table with the stored names.
@@ -65,11 +69,14 @@ class Binding:
                     self._bind(name, found, description.name)
                     self._compare_waiting()
         table = self._table(adds_classes)
-        for default, checksum, where in self._defaults:
-            if default_checksum(default, table) != checksum:
-                self.differences.append(
-                    f"{where} has another default (it must be the same in every process)"
-                )
+        changed = {
+            where: name
+            for default, checksum, where, name in self._defaults
+            if default_checksum(default, table) != checksum and not is_accepted(name, where)
+        }
+        self.differences += [
+            f"{where} has another default{advice(changed.values())}" for where in changed
+        ]
         return table
 
     def require(self, stored: Fields, where: str) -> None:
@@ -110,7 +117,9 @@ class Binding:
 
     def _compare_waiting(self) -> None:
         while self._waiting:
-            own, stored, where, optional = self._waiting.popleft()
+            own, stored, where, kind = self._waiting.popleft()
+            optional = optional_keys(kind)
+            owner = where if kind is None else self._types.classes[kind].name
             for name, field in stored.items():
                 place = f"{where}.{name}"
                 if name not in own:
@@ -122,7 +131,10 @@ class Binding:
                     if name not in optional:
                         self.differences.append(f"{place} is required now")
                 elif field.default is not None:
-                    self._defaults.append((own[name].default, field.default, place))
+                    self._defaults.append(
+                        (own[name].default, field.default, place, f"{owner}.{name}")
+                    )
+                    self.kept_defaults.add((kind or where, name))
             for name, one in own.items():
                 if name not in stored and one.default is NO_DEFAULT and name not in optional:
                     self.differences.append(
@@ -208,7 +220,7 @@ class Binding:
             if stored.members.get(member, value) != value:  # as after an insertion among `auto()`
                 self.differences.append(f"{where} has another value for {known.name}.{member}")
         fields = typed_fields(self._types, kind, self._own)
-        self._waiting.append((fields, stored.fields, where, optional_keys(kind)))
+        self._waiting.append((fields, stored.fields, where, kind))
 
 
 def _names_in(shapes: Sequence[Shape]) -> Iterator[str]:

@@ -1,0 +1,233 @@
+"""Find defaults that will be different at the next start, such as `datetime.now()` or `uuid4()`.
+
+A constant must never be taken for one, so only two things count. The value is a time of this start,
+to a fraction of a second. Or the source shows a call of a clock or of a random generator.
+"""
+
+from __future__ import annotations
+
+import ast
+import inspect
+import linecache
+import re
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from datetime import UTC, date, datetime
+from typing import Any, Final
+
+_IMPORTED_AT: Final = time.time()
+_IMPORT_SECONDS: Final = 60.0
+"""So long before this module, an application may have imported its classes."""
+
+_FUNCTIONS: Final = {
+    "time": "time time_ns monotonic monotonic_ns perf_counter perf_counter_ns",
+    "uuid": "uuid1 uuid4 uuid6 uuid7",
+    "secrets": "token_bytes token_hex token_urlsafe randbelow randbits choice",
+    "random": "random randint randrange randbytes getrandbits uniform choice choices",
+    "os": "urandom getpid",
+    "django.utils.timezone": "now",
+    "django.utils.crypto": "get_random_string",
+    "pendulum": "now today",
+    "arrow": "now utcnow",
+}
+"""By their modules. Each call returns another value."""
+_WITHOUT_TIME: Final = {
+    "time": {"localtime": 0, "gmtime": 0, "ctime": 0, "asctime": 0, "strftime": 1},
+    "django.utils.timezone": {"localtime": 0, "localdate": 0},
+}
+"""These read the clock if they have so many arguments."""
+_OF_DATES: Final = ("now", "utcnow", "today")
+_LOOKUPS: Final = ("get", "getenv", "setdefault", "config", "env")
+"""A function with such a name may ignore its fallback."""
+_WORDS: Final = re.compile(r"now|today|time|uuid|secrets|random|getpid|localdate")
+"""A source without any of these is not parsed."""
+
+
+class VaryingDefaults:
+    """Examines defaults. It parses the source of each module once."""
+
+    def __init__(self) -> None:
+        self._trees: dict[str, ast.Module | None] = {}
+
+    def cause(self, owner: Any, name: str, default: Any) -> str | None:
+        """Return what makes a default vary, or None if nothing shows that.
+
+        Args:
+            owner: the class with the field, or the function with the argument.
+            name: of the field or argument.
+            default: its value.
+        """
+        if default is None or isinstance(default, bool) or _is_empty(default):
+            return None
+        holder = next((one for one in _holders(owner) if _declares(one, name)), owner)
+        module = sys.modules.get(holder.__module__)
+        tree = self._tree(holder.__module__)
+        written = [] if tree is None else list(_expressions(tree, holder.__qualname__, name))
+        if tree is not None and written:
+            calls = [_varying_call(one, tree, vars(module), set()) for one in written]
+            if all(calls):  # several branches may define the class
+                return calls[0]
+            if any(map(_is_literal, written)):
+                return None
+        return "the time of this start" if _is_of_this_start(default) else None
+
+    def _tree(self, module: str) -> ast.Module | None:
+        if module not in self._trees:
+            self._trees[module], source = None, _source(module)
+            if _WORDS.search(source):
+                with suppress(SyntaxError, ValueError, RecursionError):
+                    self._trees[module] = ast.parse(source)
+        return self._trees[module]
+
+
+def _is_empty(default: Any) -> bool:
+    return type(default) in (list, dict, tuple, str, bytes) and not default
+
+
+def _holders(owner: Any) -> tuple[Any, ...]:
+    return owner.__mro__ if isinstance(owner, type) else ()
+
+
+def _declares(kind: type, name: str) -> bool:
+    with suppress(NameError):  # from Python 3.14 on, this evaluates the annotations
+        return name in vars(kind) or name in inspect.get_annotations(kind)
+    return True
+
+
+def _source(name: str) -> str:
+    names = vars(sys.modules[name]) if name in sys.modules else {}
+    if file := names.get("__file__"):
+        linecache.checkcache(file)
+        return "".join(linecache.getlines(file, names))
+    is_inline = name == "__main__" and sys.argv[:1] == ["-c"] and len(sys.orig_argv) > len(sys.argv)
+    return sys.orig_argv[-len(sys.argv)] if is_inline else ""
+
+
+def _definitions(scope: ast.AST, path: list[str]) -> Iterator[ast.AST]:
+    """Yield the classes or functions with a qualified name."""
+    for node in ast.iter_child_nodes(scope):
+        if not isinstance(node, ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef):
+            yield from () if isinstance(node, ast.expr) else _definitions(node, path)
+        elif node.name == path[0]:
+            yield from _definitions(node, path[1:]) if path[1:] else (node,)
+
+
+def _expressions(tree: ast.Module, qualified: str, name: str) -> Iterator[ast.expr]:
+    """Yield each expression that may be the default of a field or an argument."""
+    path = [one for one in qualified.split(".") if one != "<locals>"]
+    for found in _definitions(tree, path):
+        if isinstance(found, ast.ClassDef):
+            yield from _assigned(found.body, name)
+        elif isinstance(found, ast.FunctionDef):
+            given = found.args
+            positional = reversed([*given.posonlyargs, *given.args])
+            pairs = [
+                *zip(positional, reversed(given.defaults), strict=False),
+                *zip(given.kwonlyargs, given.kw_defaults, strict=True),
+            ]
+            yield from (value for one, value in pairs if one.arg == name and value is not None)
+
+
+def _assigned(body: list[ast.stmt], name: str) -> Iterator[ast.expr]:
+    for statement in body:
+        if isinstance(statement, ast.Assign | ast.AnnAssign):
+            targets = statement.targets if isinstance(statement, ast.Assign) else [statement.target]
+            if any(isinstance(one, ast.Name) and one.id == name for one in targets):
+                if statement.value is not None:
+                    yield statement.value
+                else:  # `Annotated[datetime, Field(default=...)]`
+                    yield from _marked_defaults(statement)
+
+
+def _marked_defaults(statement: ast.AST) -> Iterator[ast.expr]:
+    keywords = (one for one in ast.walk(statement) if isinstance(one, ast.keyword))
+    return (one.value for one in keywords if one.arg == "default")
+
+
+def _varying_call(
+    node: ast.AST, tree: ast.Module, names: dict[str, Any], followed: set[str]
+) -> str | None:
+    """Return the text of a call in an expression that gives each process another value."""
+    parts = list(ast.iter_child_nodes(node))
+    if isinstance(node, ast.Lambda | ast.IfExp | ast.BoolOp | ast.Compare):
+        return None
+    if isinstance(node, ast.Attribute) and node.attr in ("tzinfo", "tzname", "utcoffset"):
+        return None
+    if isinstance(node, ast.Name) and node.id not in followed and node.id in names:
+        parts = list(_assigned(tree.body, node.id))
+        followed = {*followed, node.id}
+        if parts and sum(_binds(one, node.id) for one in ast.walk(tree)) > 1:
+            return None
+    elif isinstance(node, ast.Call):
+        if _varies(node, tree, names):
+            return ast.unparse(node)
+        if ast.unparse(node.func).rpartition(".")[2] in _LOOKUPS:
+            return None
+        # The other keywords of `Field` have examples and limits.
+        if ast.unparse(node.func).rpartition(".")[2] in ("Field", "field", "ib", "attrib"):
+            parts = [*node.args[:1], *(one for one in node.keywords if one.arg == "default")]
+    return next(filter(None, (_varying_call(one, tree, names, followed) for one in parts)), None)
+
+
+def _binds(node: ast.AST, name: str) -> bool:
+    if isinstance(node, ast.Name):
+        return node.id == name and isinstance(node.ctx, ast.Store)
+    return isinstance(node, ast.arg) and node.arg == name
+
+
+def _varies(call: ast.Call, tree: ast.Module, names: dict[str, Any]) -> bool:
+    function = _named(call.func, names)
+    if function is None:
+        return False
+    if isinstance(call.func, ast.Attribute) and call.func.attr in _OF_DATES:
+        kind = _named(call.func.value, names)
+        if isinstance(kind, type) and issubclass(kind, date):
+            return True
+    count = len(call.args) + len(call.keywords)
+    for module, functions in _FUNCTIONS.items():
+        if _is_among(function, module, functions.split()):
+            return module != "random" or not _has_seed(tree)
+    return any(
+        _is_among(function, module, [one for one in counts if counts[one] == count])
+        for module, counts in _WITHOUT_TIME.items()
+    )
+
+
+def _is_among(function: Any, module: str, names: list[str]) -> bool:
+    return any(getattr(sys.modules.get(module), one, None) is function for one in names)
+
+
+def _has_seed(tree: ast.Module) -> bool:
+    calls = (one for one in ast.walk(tree) if isinstance(one, ast.Call))
+    return any(ast.unparse(one.func).endswith("seed") for one in calls)
+
+
+def _named(node: ast.expr, names: dict[str, Any]) -> Any:
+    """Return what a dotted name of modules and classes stands for, or None."""
+    if isinstance(node, ast.Name):
+        return names.get(node.id)
+    if isinstance(node, ast.Attribute):
+        holder = _named(node.value, names)
+        if inspect.ismodule(holder) or isinstance(holder, type):
+            return getattr(holder, node.attr, None)
+    return None
+
+
+def _is_literal(expression: ast.expr) -> bool:
+    """Return whether an expression spells its value out, so that it may be the time by chance."""
+    constants = (one.value for one in ast.walk(expression) if isinstance(one, ast.Constant))
+    return any(re.search(r"\d{4}", str(one)) for one in constants)
+
+
+def _is_of_this_start(value: Any) -> bool:
+    seconds: list[float] = []
+    if isinstance(value, datetime) and value.microsecond:
+        with suppress(OverflowError, ValueError, OSError):  # such as `datetime.max`
+            seconds = [value.timestamp(), value.replace(tzinfo=value.tzinfo or UTC).timestamp()]
+    elif type(value) is float and not value.is_integer():
+        seconds = [value]
+    elif type(value) is int and value % 10**9 and 0 < value < 1 << 63:
+        seconds = [value / 1e9]
+    return any(_IMPORTED_AT - _IMPORT_SECONDS <= one <= time.time() for one in seconds)

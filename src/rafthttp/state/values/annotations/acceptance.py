@@ -1,0 +1,37 @@
+"""The defaults that the operator accepts, although they have changed or will change."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable
+from typing import Final
+
+ACCEPT_DEFAULTS: Final = "RAFTHTTP_ACCEPT_DEFAULTS"
+"""The environment variable with their names, such as `Order.at,Shop.order.note`."""
+
+
+def is_accepted(*names: str) -> bool:
+    """Return whether the variable has one of the names of a default, however it was typed."""
+    given = re.split(r"""[\s,;"'\[\]]+""", _plain(os.environ.get(ACCEPT_DEFAULTS, "")))
+    return any(_plain(name) in given for name in names)
+
+
+def setting(names: Iterable[str]) -> str:
+    """Return the assignment that accepts these defaults, and those that are accepted already."""
+    given = re.findall(r"[\w.]+", os.environ.get(ACCEPT_DEFAULTS, "").replace("()", ""))
+    wanted = [one for one in given if "." in one] + [one.replace("()", "") for one in names]
+    return f"{ACCEPT_DEFAULTS}={','.join(dict.fromkeys(wanted))}"
+
+
+def advice(names: Iterable[str]) -> str:
+    """Return what follows the text "has another default"."""
+    return (
+        f" (it must be the same in every process). To accept the change, start with"
+        f" {setting(names)} until this program is active. Stored values stay as they are, and"
+        " what has no stored value gets the new default"
+    )
+
+
+def _plain(text: str) -> str:
+    return text.replace("()", "").casefold()

@@ -36,6 +36,7 @@ from rafthttp.node.stores import SNAPSHOTS, Stores, as_only_process, open_stores
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import StorageError
 from rafthttp.raft.raft import Raft, reads_of
+from rafthttp.raft.storage.memory import MemoryStore
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import ServerAddress, ServerID
@@ -103,6 +104,7 @@ class _Stored(NamedTuple):
 
     marks: list[LogLandmark]
     checkpoints: bytes | None
+    is_durable: bool
 
 
 class _Owner(Protocol):
@@ -226,7 +228,7 @@ class Assembly:
         assert typed is not None, "nothing is read for an FSM"
         keeps_data = data_dir is not None or self._owner.arguments.stores is not None
         try:
-            check_marks(typed.fsm, stored.marks, raft.commit_index)
+            check_marks(typed.fsm, stored.marks, raft.commit_index, is_durable=stored.is_durable)
             copy = OwnCopy.of(
                 raft,
                 typed,
@@ -336,6 +338,9 @@ class Assembly:
 
     async def _prepared_fsm(self, stores: Stores) -> SessionFSM:
         """Return the state machine in its initial state."""
+        if self._typed is not None:
+            self._typed.fsm.application._decimals.follow()
+            self._typed.fsm.application._decimals.fix()
         if self._node.config.no_snapshot_restore_on_start:
             # A state machine that keeps its state itself knows which entries it has applied.
             self._state.fsm.begin(replayed_to=stores.log.last_index())
@@ -346,7 +351,8 @@ class Assembly:
 
 
 def _read_stored(stores: Stores) -> _Stored:
-    return _Stored(_find_marks(stores), stores.log.get(CHECKPOINTS))
+    is_durable = not isinstance(stores.log, MemoryStore)
+    return _Stored(_find_marks(stores), stores.log.get(CHECKPOINTS), is_durable)
 
 
 def _find_marks(stores: Stores) -> list[LogLandmark]:

@@ -207,6 +207,7 @@ class Assembly:
             on_failure.pop_all()  # from now on the server closes its stores and its transport
         copy = None if stored is None else await self._guard(raft, layer, transport, stored, stack)
         leader_client.asker = reads_of(raft).asker
+        leader_client.proposer.typed = None if self._typed is None else self._typed.fsm
         handler.call_streams.send_receipt = partial(leader_client.send_receipt, raft)
         parts = self._create_parts(
             raft, handler, layer, transport, leader_client, membership, tasks, copy

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.types import State
+from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions import answers
 from rafthttp.state.sessions.envelope import is_numbered, request_head
 
@@ -32,19 +33,36 @@ class Proposer:
 
     Args:
         remembered: `SessionFSM.remembered` of this server.
+
+    Attributes:
+        typed: this server's copy, if it has a `StateMachine`.
     """
 
     def __init__(self, remembered: Callable[[bytes], bytes | None]) -> None:
         self._remembered = remembered
+        self.typed: TypedFSM[Any] | None = None
         self._proposed = OrderedDict[bytes, None]()
         """The latest envelopes, which may be in the log. To forget one only costs a copy."""
 
+    def is_too_old(self) -> bool:
+        """Return whether a command of the application would stop this server (`ActiveRules`)."""
+        return self.typed is not None and self.typed.rules.is_too_old
+
     def apply(self, raft: Raft, data: bytes, timeout: float) -> Awaitable[Any]:
         """Do the same as `Raft.apply`."""
+        if self.typed is not None and self.typed.rules.is_too_old:
+            return self._apply_checked(raft, self.typed, data, timeout)
         is_large = len(data) >= LARGE_SIZE_BYTES
         if is_large and raft.state is State.LEADER and (head := request_head(data)):
             return self._apply_once(raft, head, data, timeout)
         return raft.apply(data, timeout=timeout)
+
+    async def _apply_checked(
+        self, raft: Raft, typed: TypedFSM[Any], data: bytes, timeout: float
+    ) -> Any:
+        if raft.state is State.LEADER:
+            typed.rules.check_writable(data)
+        return await raft.apply(data, timeout=timeout)
 
     async def _apply_once(self, raft: Raft, head: bytes, data: bytes, timeout: float) -> Any:
         known = self._remembered(head)

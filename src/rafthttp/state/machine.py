@@ -165,6 +165,7 @@ class StateMachine:
         "_context",
         "_definition",
         "_entry",
+        "_field_count",
         "_is_copy",
         "_last_command",
         "_log",
@@ -222,6 +223,7 @@ class StateMachine:
         self._removed: set[str] = set()
         """The attributes whose removal was logged."""
         self._definition = self._define()
+        self._field_count = len(self._definition.fields)
         vars(self).update(self._definition.initial_values())
 
     @property
@@ -265,7 +267,7 @@ class StateMachine:
 
     def _run(self, log: Log, function: Callable[..., Any], args: tuple[Any, ...]) -> Any:
         """Run a command as the entry `log`, with everything that it may use."""
-        values, count = self.__dict__, len(self._definition.fields)
+        values, count = self.__dict__, self._field_count
         if len(values) != count:
             self._drop_attributes(self._definition.fields)
         self._log = log

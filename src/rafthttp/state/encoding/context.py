@@ -61,8 +61,9 @@ class ProgramDecimals:
 
     def follow(self) -> None:
         """Notice a context that the defining thread has got since, as from `setcontext`."""
-        if threading.current_thread() is self._thread:
-            self._given = _present() or self._given
+        present = _present() if threading.current_thread() is self._thread else None
+        if present is not None and (self._given is None or not _is_usual(present)):
+            self._given = present  # a usual one may be that of a task with an empty context
 
     def fix(self) -> None:
         """Ignore all later changes: tasks share the object, so a request could change it."""
@@ -75,6 +76,11 @@ class ProgramDecimals:
         is_own = threading.current_thread() is self._thread
         given = self._given or (_present() if is_own else None)
         return DecimalSettings.of(given or decimal.DefaultContext)
+
+
+def _is_usual(given: decimal.Context) -> bool:
+    """Return whether a context has the settings that a thread gets at its first computation."""
+    return DecimalSettings.of(given) == DecimalSettings.of(decimal.DefaultContext)
 
 
 def _present() -> decimal.Context | None:
@@ -95,8 +101,7 @@ class CommandContext:
         self._variables = Context()
         self._variables.run(inside.set, self)
         self._decimals = settings.context()
-        # Without a decimal context, the first computation makes one like `DefaultContext`.
-        is_usual = settings == DecimalSettings.of(decimal.DefaultContext)
+        is_usual = _is_usual(self._decimals)  # then only a command that computes pays for it
         self.new: Callable[[], Context] = self._variables.copy if is_usual else self._with_decimals
 
     def _with_decimals(self) -> Context:

@@ -96,10 +96,15 @@ class ActiveRules:
                 self._add_commands(rules)
 
     def _add_commands(self, rules: Rules) -> None:
+        has_validators = any(one.custom for one in rules.table.records.values())
         for name, method in rules.machine._definition.commands().items():
             if name in rules.commands and rules.why_too_old is None:
                 function = MethodType(method.with_values, rules.machine)
-                read_walked = partial(_read_walked, rules, method)
+                read_walked = (
+                    partial(_read_in_context, rules, method)
+                    if has_validators
+                    else partial(method.read_walked, rules.table)
+                )
                 self.by_head[method.head + PLAIN] = (rules, method, function, method.read_plain)
                 self.by_head[method.head + WALKED] = (rules, method, function, read_walked)
 
@@ -170,8 +175,8 @@ class ActiveRules:
         return _encode({**self.active, prefix: rules.program})
 
 
-def _read_walked(rules: Rules, method: Method, data: bytes) -> Any:
-    """Read arguments whose types may have validators, hashes or sort keys of their own."""
+def _read_in_context(rules: Rules, method: Method, data: bytes) -> Any:
+    """Read arguments whose types have validators of their own (`values.custom`)."""
     return rules.machine._context.run(method.read_walked, rules.table, data)
 
 

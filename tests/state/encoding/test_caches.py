@@ -1,0 +1,112 @@
+"""What is stored in a state machine outside a command fails no command, and is never stale."""
+
+import functools
+
+import pytest
+from django.utils import functional
+from werkzeug import utils
+
+from harness.typed_members import Members
+from rafthttp import StateMachine, command, query
+
+
+class Lazy:
+    def __init__(self, function):
+        self.function = function
+
+    def __get__(self, instance, owner=None):
+        if instance is None:
+            return self
+        return vars(instance).setdefault(self.function.__name__, self.function(instance))
+
+
+def memo(function):
+    def get(self):
+        if not hasattr(self, "_memo"):
+            self._memo = function(self)
+        return self._memo
+
+    return property(get)
+
+
+CACHES = [functools.cached_property, functional.cached_property, utils.cached_property, Lazy, memo]
+
+
+@pytest.mark.parametrize("is_inherited", [False, True])
+@pytest.mark.parametrize("cached", CACHES)
+def test_a_cached_property_is_always_current(cached, is_inherited):
+    class Sums(*(() if is_inherited else (StateMachine,))):
+        @cached
+        def total(self):
+            return sum(self.prices)
+
+    class Shop(Sums, StateMachine):
+        prices: list[int]
+
+        @command
+        def add(self, price: int) -> list[int]:
+            before = self.total
+            self.prices.append(price)
+            return [before, self.total]
+
+    members, plain = Members(Shop, Shop), Shop()
+    state, empty = members.first.state, members.first.snapshot()
+    assert state.total == plain.total == 0
+    assert members.call(Shop.add, 3) == plain.add(3) == [0, 3]
+    assert state.total == plain.total == 3
+    members.first.fsm.restore(empty)
+    assert state.total == 0
+    assert vars(state) == {"prices": []}
+
+
+def test_a_command_may_empty_a_cache_but_not_set_it_and_a_property_keeps_its_setter():
+    class Base(StateMachine):
+        cents: int
+
+        @functools.cached_property
+        def double(self):
+            return 2 * self.cents
+
+        @property
+        def euros(self):
+            return self.cents // 100
+
+    class Till(Base):
+        @Base.euros.setter
+        def euros(self, value):
+            self.cents = 100 * value
+
+        @command
+        def put(self, euros: int) -> int:
+            self.euros = euros
+            del self.double
+            return self.double + self.euros
+
+    till = Till()
+    assert till.put(2) == 402
+    with pytest.raises(AttributeError, match="double of Till is computed at each read"):
+        till.double = 1
+
+
+def test_an_attribute_from_outside_a_command_is_removed_and_named(caplog):
+    class Shop(StateMachine):
+        prices: list[int]
+
+        @query
+        def total(self) -> int:
+            if not hasattr(self, "_total"):
+                self._total = sum(self.prices)
+            return self._total
+
+        @command
+        def add(self, price: int) -> bool:
+            self.prices.append(price)
+            return hasattr(self, "note")
+
+    members = Members(Shop, Shop)
+    for count in range(2):
+        members.first.state.note = "of one copy"
+        assert members.call(Shop.total) == 3 * count
+        assert members.call(Shop.add, 3) is False
+    assert caplog.text.count("note is no field of Shop, and was set outside a command") == 1
+    assert caplog.text.count("_total is no field of Shop") == 1

@@ -21,7 +21,7 @@ from functools import cached_property
 from typing import Any, ClassVar, Final, TypeVar
 
 from rafthttp.raft.types import Log, LogType
-from rafthttp.state.encoding.caches import Uncached, remove_attributes, uncache
+from rafthttp.state.encoding.caches import Uncached, method_caches, remove_attributes, uncache
 from rafthttp.state.encoding.context import (
     CommandContext,
     DecimalSettings,
@@ -169,6 +169,7 @@ class StateMachine:
         "_is_copy",
         "_last_command",
         "_log",
+        "_method_caches",
         "_removed",
     )
 
@@ -223,7 +224,9 @@ class StateMachine:
         self._removed: set[str] = set()
         """The attributes whose removal was logged."""
         self._definition = self._define()
-        self._field_count = len(self._definition.fields)
+        self._method_caches = method_caches(type(self))
+        self._field_count = -1 if self._method_caches else len(self._definition.fields)
+        """With another number of attributes, there is something to remove around a command."""
         vars(self).update(self._definition.initial_values())
 
     @property
@@ -280,6 +283,8 @@ class StateMachine:
 
     def _drop_attributes(self, kept: Collection[str]) -> None:
         """Remove what was set outside a command. Other copies lack it, so no command may see it."""
+        for clear in self._method_caches:
+            clear()
         for name in set(remove_attributes(self, kept)) - self._removed:
             self._removed.add(name)
             _logger.warning(
@@ -291,6 +296,8 @@ class StateMachine:
 
     def _refuse_attributes(self) -> None:
         """Remove attributes that are no fields, as snapshots would not contain them."""
+        for clear in self._method_caches:
+            clear()
         unknown = remove_attributes(self, self._definition.fields)
         is_whole = len(vars(self)) == len(self._definition.fields)
         unknown = [one for one in unknown if not _is_cache(type(self), one)]

@@ -110,3 +110,26 @@ def test_an_attribute_from_outside_a_command_is_removed_and_named(caplog):
         assert members.call(Shop.add, 3) is False
     assert caplog.text.count("note is no field of Shop, and was set outside a command") == 1
     assert caplog.text.count("_total is no field of Shop") == 1
+
+
+@pytest.mark.parametrize("wrap", [lambda function: function, query])
+def test_the_cache_of_a_method_is_emptied_by_each_command_and_restore(wrap):
+    class Shop(StateMachine):
+        prices: list[int]
+
+        @wrap
+        @functools.cache  # noqa: B019 - the subject of the test
+        def total(self) -> int:
+            return sum(self.prices)
+
+        @command
+        def add(self, price: int) -> None:
+            self.prices.append(price + self.total())
+
+    members = Members(Shop)
+    state, empty = members.first.state, members.first.snapshot()
+    for total in (1, 3):
+        members.call(Shop.add, 1)
+        assert state.total() == total
+    members.first.fsm.restore(empty)
+    assert state.total() == 0

@@ -2,6 +2,7 @@
 
 import array
 import contextvars
+import copy
 import decimal
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -228,3 +229,10 @@ def test_a_query_on_a_thread_is_no_part_of_the_command_that_runs_meanwhile():
         answer = pool.submit(ask)
         members.call(Slow.wait)
     assert answer.result() == ("nobody", 1)
+
+
+def test_a_plain_instance_can_be_copied():
+    till = define_till()()
+    copied = copy.deepcopy(till)
+    copied.pay(AMOUNT)
+    assert (till.paid, copied.paid) == ([], ["2.66"])

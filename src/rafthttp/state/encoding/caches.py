@@ -5,40 +5,42 @@ A cache there would be on one copy only, and out of date after the next command.
 
 from __future__ import annotations
 
-from collections.abc import Collection
-from types import GetSetDescriptorType, MemberDescriptorType
+from collections.abc import Callable, Collection
+from functools import cache
+from types import FunctionType, GetSetDescriptorType, MemberDescriptorType
 from typing import Any, Final
 
 _NEVER_STORE: Final = (classmethod, staticmethod, GetSetDescriptorType, MemberDescriptorType)
+_CACHED_FUNCTION: Final[Any] = type(cache(len))
 
 
 class Uncached:
     """Stands for a descriptor, and removes what a read of it has added to the instance."""
 
     def __init__(self, name: str, descriptor: Any) -> None:
-        self._name, self._descriptor = name, descriptor
+        self._name, self.__wrapped__ = name, descriptor
         self.__doc__ = descriptor.__doc__
         self.__isabstractmethod__ = getattr(descriptor, "__isabstractmethod__", False)
         # That of functools or of Django. Without a write, no other thread can find the value.
-        is_known = type(descriptor).__name__ == "cached_property"
-        self._compute = getattr(descriptor, "func", None) if is_known else None
+        self._is_cache = type(descriptor).__name__ == "cached_property"
+        self._compute = getattr(descriptor, "func", None) if self._is_cache else None
 
     def __get__(self, machine: Any, owner: type | None = None) -> Any:
         if machine is None:
-            return self._descriptor.__get__(None, owner)
+            return self.__wrapped__.__get__(None, owner)
         if self._compute is not None:
             return self._compute(machine)
         values, fields = vars(machine), machine._definition.fields
         kept = fields if len(values) == len(fields) else set(values)
         try:
-            return self._descriptor.__get__(machine, owner)
+            return self.__wrapped__.__get__(machine, owner)
         finally:
             if len(values) != len(kept):
                 remove_attributes(machine, kept)
 
     def __set__(self, machine: Any, value: Any) -> None:
-        if hasattr(self._descriptor, "__set__"):
-            self._descriptor.__set__(machine, value)
+        if hasattr(self.__wrapped__, "__set__") and not self._is_cache:
+            self.__wrapped__.__set__(machine, value)
         else:
             raise AttributeError(
                 f"{self._name} of {type(machine).__name__} is computed at each read, and cannot be"
@@ -46,8 +48,8 @@ class Uncached:
             )
 
     def __delete__(self, machine: Any) -> None:
-        if hasattr(self._descriptor, "__delete__"):  # or else it would only empty the cache
-            self._descriptor.__delete__(machine)
+        if hasattr(self.__wrapped__, "__delete__") and not self._is_cache:
+            self.__wrapped__.__delete__(machine)
 
 
 def uncache(machine: type, base: type, annotated: Collection[str]) -> None:
@@ -58,6 +60,19 @@ def uncache(machine: type, base: type, annotated: Collection[str]) -> None:
             continue
         if next(one for one in machine.__mro__ if name in vars(one)) is base:
             setattr(machine, name, Uncached(name, value))
+
+
+def method_caches(machine: type) -> list[Callable[[], None]]:
+    """Return what empties each `functools.cache` or `lru_cache` of a class's methods."""
+    found: list[Callable[[], None]] = []
+    for base in machine.__mro__:
+        for one in vars(base).values():
+            value: Any = one
+            while isinstance(value, FunctionType | Uncached | property | _CACHED_FUNCTION):
+                if isinstance(value, _CACHED_FUNCTION):
+                    found.append(value.cache_clear)
+                value = getattr(value, "fget", None) or getattr(value, "__wrapped__", None)
+    return found
 
 
 def remove_attributes(machine: object, kept: Collection[str]) -> list[str]:

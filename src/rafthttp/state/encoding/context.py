@@ -104,6 +104,9 @@ class CommandContext:
         is_usual = _is_usual(self._decimals)  # then only a command that computes pays for it
         self.new: Callable[[], Context] = self._variables.copy if is_usual else self._with_decimals
 
+    def __deepcopy__(self, memo: object) -> CommandContext:
+        return self  # it never changes, and a `Context` cannot be copied that way
+
     def _with_decimals(self) -> Context:
         variables = self._variables.copy()
         variables.run(decimal.setcontext, self._decimals.copy())

@@ -194,7 +194,7 @@ class OldRules(Rules):
         self._has_grown = self.program != active
 
     def _accept_defaults(self, active: Schema) -> list[str]:
-        """Give `program` the active defaults where a change is accepted; return the other places."""
+        """Give `program` the active default where a change is accepted, and name the others."""
         definition = self.machine._definition
         self.program = program = copy.deepcopy(self.program)
         found = list(changed_defaults(program.fields, active.fields, definition.name))

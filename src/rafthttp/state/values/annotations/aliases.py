@@ -43,6 +43,7 @@ def unwrapped(annotation: Any) -> Any:
 def _substituted(value: Any, variables: Mapping[Any, Any]) -> Any:
     if isinstance(value, TypeVar):
         return variables.get(value, value)
-    if variables and get_origin(value) is not None and getattr(value, "__parameters__", ()):
-        return value[tuple(variables.get(one, one) for one in value.__parameters__)]
+    parameters = getattr(value, "__parameters__", ())
+    if variables and parameters and get_origin(value) is not None:
+        return value[tuple(variables.get(one, one) for one in parameters)]
     return value

@@ -1,12 +1,14 @@
 """A release that cannot use the data on its disk is refused at its start, and says why."""
 
 import shutil
+from contextlib import suppress
 
 import pytest
 
 from harness.servers.typed_nodes import TypedNodes
 from harness.waiting import until
 from rafthttp import Node, RaftError, RaftHttpError, ShutdownError, StateMachine, command
+from rafthttp.raft.errors import NothingNewToSnapshotError
 
 
 def release(kind, **attributes):
@@ -23,12 +25,18 @@ def release(kind, **attributes):
 
 
 async def double(machine, directory, *, takes_snapshot=False):
+    """Call the command. Of the snapshots of this run, only one that was asked for stays."""
+    before = set(directory.glob("snapshots/*"))
     async with Node(machine, data_dir=directory) as node:
         await node.call(machine.double)
         await until(lambda: not node._typed.fsm.rules.differ, "the release is active")
         if takes_snapshot:
-            await node.raft.snapshot()
-        return node.state.price
+            with suppress(NothingNewToSnapshotError):
+                await node.raft.snapshot()
+        price = node.state.price
+    for one in set() if takes_snapshot else set(directory.glob("snapshots/*")) - before:
+        shutil.rmtree(one)
+    return price
 
 
 @pytest.mark.parametrize("takes_snapshot", [False, True])

@@ -6,14 +6,16 @@ import inspect
 import sys
 import warnings
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import cached_property
 from types import GenericAlias, NoneType
-from typing import Any, ClassVar, Final, get_args, get_origin, get_type_hints
+from typing import Any, ClassVar, Final, NamedTuple, get_args, get_origin, get_type_hints
 
 from rafthttp.state.encoding.methods import Method, MethodSignature, copier
 from rafthttp.state.encoding.schema import Description, Schema
 from rafthttp.state.values import library
+from rafthttp.state.values.annotations.aliases import unwrapped
+from rafthttp.state.values.annotations.declared import NO_DEFAULT
 from rafthttp.state.values.annotations.descriptions import Typed, describe_classes, describe_fields
 from rafthttp.state.values.annotations.kinds import Check, Kind, MisfitError
 from rafthttp.state.values.annotations.types import Types
@@ -29,6 +31,24 @@ OWNER: Final = "_raft_owner"
 
 _EMPTY: Final = (dict, list, str, bytes, int, float, bool, deque, Counter, OrderedDict, bytearray)
 """A field of one of these types needs no default: it begins empty, as zero or as False."""
+
+
+class Default(NamedTuple):
+    """The default of a field or an argument.
+
+    Attributes:
+        owner: the class or function that declares it.
+        key: stands for the owner in `Binding.kept_defaults`.
+        owner_name: for people.
+        name: of the field or argument.
+        value: the default.
+    """
+
+    owner: Any
+    key: type | str
+    owner_name: str
+    name: str
+    value: Any
 
 
 class Definition:
@@ -82,17 +102,21 @@ class Definition:
         machine, where = self.machine, self._place(name)
         if name in vars(machine.__mro__[-2]):
             raise TypeError(f"{where} needs another name: StateMachine uses this one")
-        origin: Any = get_origin(annotation)
+        plain = annotation if hasattr(machine, name) else unwrapped(annotation)
+        origin: Any = get_origin(plain)
         self._annotations[name] = checked = annotation
-        is_subclass = _is_dict_subclass(origin) and len(get_args(annotation)) == 2
+        is_subclass = _is_dict_subclass(origin) and len(get_args(plain)) == 2
         if is_subclass:  # format 1 writes it like a dictionary
-            self._annotations[name] = GenericAlias(dict, get_args(annotation))
+            self._annotations[name] = GenericAlias(dict, get_args(plain))
             checked = annotation if library.name_of(origin) else self._annotations[name]
         kind = self.types.add(checked, where)
         if hasattr(machine, name):
             default = getattr(machine, name)
         elif origin is defaultdict:
-            default = self._implied_defaultdict(name, get_args(annotation)[-1])
+            # Stored data have `defaultdict[str, Alias]` without a factory, so it must not get one.
+            item = get_args(plain)[-1]
+            item = item if plain is annotation else unwrapped(item)
+            default = self._implied_defaultdict(name, item)
         else:
             default = origin() if is_subclass else _empty(annotation, kind, where)
         self.fields[name] = Typed(kind, default)
@@ -143,6 +167,20 @@ class Definition:
             describe_classes(self.types, whole.names, whole),
         )
 
+    def defaults(self) -> Iterator[Default]:
+        """Yield the defaults that `describe` has."""
+        for name, field in self.fields.items():
+            yield Default(self.machine, self.name, self.name, name, field.default)
+        for command, method in self.commands().items():
+            where = f"{self.name}.{command}()"
+            for name, one in method.arguments.items():
+                if one.default is not NO_DEFAULT:
+                    yield Default(method.function, where, where, name, one.default)
+        for kind in self.table.names:
+            known = self.types.classes[kind]
+            for name in self.table.defaults[kind]:
+                yield Default(kind, kind, known.name, name, known.defaults[name])
+
     @cached_property
     def old_fields(self) -> OldFields:
         """The fields in format 1."""
@@ -180,7 +218,8 @@ def _empty(annotation: Any, kind: Kind, where: str) -> Any:
     """Return the value with which a field without a default begins."""
     if NoneType in get_args(annotation) and get_origin(annotation) not in (dict, list, tuple):
         return None
-    plain: Any = get_origin(annotation) or annotation
+    inner = unwrapped(annotation)
+    plain: Any = get_origin(inner) or inner
     if _begins_empty(plain) or (plain is tuple and kind.accepts(())):
         return plain()
     if annotation is not Any and kind.accepts(None):

@@ -8,12 +8,13 @@ the activation, is always in format 1, so that every release can tell whether it
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 import msgspec
 
+from rafthttp.state.encoding.context import DecimalSettings
 from rafthttp.state.values.annotations.descriptions import Classes, Fields
 from rafthttp.state.values.format1.shapes import Shape, aligned, decode_plain, first_difference
 
@@ -69,11 +70,25 @@ class Schema:
         return Schema(self.version, aligned(self.fields, active.fields), commands)
 
 
+def changed_defaults(
+    own: Shape, active: Shape, where: str
+) -> Iterator[tuple[str, list[Any], list[Any]]]:
+    """Yield the place and both descriptions of each field in format 1 that has another default."""
+    for name, stored in active.get("object", {}).items():
+        if field := own.get("object", {}).get(name):
+            if stored[1:] and field[1:] != stored[1:]:
+                yield f"{where}.{name}", field, stored
+            yield from changed_defaults(field[0], stored[0], f"{where}.{name}")
+    for kind in ("list", "dict", "tuple"):
+        for pair in zip(own.get(kind, ()), active.get(kind, ()), strict=False):
+            yield from changed_defaults(pair[0], pair[1], where)
+
+
 Schemas: TypeAlias = dict[str, Schema]
 """The schemas of a program's state machines by the prefix of their commands, and `FORMAT_2`."""
 
 
-class Description(msgspec.Struct):
+class Description(msgspec.Struct, omit_defaults=True):
     """The rules, fields, commands and classes of a state machine in one program, in format 2.
 
     Attributes:
@@ -81,12 +96,15 @@ class Description(msgspec.Struct):
         fields: By name.
         commands: By the name in the log: the arguments, and the result under the name `return`.
         classes: By their stored names.
+        decimals: With which commands compute. Only an activation has them, and only for the
+            application. They are no part of the `digest`: all copies use those of the leader.
     """
 
     version: int
     fields: Fields
     commands: dict[str, Fields]
     classes: Classes
+    decimals: DecimalSettings | None = None
 
 
 class _Activation(msgspec.Struct):

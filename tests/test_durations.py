@@ -121,7 +121,7 @@ def required_arguments(nobody):
     """Returns a value for each name of a required parameter. Nothing listens at `nobody`."""
     return {
         **dict.fromkeys(("address", "member", "members", "target", "local_address"), nobody),
-        **dict.fromkeys(("server_id", "peer_id", "to", "name", "op", "key"), "other"),
+        **dict.fromkeys(("server_id", "source_id", "peer_id", "to", "name", "op", "key"), "other"),
         **dict.fromkeys(("data", "body", "value"), b""),
         **dict.fromkeys(("heartbeat_timeout", "election_timeout", "snapshot_interval"), 1),
         **dict.fromkeys(("trailing_logs", "snapshot_threshold"), 1),

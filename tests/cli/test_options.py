@@ -10,6 +10,7 @@ from rafthttp import cli
 NEEDED = {
     "serve": ["--id", "n1", "--listen", "127.0.0.1:1"],
     "leave": ["--url", "127.0.0.1:1"],
+    "repair": ["--url", "127.0.0.1:1", "--from", "n1"],
     "recover": ["--data-dir", "d", "--servers", "s"],
     "restore": ["--data-dir", "d", "~/x"],
     "migrate": ["~/x", "~/x"],

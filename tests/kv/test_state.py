@@ -102,7 +102,7 @@ def test_a_damaged_snapshot_is_refused_and_the_old_state_stays() -> None:
         *(whole[:size] for size in range(len(whole))),
         *(whole.replace(content, begin + b"12345") for begin in wrong),
         whole + b"\xc0",
-        whole.replace(b"RHSTA\x02", b"RHSTA\x03"),
+        whole.replace(b"RHSTA\x03", b"RHSTA\x04"),
     ):
         with pytest.raises(ValueError, match="the snapshot"):
             fsm.restore(io.BytesIO(damaged))

@@ -59,7 +59,8 @@ async def test_a_member_warns_once_that_it_cannot_go_back(tmp_path, caplog, monk
         async with Node(Notes, data_dir=tmp_path) as node:
             await node.call(Notes.note, MIDNIGHT)
             if is_upgrade:
-                await until(lambda: node.raft.stats()["last_snapshot_index"], "a snapshot")
+                fsm, stats = node._typed.fsm, node.raft.stats
+                await until(lambda: 0 < fsm.activated_index <= stats()["last_snapshot_index"])
         return [one.levelname for one in caplog.records if "can go back" in one.message]
 
     with monkeypatch.context() as earlier:

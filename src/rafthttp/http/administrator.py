@@ -126,12 +126,12 @@ class Administrator:
         answer = await self._ask(member, "snapshot", "", timeout)
         return msgspec.json.decode(answer, type=tuple[str, int, int])
 
-    async def repair(self, member: str, source: str, timeout: Duration) -> tuple[str, str]:
+    async def repair(self, member: str, source_id: str, timeout: Duration) -> tuple[str, str]:
         """Give the member at an address the state of another member. It keeps its log and its vote.
 
         Args:
             member: The member whose copy is wrong.
-            source: The id of the member whose copy is right.
+            source_id: The member whose copy is right.
             timeout: Seconds for everything.
 
         Returns:
@@ -142,7 +142,7 @@ class Administrator:
             PeerUnreachableError: The request was not sent.
             ForwardError: Unknown outcome: the member may still take the state.
         """
-        response = await self._change(parse_address(member), "repair", source, timeout)
+        response = await self._change(parse_address(member), "repair", source_id, timeout)
         return msgspec.json.decode(_body(response, member), type=tuple[str, str])
 
     async def backup(

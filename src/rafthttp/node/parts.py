@@ -21,7 +21,6 @@ from rafthttp.node.agreement import Agreement
 from rafthttp.node.coordination import Coordination
 from rafthttp.node.copies.own_copy import OwnCopy
 from rafthttp.node.forwarding.requests import LeaderClient, Requests
-from rafthttp.node.given_state import Withheld
 from rafthttp.node.hand_over import hand_over_when_web_server_stops, settle_and_hand_over
 from rafthttp.node.membership.autopilot import Autopilot
 from rafthttp.node.membership.discovery import is_only_voter
@@ -90,11 +89,6 @@ class NodeParts:
         """The leader that this member knows."""
         return self.raft.leader_with_id()
 
-    @property
-    def withheld(self) -> Withheld | None:
-        """Why this member's copy of the state must not be read, or None."""
-        return None if self.copy is None else self.copy.guard.withheld()
-
     def standing(self) -> Standing:
         """Return how this member stands to its cluster."""
         membership, configuration = self.membership, self.raft.get_configuration()
@@ -106,7 +100,7 @@ class NodeParts:
             membership.notes.has_left(configuration),
             self.layer.cluster_id,
             needs_port=not is_reached and (membership.is_restoring or not is_only_voter(self.raft)),
-            withheld=self.withheld,
+            withheld=None if self.copy is None else self.copy.guard.withheld(),
         )
 
     def health(self) -> ClusterHealth | None:
@@ -139,9 +133,8 @@ class NodeParts:
         obstacle = why_not_healthy(self.raft) or self.tasks.failure
         if obstacle is not None or not must_be_ready:
             return obstacle
-        if (withheld := self.withheld) is not None:
-            return withheld.text
-        return await why_not_ready(self.raft, self.membership, self.requests)
+        obstacle = None if self.copy is None else self.copy.guard.why_not_ready()
+        return obstacle or await why_not_ready(self.raft, self.membership, self.requests)
 
     async def leave(self, seconds: float) -> None:
         """Ask the cluster to remove this member."""

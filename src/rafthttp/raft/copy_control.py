@@ -85,6 +85,10 @@ class CopyControl:
         """Give members a snapshot that was taken for them (`SnapshotSender.is_fresh`)."""
         self._driver.sender.is_fresh = when
 
+    def stop_if_snapshot_is_refused(self, when: Callable[[], bool]) -> None:
+        """Stop the server if its program does not fit a leader's snapshot, as for an entry."""
+        self._driver.inbound.installer.stops_if_refused = when
+
     def take_last_snapshot(self, seconds: float, when: Callable[[], bool]) -> None:
         """Let the shutdown take a snapshot within these seconds, after the last entry."""
         self._driver.last_snapshot = (seconds, when)

@@ -427,9 +427,9 @@ def describe_error(error: BaseException) -> str:
 
 
 def describe_failure(error: BaseException) -> str:
-    """Return why a server has stopped. An error of this package needs neither type nor notes."""
-    if isinstance(error, RaftHttpError):
-        return str(error)
+    """Return why a server has stopped. Add the type and notes, as some errors have no text."""
     notes: list[str] = getattr(error, "__notes__", [])
+    if isinstance(error, RaftHttpError) or (isinstance(error, OSError) and not notes):
+        return str(error)
     text = describe_error(error).removesuffix(": ")
     return f"{text} ({' '.join(map(str, notes))})" if notes else text

@@ -200,7 +200,7 @@ async def test_the_copy_before_an_install_is_repeated_after_a_killed_child(
         fsm, copy = node._given.fsm, Target(MemorySnapshotStore(), 1, 1, Configuration(), 1)
         write_copy(fsm.snapshot, copy, TransferProgress(1))
         assert copy.read_back().read() == written(SessionFSM.snapshot(fsm))
-    assert len(children) == 1
+        assert len(children) == 1
 
 
 async def test_a_stop_ends_a_silent_child(tmp_path, children, monkeypatch, caplog):

@@ -100,6 +100,16 @@ class CopyGuard:
         text = self._control.withheld
         return None if text is None else Withheld(text, self._condition is Condition.DIFFERS)
 
+    def why_not_ready(self) -> str | None:
+        """Return why this copy keeps the member from being ready, or None."""
+        too_old = self._fsm.rules.of[self._fsm.application._prefix].why_too_old
+        if too_old is None or self._control.withheld is not None:
+            return self._control.withheld
+        return (
+            f"{self._raft.id} can apply no command: {too_old}. Start this release on all members,"
+            " or lower `oldest`"
+        )
+
     @property
     def checked_index(self) -> Index:
         """The last checkpoint of the replay, or 0."""

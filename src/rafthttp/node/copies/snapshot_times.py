@@ -49,7 +49,8 @@ class SnapshotTimes:
         self._control = copy_control(raft)
         self._keeps_data = keeps_data
         self._tried: Index = 0
-        self._control.send_fresh_snapshots(lambda: fsm.rules.is_format_2)
+        self._control.send_fresh_snapshots(self._has_past)
+        self._control.stop_if_snapshot_is_refused(lambda: not fsm.history.index)
 
     def take_at_shutdown(self, seconds: float) -> None:
         """Let the server take a snapshot behind its last entry. Call this for a clean stop."""
@@ -73,6 +74,12 @@ class SnapshotTimes:
             elif clock() >= due_at and self._may_take() and self._guard.is_confirmed:
                 due_at = math.inf
                 await self._take("the state has changed")
+
+    def _has_past(self) -> bool:
+        """Return whether a new member would have to apply more than the first activation."""
+        history = self._fsm.history
+        first = history.next_after(0)
+        return self._fsm.rules.is_format_2 and (first is None or first[0] != history.index)
 
     def _may_take(self) -> bool:
         is_usable = self._control.withheld is None and self._raft.failure is None

@@ -196,6 +196,7 @@ class _Feed:
             if self._is_checksum_due and self._cursor.is_current:
                 history, self._is_checksum_due = self._typed.fsm.history, False
                 message.checksum = history.index, history.checksum
+                message.results = history.results
         if message.answers or message != _NOTHING:
             self.channel.send(message)
 

@@ -92,6 +92,7 @@ class ToWorker(msgspec.Struct, omit_defaults=True):
         start: see `Start`.
         records: the next entries of the log.
         checksum: index and checksum of the member's `History`, behind these records.
+        results: its checksum of results at that index.
         is_ready: the copy now has all that the member had applied when the worker came.
         answers: to requests.
         status: see `status_of`.
@@ -102,6 +103,7 @@ class ToWorker(msgspec.Struct, omit_defaults=True):
     start: Start | None = None
     records: list[bytes] = []
     checksum: tuple[Index, int] | None = None
+    results: int = 0
     is_ready: bool = False
     answers: list[Answer] = []
     status: bytes | None = None

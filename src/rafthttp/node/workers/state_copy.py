@@ -143,7 +143,7 @@ class StateCopy:
             self._slice = self._loop.call_soon(self._run)
             return False
         if message.checksum is not None:
-            self._compare(message.checksum)
+            self._compare(message.checksum, message.results)
         if message.is_ready:
             self.is_ready, self.failure = True, None
         return True
@@ -177,19 +177,22 @@ class StateCopy:
             raise ReplicaFailedError(self._typed.rules.refusal)
         return not self._logs
 
-    def _compare(self, checksum: tuple[Index, int]) -> None:
+    def _compare(self, checksum: tuple[Index, int], results: int) -> None:
         history, now = self._typed.history, self._loop.time()
-        if checksum == (history.index, history.checksum):
+        has_same_state = checksum == (history.index, history.checksum)
+        if has_same_state and results == history.results:
             if now > self._reload_at + _RELOAD_PAUSES[1]:
                 self._reloads = 0
         elif self.epoch != self._differing_epoch and now >= self._reload_at:
             self._differing_epoch = self.epoch
             self._reload_at = now + backoff(*_RELOAD_PAUSES, self._reloads)
             self._reloads += 1
-            _log.error(
-                "the state in worker %d differs from that of its member at log index %d, and is"
+            _log.log(
+                logging.WARNING if has_same_state else logging.ERROR,
+                "%s in worker %d differs from that of its member at log index %d, and the state is"
                 " loaded again. Only commands may change the state, and they must not use clocks,"
                 " random numbers, files or the order of a set. Correct the cause",
+                "the result of a command" if has_same_state else "the state",
                 os.getpid(),
                 self.index,
             )

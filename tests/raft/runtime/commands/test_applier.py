@@ -234,7 +234,7 @@ async def test_a_state_machine_that_cannot_go_on_stops_its_server_alone() -> Non
         await leader.apply(b"one")
         await until(lambda: other.state is State.SHUTDOWN)
         assert isinstance(other.failure, OSError)
-        assert "This server stops; the other members go on" in other.failure.__notes__[0]
+        assert f"at log index {leader.last_index}." in other.failure.__notes__[0]
         assert fsm.data == [b"before"]
         assert await leader.apply(b"two") == 3
         await cluster.stop(other.id)

@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable
 from typing import Protocol
 
 from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.core.messages import RpcId
-from rafthttp.raft.errors import ProtocolError, TransportError
+from rafthttp.raft.errors import ProtocolError, ReplicaFailedError, TransportError
 from rafthttp.raft.runtime.reporting.notifier import event
 from rafthttp.raft.runtime.snapshots.copying import Target, TransferProgress, write_chunks
 from rafthttp.raft.runtime.snapshots.restore import StateRestorer
@@ -108,6 +109,8 @@ class Installer:
         self._owner = owner
         self.received = 0
         """How many snapshots have begun to arrive."""
+        self.stops_if_refused: Callable[[], bool] = lambda: False
+        """Returns whether a `ReplicaFailedError` for a snapshot stops the server."""
         self._job: _Installation | None = None
 
     @property
@@ -252,6 +255,8 @@ class Installer:
             self._give_up(job, worker, error)
             if isinstance(error, asyncio.CancelledError):
                 raise
+            if isinstance(error, ReplicaFailedError) and self.stops_if_refused():
+                owner.fail(error)
             return
         # This is only cancelled at a shutdown. The next start may find the snapshot and begin from
         # it. That is safe, because nothing was acknowledged meanwhile.

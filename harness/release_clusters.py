@@ -160,6 +160,14 @@ class Cluster(ABC):
             f"{member} takes a snapshot",
         )
 
+    def repair(self, member: str, source: str) -> None:
+        """Give a member the state of another."""
+        name = self.id(source)
+        wait_until(
+            lambda: self._administer(lambda one: one.repair(member, name, TIMEOUT_SECONDS)),
+            f"{member} is repaired",
+        )
+
     def is_healthy(self) -> bool:
         """Return whether the dashboard shows all members as healthy."""
         return self.request("GET", "/servers", *self.members).json()["healthy"] is True

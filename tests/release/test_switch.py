@@ -123,12 +123,10 @@ def test_a_copy_that_drifted_under_the_release_is_reported_with_a_remedy(
             cluster.write()  # so the snapshots are at different entries, as in production
             cluster.snapshot(member)
         assert wait_until(reported, "a copy is reported") == ["n3"]
-        line = re.compile(r" ERROR .* state of n3 differs .* stop n3, delete its data directory")
+        line = re.compile(r" ERROR .* state of n3 differs .* `rafthttp repair ")
         assert any(map(line.search, cluster.log_lines(DIFFERS)))
 
-        cluster.servers[drifted].stop()
-        shutil.rmtree(cluster.data_dir(drifted))
-        cluster.start(today, drifted)
+        cluster.repair(drifted, first)
         wait_until(lambda: reported() == [], "no copy is reported")
         cluster.check_none_is_reported(earlier=len(cluster.log_lines(DIFFERS)))
         cluster.check_copies()

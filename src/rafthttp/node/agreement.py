@@ -51,8 +51,9 @@ _PAUSE_SECONDS: Final = 1.0
 _FIRST_PAUSE_SECONDS: Final = 0.02
 """The same in a new cluster, whose first calls wait for the first round."""
 
-_FORMAT_1_PAUSE_SECONDS: Final = 0.2
-"""The same while format 1 is active, because some calls wait for format 2."""
+_SHORT_PAUSE_SECONDS: Final = 0.2
+"""The same while format 1 is active, because some calls wait for format 2; and while this member's
+copy is withheld, because commands wait until it has passed on any leadership."""
 
 _REMINDER_SECONDS: Final = 60.0
 
@@ -161,7 +162,8 @@ class Agreement:
                 self._judge, self._warn_at = Judge(self._raft, self._fsm, self._ask), None
                 self._index = self._judged = self._fsm.history.index
             rules = self._fsm.rules
-            pause = _FORMAT_1_PAUSE_SECONDS if rules.is_format_1 else _PAUSE_SECONDS
+            is_urgent = rules.is_format_1 or bool(self._guard.condition)
+            pause = min(_SHORT_PAUSE_SECONDS, _PAUSE_SECONDS) if is_urgent else _PAUSE_SECONDS
             await asyncio.sleep(pause if rules.active else _FIRST_PAUSE_SECONDS)
 
     async def _ask_all(self) -> None:

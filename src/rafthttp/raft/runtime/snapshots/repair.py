@@ -15,26 +15,24 @@ from rafthttp.raft.errors import Outcome, RaftError, SnapshotError, describe_err
 from rafthttp.raft.runtime.snapshots.copying import Target, TransferProgress, write_chunks
 from rafthttp.raft.runtime.snapshots.restore import RestoreOwner, StateRestorer
 from rafthttp.raft.runtime.snapshots.take import Snapshots
-from rafthttp.raft.runtime.worker import Worker
 from rafthttp.raft.storage.protocols import SnapshotMeta
 
 
 class StateCopy:
     """A state on the disk that no start will find. `close` deletes it."""
 
-    def __init__(self, target: Target, file: BinaryIO, worker: Worker) -> None:
+    def __init__(self, target: Target, file: BinaryIO) -> None:
         self.meta = target.meta()
-        self._target, self._file, self._worker = target, file, worker
+        self._target, self._file = target, file
 
     def read(self, size: int, /) -> bytes:
         """Return the next bytes. Call it on a thread."""
         return self._file.read(size)
 
     def close(self) -> None:
-        """Delete the file, on a thread."""
-        self._worker.post(self._file.close)
-        self._worker.post(self._target.cancel)
-        self._worker.finish()
+        """Delete the file. The server may have stopped meanwhile."""
+        self._file.close()
+        self._target.cancel()
 
 
 async def capture_copy(snapshots: Snapshots) -> StateCopy:
@@ -43,12 +41,13 @@ async def capture_copy(snapshots: Snapshots) -> StateCopy:
     target = None
     try:
         target = await snapshots.write_copy(worker)
-        return StateCopy(target, await worker.call(target.read_back), worker)
+        return StateCopy(target, await worker.call(target.read_back))
     except BaseException:
         if target is not None:
             worker.post(target.cancel)
-        worker.finish()
         raise
+    finally:
+        worker.finish()
 
 
 async def replace_state(

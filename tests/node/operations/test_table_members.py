@@ -11,6 +11,7 @@ from rafthttp import CommandError, Leader, Outcome, ServerAddress, ServerID
 from rafthttp.http import ForwardRequest, ForwardResponse, Principal
 from rafthttp.http.headers import Headers
 from rafthttp.node.forwarding import format as messages
+from rafthttp.node.forwarding.proposer import Proposer
 from rafthttp.node.operations import table
 from rafthttp.raft import LeadershipLostError
 from rafthttp.raft.errors import DifferentLeaderError
@@ -52,7 +53,10 @@ def request(op: str, body: bytes) -> ForwardRequest:
 
 async def answer(raft: FakeRaft, op: str, body: bytes) -> ForwardResponse:
     operation = {messages.APPLY: table.apply, messages.READ_INDEX: table.read_index}[op]
-    return await operation(SimpleNamespace(raft=raft), request(op, body))
+    leader_client = SimpleNamespace(proposer=Proposer(lambda _: None))
+    return await operation(
+        SimpleNamespace(raft=raft, leader_client=leader_client), request(op, body)
+    )
 
 
 async def test_each_command_of_a_request_gets_its_own_answer() -> None:

@@ -118,7 +118,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} needed three snapshots from the leader in an hour"
-          description: Keep more of the log, with trailing_logs.
+          description: Unless it has joined so often, keep more of the log, with trailing_logs.
 
       - alert: RaftCommandsStopped
         expr: |
@@ -136,6 +136,14 @@ groups:
         annotations:
           summary: "More than 1 % of the commands of {{ $labels.job }} fail"
           description: Look for leader changes and slow disks.
+
+      - alert: RaftCopyWithheld
+        expr: raft_copy_withheld == 1
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} answers no reads, because it withholds its copy of the state"
+          description: Read its readiness probe. Keep its data directory, which may have the only copy of a write.
 
       - alert: RaftMembersDiffer
         expr: max by (job) (raft_peers) != count by (job) (up)

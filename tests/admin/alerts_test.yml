@@ -201,6 +201,16 @@ tests:
         eval_time: 1h
         exp_samples: [{labels: '{job="bad"}', value: 1}]
 
+  - name: RaftCopyWithheld
+    interval: 1m
+    input_series:
+      - {series: 'raft_copy_withheld{job="bad"}', values: '1x90'}
+      - {series: 'raft_copy_withheld{job="good"}', values: '0x59 1 0x30'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftCopyWithheld",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
   - name: RaftMembersDiffer
     interval: 1m
     input_series:

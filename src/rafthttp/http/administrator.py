@@ -130,7 +130,7 @@ class Administrator:
         """Give the member at an address the state of another member. It keeps its log and its vote.
 
         Args:
-            member: The member whose copy is wrong.
+            member: The member whose copy is replaced.
             source_id: The member whose copy is right.
             timeout: Seconds for everything.
 

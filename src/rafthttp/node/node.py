@@ -353,7 +353,7 @@ class Node(Generic[M]):
 
         Raises:
             ShutdownError: this process has no copy, because it uses `wsgi` or only a
-                `Client(node)`. Call a query. Or the copy is known to be wrong.
+                `Client(node)`. Call a query. Or the member withholds its copy.
         """
         if self._runner.lacks_state:
             raise ShutdownError(self._runner.why_not_running())

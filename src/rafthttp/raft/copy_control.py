@@ -50,6 +50,11 @@ class CopyControl:
         """Whether the state machine has failed, perhaps in the middle of an entry."""
         return self._applier.has_failed
 
+    @property
+    def answered_index(self) -> Index:
+        """The last entry whose result this server has given as the leader, since its start."""
+        return self._driver.pending.answered_index
+
     def take_no_snapshot_before(self, index: Index) -> None:
         """Let snapshots wait until an index is applied."""
         self._driver.snapshots.first_index = index

@@ -14,7 +14,14 @@ from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
 from rafthttp.raft.types import Configuration
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.fsm import TypedFSM
-from rafthttp.state.replica.replay import CHECKPOINTS, Difference, ReplayCheck, Stored
+from rafthttp.state.replica.replay import (
+    ACCEPT,
+    CHECKPOINTS,
+    Difference,
+    ReplayCheck,
+    Stored,
+    read_accepted_index,
+)
 from rafthttp.state.sessions.first_log import convert_first_log
 from rafthttp.state.sessions.fsm import SessionFSM
 
@@ -42,7 +49,7 @@ async def recover_cluster(
 
     The cluster gets a new id, so that its former members cannot send their log to the recovered
     ones. Servers form one cluster only if their logs ended at the same entry, and
-    `Recovered.cluster_id` is the same. Delete the data of the others, and let them join.
+    `Recovered.cluster_id` is the same. Move the data of the others aside, and let them join.
 
     Args:
         config: the server's settings.
@@ -56,8 +63,9 @@ async def recover_cluster(
         CantRecoverError: there is nothing to recover.
         ConfigError: the configuration has no voter, lacks this server, or has an address without a
             host.
-        ReplicaFailedError: the data belong to another `StateMachine`, or its commands do not do
-            what they did the first time. Nothing was changed.
+        ReplicaFailedError: the data belong to another `StateMachine`, or its commands have
+            another outcome than the first time, or this copy has differed from a majority. Nothing
+            was changed.
         StorageError: the disk failed, no snapshot is intact, or entries are missing. Nothing was
             changed, unless the message says otherwise.
     """
@@ -68,8 +76,20 @@ async def recover_cluster(
     await convert_first_log(whole, log_store, snapshot_store)
     if isinstance(whole.inner, TypedFSM):
         stored = Stored.decode(await asyncio.to_thread(log_store.get, CHECKPOINTS))
+        _check_majority(config.local_id, stored)
         whole.inner.replay = ReplayCheck(stored.points, _refuse)
     return await recover.recover_cluster(config, whole, log_store, snapshot_store, configuration)
+
+
+def _check_majority(name: str, stored: Stored) -> None:
+    """Refuse a copy that was outvoted, unless the operator has accepted that or its replay."""
+    since = stored.differs_since
+    if since and read_accepted_index() not in (since, *(one.index for one in stored.points)):
+        raise ReplicaFailedError(
+            f"the state of {name} differs from that of a majority since log index {since}, and may"
+            " lack acknowledged writes. If the data of another member are left, recover those."
+            f" To recover this state, set {ACCEPT}={since}"
+        )
 
 
 def _refuse(difference: Difference) -> None:

@@ -101,7 +101,7 @@ def test_a_recovery_prints_the_old_and_the_new_members(
         "  n3  10.0.0.3:8101  voter\n"
         "and will be\n"
         "  n1  10.0.0.1:8101  voter\n"
-        "Left out: n2, n3. Delete their data before you start them again.\n"
+        "Left out: n2, n3. Move their data aside before they start again.\n"
     )
     code, out, err = run(capsys, "--data-dir", data_dir, "--servers", file, "--dry-run")
     assert (code, out) == (0, plan + "Dry run: nothing was changed.\n")
@@ -133,7 +133,7 @@ def test_a_dry_run_keeps_a_log_that_a_start_would_discard(
     assert code == 0
     assert out.startswith("n1's last entry is 50, of term 2.")
     assert out.endswith(
-        "Left out: n4. Delete their data before you start them again.\n"
+        "Left out: n4. Move their data aside before they start again.\n"
         "Dry run: nothing was changed.\n"
     )
     with closing(SqliteStore.open(data_dir, None)) as store:
@@ -230,7 +230,7 @@ def test_data_of_another_state_machine_are_left_unchanged(
     file = peers(tmp_path / "peers.json", {"id": "n1", "address": "10.0.0.1:8101"})
     code, _, err = run(capsys, "--data-dir", tmp_path / "data", "--servers", file)
     assert code == 1
-    assert "has no data of the key-value service (" in err
+    assert "the key-value service cannot recover" in err
     assert says in err
     assert "Nothing was changed. For an application's data, call rafthttp.recover_cluster" in err
     assert state(tmp_path / "data") == (members("n1", "n2", "n3"), 0)

@@ -3,7 +3,8 @@
 import asyncio
 import io
 import re
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
+from pathlib import Path
 
 import pytest
 
@@ -21,10 +22,23 @@ from harness.shop_releases import (
     why_not_ready,
 )
 from harness.waiting import TIMEOUT_SECONDS, until
-from rafthttp import MembershipError, Node, Outcome, RaftError, ShutdownError
+from rafthttp import (
+    Config,
+    Configuration,
+    MembershipError,
+    Node,
+    Outcome,
+    RaftError,
+    ReplicaFailedError,
+    Server,
+    ShutdownError,
+    recover_cluster,
+)
 from rafthttp.cli import run
 from rafthttp.http import Administrator, dial_tcp, read_secrets
 from rafthttp.node.copies.reports import Condition
+from rafthttp.node.web.metrics import _metrics
+from rafthttp.raft import FileSnapshotStore, SqliteStore
 from rafthttp.raft.errors import SnapshotError
 from rafthttp.state.replica.replay import ACCEPT
 
@@ -188,6 +202,9 @@ async def test_a_copy_that_differs_from_a_majority_is_withheld_until_an_operator
         row = next(one for one in (await canary.overview()).servers if one.id == canary.id)
         assert (row.healthy, "rafthttp repair" in row.reason) == (False, True)
         assert "delete" not in caplog.text
+        for node in nodes.running.values():
+            gauges = {one.name: one for one in _metrics(node._runner.parts())}
+            assert [one.value for one in gauges["raft_copy_withheld"].samples] == [node is canary]
 
         source = nodes.running[(number + 1) % 3]
         secret = str(canary._runner.settings.secret_file)
@@ -220,19 +237,68 @@ async def test_going_back_heals_a_canary(tmp_path):
         assert await orders(node) == ["small", "large"]
 
 
+async def outvoted_leader(nodes):
+    """Let two followers with a tighter limit refuse an order that the leader acknowledges."""
+    await call(nodes.running[0], "order", "small", 3)
+    first = nodes.leader
+    old, others = nodes.running[first], []
+    for number in ((first + 1) % 3, (first + 2) % 3):
+        await nodes.stop(number)
+        others.append(await ready(nodes, number))
+    if old.leader.id != old.id:
+        await nodes.running[nodes.leader].leadership_transfer(old.id)
+    assert await call(old, "order", "large", 20) == 20
+    await until_withheld(old)
+    await until(lambda: any(one.health() for one in others), "another member leads")
+    return first, others
+
+
+@pytest.mark.parametrize("decision", ["keep the order", "drop it"])
+async def test_an_outvoted_leader_does_not_follow_the_majority_with_its_release(tmp_path, decision):
+    async with TypedNodes(tmp_path, release()) as nodes:
+        first, others = await outvoted_leader(nodes)
+        await nodes.stop(first)
+        old = await nodes.start(first, release(9))
+        await until_withheld(old, Condition.REPLAY_DIFFERS)
+        await call(old, "order", "later", 1)
+        await asyncio.sleep(1)  # several rounds of a repair
+        assert "does not repair itself" in await why_not_ready(old)
+        if decision == "drop it":
+            await repair(old, others[0])
+        else:
+            await nodes.stop(first)
+            old = await nodes.start(first, release())
+            await until(lambda: old.leader, "a leader")
+            for node in others:
+                await repair(node, old)
+        await until_healthy(nodes)
+        for node in nodes.running.values():
+            assert ("large" in await orders(node)) == (decision == "keep the order")
+
+
+async def test_a_recovery_refuses_a_copy_that_was_outvoted(tmp_path, monkeypatch):
+    async with TypedNodes(tmp_path, release()) as nodes:
+        number, canary = await differing_canary(nodes)
+        members = Configuration((Server(canary.id, canary.address),))
+        data = Path(nodes._settings[number]["RAFTHTTP_DATA_DIR"])
+
+    async def recover():
+        with closing(SqliteStore.open(data, None)) as store:
+            snapshots = FileSnapshotStore(data / "snapshots")
+            return await recover_cluster(Config(canary.id), release(9), store, snapshots, members)
+
+    with pytest.raises(ReplicaFailedError, match="differs from that of a majority") as raised:
+        await recover()
+    monkeypatch.setenv(ACCEPT, re.search(rf"{ACCEPT}=(\d+)", str(raised.value))[1])
+    await recover()
+    async with Node(release(9), data_dir=data, id=canary.id, address=canary.address) as node:
+        assert await orders(node) == ["small"]
+        assert await why_not_ready(node) is None
+
+
 async def test_a_majority_that_is_wrong_gets_the_state_of_the_minority(tmp_path, caplog):
     async with TypedNodes(tmp_path, release()) as nodes:
-        await call(nodes.running[0], "order", "small", 3)
-        first = nodes.leader
-        old, others = nodes.running[first], []
-        for number in ((first + 1) % 3, (first + 2) % 3):
-            await nodes.stop(number)
-            others.append(await ready(nodes, number))
-        if old.leader.id != old.id:
-            await nodes.running[nodes.leader].leadership_transfer(old.id)
-        assert await call(old, "order", "large", 20) == 20
-        await until_withheld(old)
-        await until(lambda: any(one.health() for one in others), "another member leads")
+        first, others = await outvoted_leader(nodes)
         await until(lambda: "as the backup" in caplog.text, "a backup")
         backup = re.search(r"as the backup (.*?\.tar\.gz)", caplog.text)[1]
 

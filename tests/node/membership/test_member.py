@@ -101,7 +101,7 @@ async def test_a_node_that_left_stays_out_until_its_data_are_deleted(
         async with hosts.runs(2) as out:
             assert not is_member(out)
             assert not out.joining
-            assert "To add it again, stop it, empty its data directory" in caplog.text
+            assert "To add it again, stop it, move its data directory aside" in caplog.text
             assert len(n1.raft.get_configuration().configuration.servers) == 1
 
         caplog.clear()

@@ -70,7 +70,7 @@ async def test_a_member_is_ready_while_it_reaches_a_majority(tmp_path: Path) -> 
             status, text = await probe(n2, "/raft/readyz")
             assert status == 503
             assert "left its cluster" in text
-            assert "empty its data directory" in text
+            assert "move its data directory aside" in text
             assert await probe(n2, "/raft/healthz") == (200, "ok\n")
             await nodes[1].raft.shutdown()
             assert (await probe(n2, "/raft/healthz"))[0] == 503

@@ -67,7 +67,7 @@ def refusal(data_dir: Path) -> str:
         SqliteStore.open(data_dir, N1).close()
     text = str(caught.value)
     assert "\n" not in text
-    assert f"delete {data_dir}" in text
+    assert f"move {data_dir} aside" in text
     return text
 
 

@@ -78,7 +78,7 @@ def recover(options: Namespace) -> None:
             )
         except ReplicaFailedError as error:
             raise CommandFailedError(
-                f"{data_dir} has no data of the key-value service ({error}). Nothing was changed."
+                f"the key-value service cannot recover {data_dir}: {error}. Nothing was changed."
                 " For an application's data, call rafthttp.recover_cluster with its state machine"
             ) from None
     out(
@@ -89,7 +89,7 @@ def recover(options: Namespace) -> None:
     if len(configuration.servers) > 1:
         out(
             f"Do the same with {servers} on the other members' data. Start those that get the same"
-            " id. Delete the data of the others, and let them join."
+            " id. Move the data of the others aside, and let them join."
         )
     else:
         out("Start it as before.")
@@ -109,7 +109,7 @@ def _say_plan(node_id: ServerID, stored: StoredConfiguration, after: Configurati
     _say_members(after)
     gone = [server.id for server in before if after.get(server.id) is None]
     if gone:
-        out(f"Left out: {', '.join(gone)}. Delete their data before you start them again.")
+        out(f"Left out: {', '.join(gone)}. Move their data aside before they start again.")
     note(
         "rafthttp: warning: writes that only other nodes have are lost, and writes that were never"
         " acknowledged may appear"

@@ -152,7 +152,7 @@ def _unusable(error: Exception, copy: Path, data_dir: Path) -> StorageError:
     text = str(error).replace(str(copy), str(data_dir))
     if isinstance(error, DataDirectoryError):
         return DataDirectoryError(f"{text}. No backup was written")
-    # The stores' further sentences advise deleting the data, which here may be the last copy.
+    # The stores' further sentences advise joining again, which does not apply to a migration.
     return CorruptLogError(
         f"data directory {data_dir} is damaged: {text.partition('. ')[0]}. No backup was written."
         " Keep the directory, and migrate those of the other members"

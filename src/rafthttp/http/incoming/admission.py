@@ -114,7 +114,8 @@ class Conflict:
         text = (
             f"{sender} of cluster {theirs} takes this server for a member, but it belongs to"
             f" cluster {ours}. Clients may be writing to two clusters. Stop the nodes of the wrong"
-            " one, empty their data directories, and start them with the list of all members"
+            " one, move their data directories aside, and start them with the list of all members."
+            " Keep those directories, which have the writes of that cluster"
         )
         if self.text is None:
             log.warning("%s", text)

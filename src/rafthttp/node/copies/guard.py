@@ -95,6 +95,16 @@ class CopyGuard:
         """Whether the copy is usable. It is again once a snapshot has replaced it."""
         return Condition.USABLE if self._control.withheld is None else self._condition
 
+    @property
+    def awaits_repair(self) -> bool:
+        """Whether the replay differs, and the member may take another state without an operator."""
+        return self.condition is Condition.REPLAY_DIFFERS and not self._had_own_answers
+
+    @property
+    def _had_own_answers(self) -> bool:
+        """Whether callers have had results from this copy that a majority may not have given."""
+        return 0 < self._stored.differs_since <= self._stored.answered
+
     def withheld(self) -> Withheld | None:
         """Return why the copy is withheld, or None."""
         text = self._control.withheld
@@ -117,7 +127,7 @@ class CopyGuard:
 
     @property
     def accepted_index(self) -> Index:
-        """The same if the operator has accepted a replay that differs; otherwise 0."""
+        """The last checkpoint of a replay that differs and was accepted, or 0."""
         return self._check.until if self._check.is_accepted else 0
 
     @property
@@ -195,6 +205,14 @@ class CopyGuard:
             f"{self._raft.id} answers no reads until it has the state of a member whose replay has"
             f" held: {cause}"
         )
+        if self._had_own_answers:
+            text = (
+                f"{self._raft.id} answers no reads, and does not repair itself. It has answered"
+                f" callers since log index {self._stored.differs_since}, where its state left that"
+                " of a majority, so the others may lack acknowledged writes. With its previous"
+                " release it has that state again; `rafthttp repair` gives it that of another"
+                f" member. Now {cause}"
+            )
         if not self._is_only_voter or self._difference is None:  # otherwise the start raises
             _log.error("%s", text)
         self._withhold(Condition.REPLAY_DIFFERS, text, since)
@@ -219,6 +237,7 @@ class CopyGuard:
             point = Checkpoint.of(history, rules, with_sample=is_idle and not control.has_failed)
             self._stored.add(point, max(control.snapshot_index, self.accepted_index))
         self._stored.differs_since = self._since if self.condition is Condition.DIFFERS else 0
+        self._stored.answered = max(self._stored.answered, control.answered_index)
         data, before = msgspec.msgpack.encode(self._stored), self._written
         self._written = data
         return {} if data == before else {CHECKPOINTS: data}

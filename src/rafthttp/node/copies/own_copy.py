@@ -37,7 +37,7 @@ class OwnCopy:
         *,
         keeps_data: bool,
     ) -> OwnCopy:
-        """Create them before the server has applied an entry; see `CopyGuard` and `Repairs`."""
+        """Create the parts, before the server has applied an entry."""
 
         async def send(member: Server, op: str, body: bytes, seconds: float) -> ForwardResponse:
             address = address_of(Leader(member.id, member.address))

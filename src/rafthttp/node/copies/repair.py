@@ -97,9 +97,7 @@ class Repairs:
         """Keep a backup of a copy that was found to differ, and repair a replay. Never return."""
         guard = self._guard
         while True:
-            await self._fsm.cluster_waiters.until(
-                lambda: guard.is_news or guard.condition is Condition.REPLAY_DIFFERS
-            )
+            await self._fsm.cluster_waiters.until(lambda: guard.is_news or guard.awaits_repair)
             if guard.is_news:
                 guard.is_news = False
                 await self._keep_differing()
@@ -176,7 +174,7 @@ class Repairs:
     async def _repair_replay(self) -> None:
         clock = asyncio.get_running_loop().time
         warn_at = clock() + _FIRST_REMINDER_SECONDS
-        while self._guard.condition is Condition.REPLAY_DIFFERS:
+        while self._guard.awaits_repair:
             causes: list[str] = []
             for member in self._others():
                 try:
@@ -193,7 +191,7 @@ class Repairs:
     async def _take_unasked(self, member: Server) -> None:
         await self._request(member, STATE, b"", ANSWER_SECONDS)  # a frozen member would hold it up
         async with self._one_at_a_time:
-            if self._guard.condition is Condition.REPLAY_DIFFERS:
+            if self._guard.awaits_repair:
                 await self._take(member, by_operator=False)
 
     def _others(self) -> list[Server]:

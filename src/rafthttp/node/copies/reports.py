@@ -23,7 +23,7 @@ class Condition(IntEnum):
     DIFFERS = 1
     """From equal copies on a majority of voters. Only an operator repairs it."""
     REPLAY_DIFFERS = 2
-    """From what the commands did the first time. The member repairs it."""
+    """From what the commands did the first time. See `CopyGuard.awaits_repair`."""
     REPAIRING = 3
 
 

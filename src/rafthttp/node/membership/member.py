@@ -139,8 +139,8 @@ class Membership:
             # campaign.
             raise DataDirectoryError(
                 f"{server_id} found snapshots, but no log, in {stores.location}: it has forgotten"
-                " its votes, and must not serve with them. Restore the log (raft.db), or delete the"
-                " snapshots too and let the node join its cluster again"
+                " its votes, and must not serve with them. Restore the log (raft.db), or move the"
+                " snapshots aside and let the node join its cluster again"
             )
         restoring = restore is not None and len(members) > 1
         return cls(config, address, members, notes, has_state=has_state, is_restoring=restoring)
@@ -277,8 +277,8 @@ class Membership:
     @property
     def _has_left_text(self) -> str:
         return (
-            f"{self._id} left its cluster, or was removed. To add it again, stop it, empty its data"
-            " directory, and start it as before"
+            f"{self._id} left its cluster, or was removed. To add it again, stop it, move its data"
+            " directory aside, and start it as before"
         )
 
     def _dialled_by(self) -> frozenset[ServerAddress]:

@@ -35,7 +35,7 @@ def twin_text(known: Server) -> str:
     """Return why a twin takes no part, and what to do."""
     return (
         f"{known.id} runs twice: another server {known.id} still answers at {known.address}, so"
-        " this one takes no part. Stop it and delete its data, which is out of date. To add a"
-        " server, give it its own id and address, and an empty data directory. To move one, stop it"
-        " before you copy its data"
+        " this one takes no part. Stop it, and never start it with these data, which are out of"
+        " date. To add a server, give it its own id and address, and an empty data directory. To"
+        " move one, stop it before you copy its data"
     )

@@ -50,8 +50,8 @@ def connect(path: Path) -> sqlite3.Connection:
     if wal.exists() and wal.stat().st_size and not (path.exists() and path.stat().st_size):
         raise DataDirectoryError(
             f"data directory {path.parent}: {path.name} is missing, but {wal.name} is there."
-            " Put it back, or remove this node from the cluster, delete the directory, and let the"
-            " node join again"
+            " Put it back, or remove this node from the cluster, move the directory aside, and let"
+            " the node join again"
         )
     # sqlite would open a read-only file, and fail at the first write with a worse message. It gives
     # its write-ahead log the mode of the database.

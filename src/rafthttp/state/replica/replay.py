@@ -64,10 +64,12 @@ class Stored(msgspec.Struct, array_like=True):
     Attributes:
         points: in the order of the log.
         differs_since: the first index at which the copy may differ from a majority, or 0.
+        answered: the last index whose result a caller has had from this member.
     """
 
     points: list[Checkpoint] = []
     differs_since: int = 0
+    answered: int = 0
 
     @classmethod
     def decode(cls, data: bytes | None) -> Stored:
@@ -100,13 +102,14 @@ class Difference(NamedTuple):
     def __str__(self) -> str:
         names = ", ".join(self.commands[:_NAMES_MAX]) or "none is of the application"
         more = " and others" if len(self.commands) > _NAMES_MAX else ""
-        place = f"{self.first} to {self.last}" if self.first < self.last else str(self.last)
-        return f"the commands at log index {place} ({names}{more})"
+        if self.first == self.last:
+            return f"the command at log index {self.last} ({names})"
+        return f"the commands at log index {self.first} to {self.last} ({names}{more})"
 
     def explain(self) -> str:
         """Return what has happened, and the ways out that need no other member."""
         return (
-            f"the replay of the log differs: {self} did not do what they did the first time. A"
+            f"the replay of the log differs: {self} had another outcome than the first time. A"
             " release has changed a command or a model that it builds, or Python or a library"
             " computes otherwise, or a command uses clocks or random numbers. The log and the"
             " snapshots are unchanged. Start the previous release, stop it cleanly so that it takes"
@@ -133,7 +136,7 @@ class ReplayCheck:
         """
         self._points = deque(points)
         self._on_differs = on_differs
-        self._accepted = _accepted_index()
+        self._accepted = read_accepted_index()
         self.until: Index = self._points[-1].index if self._points else 0
         self.first: Index = 0
         self.is_accepted = False
@@ -179,14 +182,15 @@ class ReplayCheck:
             return
         self.is_accepted = True
         _log.warning(
-            "In the replay of the log, %s did not do what they did the first time. This member goes"
+            "In the replay of the log, %s had another outcome than the first time. This member goes"
             " on with the new outcome, as %s says. Remove that variable",
             place,
             ACCEPT,
         )
 
 
-def _accepted_index() -> Index:
+def read_accepted_index() -> Index:
+    """Return the value of the variable `ACCEPT`, or 0. Raise `ConfigError` if it is malformed."""
     text = unquoted(os.environ.get(ACCEPT, ""))
     if not re.fullmatch(r"([0-9][0-9,_]{0,25})?", text):
         raise ConfigError(

@@ -76,6 +76,7 @@ class Pending:
 
     `queued` has those that are not proposed yet. They can still be refused with a definite outcome.
     The key is the future of the command, so that a command that times out is found at once.
+    No client has had the result of an entry behind `answered_index`.
 
     Invariant: `_waiting[index]` is the command that this server wrote at `index` as the leader of
     `proposal.term`. So a client can only get the result of its own entry. The keys ascend.
@@ -84,6 +85,7 @@ class Pending:
     def __init__(self, count_max: int, bytes_max: int, entry_size_bytes_max: int) -> None:
         self.queued: dict[asyncio.Future[tuple[Index, Any]], Proposal] = {}
         self._waiting: dict[Index, Proposal] = {}
+        self.answered_index: Index = 0
         self.commit_time = Histogram()
         # The last index, the size and the time of each batch in `_waiting`.
         self._batches: deque[tuple[Index, int, float]] = deque()
@@ -173,6 +175,7 @@ class Pending:
         waiting = self._waiting
         if not waiting or not logs:
             return
+        self.answered_index = logs[-1].index
         batches = self._batches
         while batches and batches[0][0] <= logs[-1].index:
             _, count, began = batches.popleft()

@@ -252,7 +252,7 @@ def _initial_state(log_store: LogStore, snapshot: SnapshotMeta | None) -> Initia
         raise CorruptLogError(
             f"entries are missing: the log begins at {first}, and the newest usable snapshot ends"
             f" at {index}. Restore the directory of the snapshots, or remove this server from the"
-            " cluster, delete its data and let it join again"
+            " cluster, move its data aside and let it join again"
         )
     # The term before the first entry is only known if the snapshot ends there. Otherwise the first
     # entry itself is the base.
@@ -363,7 +363,7 @@ def _replaces_log(log_store: LogStore, snapshot: SnapshotMeta) -> bool:
             f"the log continues a snapshot (index {received.index}, term {received.term}) that is"
             " missing or damaged. The newest usable snapshot is a restored backup that the cluster"
             " went on without. Restore the directory of the snapshots, or remove this server from"
-            " the cluster, delete its data and let it join again"
+            " the cluster, move its data aside and let it join again"
         )
     return True
 

@@ -1,7 +1,8 @@
-"""Run many seeds of a simulator: `python -m harness.simulate --seeds 1000 [--servers]`.
+"""Run many seeds of a simulator: `python -m harness.simulate --seeds 1000`.
 
-Without `--servers`, the simulator of the consensus core runs; with it, the simulator of whole
+By default, the simulator of the consensus core runs; with `--servers`, the simulator of whole
 servers. Each failing seed is printed with the smallest schedule that still fails, as a test.
+`--releases` deploys random releases on whole servers, and prints how often each limit applied.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from typing import Final, NamedTuple
 
 from harness.seeds import Failure, Report, run_many
 from harness.server_simulator import shrink_server_seed, simulate_server_seeds
+from harness.server_simulator.releases import LIMITS, UNDER_A_LIMIT, simulate_release_seeds
 from harness.simulator import shrink_seed, simulate_seeds
 
 _PROGRESS_SECONDS: Final = 2.0
@@ -38,15 +40,18 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--minutes", type=float, help="start no new seed after this time")
     parser.add_argument("--first", type=int, default=0, metavar="SEED", help="the first seed")
     parser.add_argument("--jobs", type=_positive, default=2, help="processes (default: 2)")
-    parser.add_argument("--servers", action="store_true", help="simulate whole servers")
+    kinds = parser.add_mutually_exclusive_group()
+    kinds.add_argument("--servers", action="store_true", help="simulate whole servers")
+    kinds.add_argument("--releases", action="store_true", help="simulate releases on whole servers")
     given = parser.parse_args(arguments)
     if given.seeds is None and given.minutes is None:
         given.seeds = _SEEDS_DEFAULT
     began = time.monotonic()
     next_line = began + _PROGRESS_SECONDS
     report = Report()
+    run = simulate_server_seeds if given.servers else simulate_seeds
     for part in run_many(
-        simulate_server_seeds if given.servers else simulate_seeds,
+        simulate_release_seeds if given.releases else run,
         given.first,
         given.seeds,
         jobs=given.jobs,
@@ -57,8 +62,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
             next_line = time.monotonic() + _PROGRESS_SECONDS
             print(_summary(report, began), file=sys.stderr, flush=True)
     print(_summary(report, began))
-    for number, failure in enumerate(sorted(report.failures)):
-        _print_failure(failure, servers=given.servers, shrink=number < _SHRUNK_MAX)
+    if given.releases:
+        _print_releases(report)
+    else:
+        for number, failure in enumerate(sorted(report.failures)):
+            _print_failure(failure, servers=given.servers, shrink=number < _SHRUNK_MAX)
     return 1 if report.failures else 0
 
 
@@ -75,6 +83,14 @@ def _summary(report: Report, began: float) -> str:
         f"{report.runs} seeds, {report.runs / seconds:.0f} seeds/s,"
         f" {report.events} events, {len(report.failures)} failures"
     )
+
+
+def _print_releases(report: Report) -> None:
+    for name in (UNDER_A_LIMIT, *LIMITS):
+        print(f"{report.seen[name]:6} {name}")
+    for failure in sorted(report.failures):
+        print(f"\nseed {failure.seed}: {failure.text}")
+        print(f"  to repeat it: simulate_releases({failure.seed})")
 
 
 def _print_failure(failure: Failure, *, servers: bool, shrink: bool) -> None:

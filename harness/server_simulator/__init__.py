@@ -28,8 +28,8 @@ The faults are those of `harness.simulator`, translated to streams and files:
 - `flip_rate`, `wipe_rate`, `old_copy_rate`, `old_command_rate`: only for a `Node`, because a bare
   `Raft` cannot be readmitted after it lost its disk (ADR 8).
 
-`locks` and `upgrades` run applications with a `StateMachine` on the same simulated servers.
-`locks` also raises errors in the tasks of its nodes (`task_faults`).
+`locks`, `upgrades` and `releases` run applications with a `StateMachine` on the same simulated
+servers. `locks` also raises errors in the tasks of its nodes (`task_faults`).
 
 Not simulated here: `duplicate_chance`, because TCP delivers nothing twice, and `go_followers`,
 `go_crash_rate` and `go_campaigns`, because tests/interop runs real members in Go.

@@ -72,6 +72,10 @@ class Hosts:
 
     ballast_bytes = 0
     apply_seconds_max = 0.0
+    host_class = Host
+    timeout = TIMEOUT
+    commit_timeout = 0.005
+    rate_error_max = RATE_ERROR_MAX
 
     def __init__(
         self,
@@ -91,14 +95,14 @@ class Hosts:
     def _host(self, number: int) -> Host:
         config = Config(
             server_id(number),
-            heartbeat_timeout=TIMEOUT,
-            election_timeout=TIMEOUT,
-            commit_timeout=0.005,
-            leader_lease_timeout=TIMEOUT * 0.6,
+            heartbeat_timeout=self.timeout,
+            election_timeout=self.timeout,
+            commit_timeout=self.commit_timeout,
+            leader_lease_timeout=self.timeout * 0.6,
             trailing_logs=self.rng.choice((0, 3, 1000)),
         )
-        rate = 1 + self.rng.uniform(-RATE_ERROR_MAX, RATE_ERROR_MAX)
-        host = Host(self, number, config, Disk(self.loop, self.rng, self.seen), rate)
+        rate = 1 + self.rng.uniform(-self.rate_error_max, self.rate_error_max)
+        host = self.host_class(self, number, config, Disk(self.loop, self.rng, self.seen), rate)
         host.date_error = round(self.loop.now * (1 - rate))  # its date is right when the run begins
         return host
 

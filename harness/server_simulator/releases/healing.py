@@ -1,0 +1,183 @@
+"""After a step, all copies must be equal and ready again.
+
+The operator may help only where the ledger has a reason for it: if every server has replayed its
+log differently, or if a limit has let copies differ.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Final, TypeVar
+
+from harness.invariants import InvariantError
+from harness.portraits import difference, portrait
+from harness.server_simulator.releases.ledger import STORED_SECONDS, WRONG_MAJORITY
+from harness.server_simulator.releases.shop import Effect, Release, effects_in
+from harness.server_simulator.releases.shops import ACCEPT_REPLAY, ShopHost, Shops
+from harness.server_simulator.run import HEAL_SECONDS
+from rafthttp import RaftError
+from rafthttp.http.administrator import Administrator
+from rafthttp.http.outgoing.dial import dial_tcp
+from rafthttp.raft.errors import RaftHttpError
+
+_T = TypeVar("_T")
+
+KNOWN_SECONDS: Final = 5.0
+"""Without faults, a difference is known after so long: an election, a sample or a comparison of the
+whole state, and two rounds of the leader's questions."""
+ADMINISTER_SECONDS: Final = 3.0
+
+
+async def administer(shops: Shops, request: Callable[[Administrator], Awaitable[_T]]) -> _T:
+    """Send an administrator's request, until it succeeds.
+
+    Raises:
+        InvariantError: it does not.
+    """
+    deadline = shops.loop.now + HEAL_SECONDS
+    async with Administrator(["0" * 32], dial_tcp()) as administrator:
+        while True:
+            try:
+                return await request(administrator)
+            except RaftHttpError as error:
+                if shops.loop.now > deadline:
+                    raise InvariantError(f"healed: an administrator gets {error!r}") from error
+            await shops.wait(0.5)
+
+
+async def heal(shops: Shops, earlier: Release) -> None:
+    """Wait until all copies are equal and answer, and help if there is a reason.
+
+    All servers have the same release, and there are no faults.
+
+    Args:
+        shops: the servers.
+        earlier: the release to which the operator may go back.
+
+    Raises:
+        InvariantError: the copies stay different or do not answer, or a check has failed.
+    """
+    hosts, ledger = shops.all, shops.ledger
+    await shops.answering(hosts, KNOWN_SECONDS / 2)
+    if not any(host.answered_at > shops.loop.now - 1 for host in hosts):
+        await _take_way_out(shops, earlier)
+    if ledger.disputed:
+        await _repair(shops)
+    if not await shops.answering(hosts, HEAL_SECONDS):
+        reasons = [await shops.why_not_ready(host) for host in hosts]
+        raise InvariantError(f"healed: not all copies answer: {reasons}")
+    await _activate(shops)
+    await _check_equal(shops)
+
+
+async def _take_way_out(shops: Shops, earlier: Release) -> None:
+    """Go back or accept a replay, if no server has a state that the others could take."""
+    hosts, ledger = shops.all, shops.ledger
+    if not ledger.disputed and not all(ledger.has_rewritten(host.id) for host in hosts):
+        return
+    asked = {}
+    for host in hosts:
+        if found := re.search(rf"{ACCEPT_REPLAY}=(\d+)", await shops.why_not_ready(host)):
+            asked[host] = found[1]
+    if not asked:
+        return
+    if not ledger.disputed and shops.rng.random() < 0.6:
+        shops.seen["went back"] += 1
+        for host in hosts:
+            await shops.end(host, shops.rng.choice(("stop", "stop", "crash")))
+            host.release = earlier
+            host.start()
+    else:
+        shops.seen["accepted replay"] += 1
+        await shops.accept_replay(*shops.rng.choice(list(asked.items())))
+    await shops.answering(hosts, KNOWN_SECONDS)
+
+
+def _disputed_effects(shops: Shops, host: ShopHost) -> dict[int, Effect]:
+    assert host.node is not None
+    effects = effects_in(host.node.state)
+    return {number: effects.get(number) for number in shops.ledger.disputed}
+
+
+async def _repair(shops: Shops) -> None:
+    """Check that an outvoted copy is withheld, and give all servers the best state."""
+    hosts, ledger = shops.all, shops.ledger
+    if shops.needs_whole_comparison:  # the leader begins one after a snapshot
+        for host in hosts:
+            async with Administrator(["0" * 32], dial_tcp()) as administrator:
+                with suppress(RaftHttpError):  # its copy may be known to differ
+                    await administrator.snapshot(host.address, ADMINISTER_SECONDS)
+    await shops.wait(KNOWN_SECONDS)
+    copies = {host: _disputed_effects(shops, host) for host in hosts}
+
+    def wrong_effects(host: ShopHost) -> int:
+        return sum(effect != ledger.effect_of(n) for n, effect in copies[host].items())
+
+    source = min(hosts, key=wrong_effects)
+    for host in hosts:
+        one, other = (copies[peer] for peer in hosts if peer is not host)
+        if one == other != copies[host]:
+            shops.seen[WRONG_MAJORITY] += host is source
+            await _check_withheld(shops, host, copies[host])
+    for host in hosts:
+        host.forbidden = None
+    for host in hosts:
+        if copies[host] != copies[source]:
+            shops.seen["repair"] += 1
+            await administer(
+                shops,
+                lambda one, host=host: one.repair(host.address, source.id, ADMINISTER_SECONDS),  # type: ignore[misc] # binds `host`
+            )
+
+
+async def _check_withheld(shops: Shops, host: ShopHost, effects: dict[int, Effect]) -> None:
+    """Check that a copy answers nothing and is not ready, also after a restart."""
+    shops.seen["outvoted"] += 1
+    host.forbidden = effects
+    if not await shops.why_not_ready(host):
+        raise InvariantError(f"outvoted: {host.id} is ready, though it differs")
+    await shops.wait(STORED_SECONDS)
+    if shops.rng.random() < 0.5:
+        shops.seen["outvoted and restarted"] += 1
+        await shops.end(host, shops.rng.choice(("stop", "crash")))
+        host.start()
+    await shops.wait(1.0)
+
+
+async def _activate(shops: Shops) -> None:
+    """Wait until the newest command of the release can be used."""
+    host, deadline = shops.rng.choice(shops.all), shops.loop.now + HEAL_SECONDS
+    assert host.node is not None
+    while True:
+        try:
+            ping = getattr(host.shop, host.release.new_commands[-1])
+            return await shops.run_in(host, host.node.call(ping))
+        except RaftError as error:
+            if shops.loop.now > deadline:
+                raise InvariantError(f"healed: the release is not active: {error}") from error
+        await shops.wait(0.1)
+
+
+async def _check_equal(shops: Shops) -> None:
+    hosts = shops.all
+    if not await shops.answering(hosts, HEAL_SECONDS):
+        reasons = [await shops.why_not_ready(host) for host in hosts]
+        raise InvariantError(f"healed: not all copies answer: {reasons}")
+    await shops.until(
+        lambda: len({host.raft and host.raft.applied_index for host in hosts}) == 1,
+        "all servers have applied the same entries",
+    )
+    states = [host.node.state for host in hosts if host.node]
+    plain = [
+        vars(state) | {"orders": {n: vars(order) for n, order in state.orders.items()}}
+        for state in states
+    ]
+    for other in plain[1:]:
+        if text := difference(portrait(other), portrait(plain[0])):
+            raise InvariantError(f"states: they differ {text}")
+    shops.ledger.settle(effects_in(states[0]))
+    for host in hosts:
+        if reason := await shops.why_not_ready(host):
+            raise InvariantError(f"healed: {host.id} answers, but is not ready: {reason}")

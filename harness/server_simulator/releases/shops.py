@@ -1,0 +1,224 @@
+"""Three servers that run releases of the shop, and the clients in their processes."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import os
+import random
+from collections.abc import Callable, Coroutine
+from functools import partial
+from typing import Any, Final, TypeVar, cast
+from unittest import mock
+
+from harness.invariants import InvariantError
+from harness.server_simulator.application import Host, Hosts
+from harness.server_simulator.loop import VirtualLoop
+from harness.server_simulator.member import NodeMember
+from harness.server_simulator.releases.ledger import Ledger, check_parts
+from harness.server_simulator.releases.shop import (
+    COUNT_MAX,
+    Call,
+    Effect,
+    Release,
+    effects_in,
+    shop_class,
+)
+from rafthttp import Node, Outcome, RaftError
+from rafthttp.http.probes import READINESS
+from rafthttp.node.web.probes import answer_probe
+
+_T = TypeVar("_T")
+
+ACCEPT_REPLAY: Final = "RAFTHTTP_ACCEPT_REPLAY"
+_STOP_SECONDS: Final = 10.0
+_FEE_CHANCE: Final = 0.2
+_QUERY_CHANCE: Final = 0.25
+
+
+class ShopHost(Host):
+    """A server that tells the ledger how its processes end.
+
+    Attributes:
+        release: of the next process.
+        shop: the class of the running process.
+        answered_at: when the last read began that the running process has answered.
+        forbidden: effects with which its copy must not answer, because it is known to differ.
+    """
+
+    ledger: Ledger
+    release = Release()
+    shop: Any
+    answered_at = 0.0
+    forbidden: dict[int, Effect] | None = None
+    _stopped_with: frozenset[int] = frozenset()
+
+    async def _open(self) -> None:
+        await NodeMember._open(self)  # no release of a run may refuse to start
+        assert self.node is not None
+        await self.work(self, self.node)
+
+    async def _begin(self, process: Any) -> None:
+        try:
+            await self._open()
+        except InvariantError as error:
+            self.ledger.failure = self.ledger.failure or error
+        except Exception as error:  # noqa: BLE001 - it ends the run
+            self._world.loop.unhandled_errors.append(f"{self.id}: {error!r}")
+
+    async def stop(self) -> None:
+        """See `Member`."""
+        commands = self.ledger.stop_begins(self.id) if self.raft is not None else set()
+        await super().stop()
+        self._stopped_with = frozenset(commands)
+
+    def _gone(self) -> None:
+        super()._gone()
+        self.ledger.on_ended(self.id, set(self._stopped_with))
+        self.answered_at, self._stopped_with = 0.0, frozenset()
+
+    def wipe(self) -> None:
+        """See `Member`."""
+        super().wipe()
+        self.ledger.on_emptied(self.id)
+
+
+class Shops(Hosts):
+    """The servers. Each process writes and reads all the time, from its start on.
+
+    Attributes:
+        ledger: checks what they are told.
+        agreeing: clients send only commands that do the same in all these releases.
+    """
+
+    all: list[ShopHost]  # type: ignore[assignment] # see `host_class`
+    host_class = ShopHost
+    # The product's times for checksums and comparisons are not shortened, so a run takes many
+    # virtual seconds. Fewer heartbeats keep it quick.
+    timeout = 0.3
+    commit_timeout = 0.05
+    rate_error_max = 0.0
+
+    def __init__(self, loop: VirtualLoop, rng: random.Random) -> None:
+        super().__init__(loop, rng, cast("Any", self._program), cast("Any", self._work))
+        self.ledger = Ledger(lambda: loop.now, self.seen)
+        self.agreeing: list[Release] = []
+        self.needs_whole_comparison = False
+        self._numbers = itertools.count()
+        for host in self.all:
+            host.ledger = self.ledger
+
+    # -- for the operator
+
+    async def wait(self, seconds: float, condition: Callable[[], object] = lambda: False) -> bool:
+        """Wait for some time, or until a condition is true. Return whether it is.
+
+        Raises:
+            InvariantError: a check has failed meanwhile.
+        """
+        deadline = self.loop.now + seconds
+        while True:
+            if self.ledger.failure is not None:
+                raise self.ledger.failure
+            if self.loop.unhandled_errors:
+                raise InvariantError(f"errors: unhandled: {self.loop.unhandled_errors[0]}")
+            if condition():
+                return True
+            if self.loop.now >= deadline:
+                return False
+            await asyncio.sleep(min(0.02, deadline - self.loop.now))
+
+    async def answering(self, hosts: list[ShopHost], seconds: float) -> bool:
+        """Wait until some servers have answered a new read. Return whether they have."""
+        now = self.loop.now
+        return await self.wait(seconds, lambda: all(host.answered_at > now for host in hosts))
+
+    async def run_in(self, host: ShopHost, work: Coroutine[Any, Any, _T]) -> _T:
+        """Run a coroutine in a process that does not crash."""
+        task = host.spawn(work)
+        if not await self.wait(_STOP_SECONDS, task.done):
+            raise InvariantError(f"healed: {host.id} does not end {work}")
+        return cast("_T", task.result())
+
+    async def why_not_ready(self, host: ShopHost) -> str:
+        """Return the text of a failed readiness probe, or an empty one."""
+        serving = None if host.node is None else host.node._runner.serving
+        answer = await self.run_in(host, answer_probe(READINESS, serving, "it does not run"))
+        return "" if answer.status == 200 else answer.body.decode()
+
+    async def end(self, host: ShopHost, way: str) -> None:
+        """End the process of a server, in one of `steps.WAYS`."""
+        if way == "stop" and host.is_up:
+            process, stop = host.process, host.spawn(host.stop())
+            if not await self.wait(_STOP_SECONDS, lambda: stop.done() or host.process != process):
+                raise InvariantError(f"stop: {host.id} does not stop")
+            if stop.done():
+                stop.result()
+        if way == "empty":
+            host.wipe()
+        host.crash()
+        self.seen[f"way: {way}"] += 1
+
+    async def accept_replay(self, host: ShopHost, index: str) -> None:
+        """Restart a server, and let it accept its replay."""
+        self.ledger.accept_replay(host.id)
+        await self.end(host, "stop")
+        with mock.patch.dict(os.environ, {ACCEPT_REPLAY: index}):  # no other process starts now
+            host.start()
+            await self.wait(_STOP_SECONDS, lambda: host.is_up)
+        self.ledger.accept_replay(host.id)
+
+    # -- in the processes
+
+    def _program(self, host: ShopHost) -> Node:
+        host.shop = shop_class(host.release, partial(self.ledger.on_applied, host.id))
+        return host.new_node(host.shop)
+
+    async def _work(self, host: ShopHost, node: Node) -> None:
+        await asyncio.gather(self._write(host.shop, node), self._read(host, host.release, node))
+
+    def _next_call(self) -> Call:
+        number = next(self._numbers)
+        while True:
+            is_fee = self.rng.random() < _FEE_CHANCE
+            call = Call(number, 0 if is_fee else self.rng.randint(1, COUNT_MAX))
+            if len({release.effect(call, 1) for release in self.agreeing}) <= 1:
+                return call
+
+    async def _write(self, shop: Any, node: Node) -> None:
+        while True:
+            call = self._next_call()
+            try:
+                if call.count:
+                    effect = await node.call(shop.order, *call)
+                else:
+                    effect = await node.call(shop.charge, call.number)
+            except RaftError as error:
+                self.seen[type(error).__name__] += 1
+                if error.outcome is Outcome.DEFINITE:
+                    self.ledger.on_refused(call)
+            except ValueError:  # the model's
+                self.ledger.on_acknowledged(call, None)
+            else:
+                self.ledger.on_acknowledged(call, effect)
+            await asyncio.sleep(self.rng.uniform(0.02, 0.4))
+
+    async def _read(self, host: ShopHost, release: Release, node: Node) -> None:
+        while True:
+            began, acknowledged = self.loop.now, len(self.ledger.acknowledged)
+            try:
+                if self.rng.random() < _QUERY_CHANCE:
+                    effects = await node.call(host.shop.effects)
+                else:
+                    effects = effects_in(await node.read())
+                    check_parts(host.id, release, node.state)
+            except RaftError as error:
+                self.seen["refused read"] += 1
+                if error.outcome is not Outcome.DEFINITE:
+                    raise InvariantError(f"errors: a read has raised {error!r}") from error
+            else:
+                self.ledger.check_answer(host.id, effects, acknowledged)
+                if host.forbidden and all(effects.get(n) == e for n, e in host.forbidden.items()):
+                    raise InvariantError(f"outvoted: {host.id} answers, though it differs")
+                host.answered_at = began
+            await asyncio.sleep(self.rng.uniform(0.02, 0.25))

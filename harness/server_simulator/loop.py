@@ -394,8 +394,11 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         self._timers.clear()
 
 
-class _ProcessEnded(BaseException):
-    """Raised in a coroutine of a dead process, at the place where it waits."""
+class _ProcessEnded(KeyboardInterrupt):
+    """Raised in a coroutine of a dead process, at the place where it waits.
+
+    After any other error, the product's `Supervisor` would start the work of a task again.
+    """
 
 
 def _close_coroutine(left: object) -> None:

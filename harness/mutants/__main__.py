@@ -15,6 +15,7 @@ from harness.mutants.detection import (
     caught_by_dialogue,
     caught_by_explorer,
     caught_by_link_check,
+    caught_by_releases,
     caught_by_replicas,
     caught_by_servers,
     caught_by_simulator,
@@ -59,6 +60,9 @@ def _detect(mutant: Mutant, dialogues: Path, seeds: int) -> dict[str, str | None
     if mutant.expected_failure is not None:
         failure = caught_by_servers(mutant)
         by["servers"] = None if failure is None else f"seed {failure.seed}: {failure.text}"
+    if mutant.expected_release is not None:
+        failure = caught_by_releases(mutant)
+        by["releases"] = None if failure is None else f"seed {failure.seed}: {failure.text}"
     if mutant.failing_test is not None:
         by["test"] = caught_by_test(mutant)
     return by

@@ -10,6 +10,7 @@ from harness.mutants import (
     found_by_explorer,
     found_by_tests,
     membership,
+    releases,
     replication,
     sessions,
     storage,
@@ -38,4 +39,5 @@ MUTANTS: Final = (
         for plant, failure in driver.BUGS
     ),
     *(Mutant(plant.__name__, plant, failing_test=test) for plant, test in found_by_tests.BUGS),
+    *(Mutant(plant.__name__, plant, expected_release=found) for plant, found in releases.BUGS),
 )

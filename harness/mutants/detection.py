@@ -19,6 +19,7 @@ from harness.mutants.run_test import CAUGHT
 from harness.mutants.sessions import count_in_sessions, repeated_commands
 from harness.seeds import Failure
 from harness.server_simulator import simulate_servers
+from harness.server_simulator.releases import simulate_releases
 from harness.simulator.cluster import Cluster
 from harness.simulator.schedule import EVENTS
 from rafthttp.testing.state_machines import simulate
@@ -107,6 +108,20 @@ def caught_by_servers(mutant: Mutant) -> Failure | None:
         for seed in range(_SERVER_SEEDS_MAX):
             try:
                 simulate_servers(seed, faults, kind=kind)
+            except AssertionError as error:
+                if str(error).startswith(f"{invariant}: "):
+                    return Failure(seed, str(error))
+    return None
+
+
+def caught_by_releases(mutant: Mutant) -> Failure | None:
+    """Return the first seed of simulated releases that breaks the expected invariant, or None."""
+    assert mutant.expected_release is not None
+    invariant, step = mutant.expected_release
+    with planted(mutant):
+        for seed in range(_SERVER_SEEDS_MAX):
+            try:
+                simulate_releases(seed, [step])
             except AssertionError as error:
                 if str(error).startswith(f"{invariant}: "):
                     return Failure(seed, str(error))

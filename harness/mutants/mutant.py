@@ -6,6 +6,7 @@ from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from typing import Any, NamedTuple
 
+from harness.server_simulator.releases import Step
 from harness.simulator.faults import Faults
 
 
@@ -36,6 +37,13 @@ class ExpectedFailure(NamedTuple):
     kind: str
 
 
+class ExpectedRelease(NamedTuple):
+    """The invariant that the simulated releases must see broken, and the step that this takes."""
+
+    invariant: str
+    step: Step
+
+
 class Mutant(NamedTuple):
     """One bug. The docstring of `plant` says which rule it breaks.
 
@@ -51,6 +59,7 @@ class Mutant(NamedTuple):
         link_check: a check of `harness.links`.
         expected_failure: what `harness.server_simulator` must report.
         failing_test: a test, by its pytest ID.
+        expected_release: what `harness.server_simulator.releases` must report.
     """
 
     name: str
@@ -62,6 +71,7 @@ class Mutant(NamedTuple):
     link_check: Callable[[], None] | None = None
     expected_failure: ExpectedFailure | None = None
     failing_test: str | None = None
+    expected_release: ExpectedRelease | None = None
 
     @property
     def rule(self) -> str:

@@ -34,6 +34,9 @@ from rafthttp.raft.runtime.commands import applier
 from rafthttp.raft.runtime.worker import Worker
 from rafthttp.raft.transport.socket_stream import TransportStream
 
+SECRET: Final = "0" * 32
+"""The members' secret."""
+
 # The product keeps these objects in sets and closes them in hash order. By default a hash depends
 # on the memory address, which differs from run to run.
 _KEPT_IN_SETS: Final = (ChangeRequest, ClientConnection, TransportStream, Worker)
@@ -60,7 +63,8 @@ def deterministic(loop: VirtualLoop, rng: random.Random) -> Generator[None]:
        as all timeouts are in a simulation.
     6. The connections that a web server counts in each process. Here one process has all servers,
        and those that crashed never end their connections.
-    7. The members' secret, which is the same in every run.
+    7. The members' secret, which is the same in every run; and the directory for temporary files,
+       where a repair keeps its backup.
     8. The garbage collector, which is off: the moment of a collection would show in `__del__`.
     """
     state = random.getstate()
@@ -75,8 +79,9 @@ def deterministic(loop: VirtualLoop, rng: random.Random) -> Generator[None]:
         patch = stack.enter_context
         # A real file, written while the randomness is still real.
         secret_file = Path(patch(tempfile.TemporaryDirectory(prefix="rafthttp-")), "secret")
-        write_secret(secret_file, "0" * 32)
+        write_secret(secret_file, SECRET)
         patch(mock.patch.dict(os.environ, RAFTHTTP_SECRET_FILE=str(secret_file)))
+        patch(mock.patch.object(tempfile, "tempdir", str(secret_file.parent)))
         patch(small_limits())
         patch(mock.patch.object(applier, "_SLICE_SECONDS", _SLICE_SECONDS))
         patch(mock.patch.object(applier, "_BATCH_ENTRIES", _BATCH_ENTRIES))

@@ -89,6 +89,21 @@ def test_a_failure_of_whole_servers_is_printed(
     )
 
 
+@pytest.mark.slow
+@pytest.mark.interpreted
+def test_a_failure_of_a_release_is_printed_with_the_counts_of_limits(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    arguments = ["--releases", "--first", "14", "--seeds", "1", "--jobs", "1"]
+    assert main(arguments) == 0
+    assert " 0 runs under a limit\n" in capsys.readouterr().out
+    with planted(next(m for m in MUTANTS if m.name == "joins_from_the_log")):
+        assert main(arguments) == 1
+    printed = capsys.readouterr().out
+    assert "seed 14: InvariantError: effects: " in printed
+    assert "to repeat it: simulate_releases(14)\n" in printed
+
+
 def test_a_failure_that_does_not_repeat_is_reported(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -9,10 +9,12 @@ from __future__ import annotations
 import re
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from pathlib import Path
 from typing import Final, TypeVar
 
 from harness.invariants import InvariantError
 from harness.portraits import difference, portrait
+from harness.server_simulator.patches import SECRET
 from harness.server_simulator.releases.ledger import STORED_SECONDS, WRONG_MAJORITY
 from harness.server_simulator.releases.shop import Effect, Release, effects_in
 from harness.server_simulator.releases.shops import ACCEPT_REPLAY, ShopHost, Shops
@@ -21,6 +23,7 @@ from rafthttp import RaftError
 from rafthttp.http.administrator import Administrator
 from rafthttp.http.outgoing.dial import dial_tcp
 from rafthttp.raft.errors import RaftHttpError
+from rafthttp.raft.offline.backup_file import read_backup
 
 _T = TypeVar("_T")
 
@@ -30,6 +33,10 @@ whole state, and two rounds of the leader's questions."""
 ADMINISTER_SECONDS: Final = 3.0
 
 
+def _administrator() -> Administrator:
+    return Administrator([SECRET], dial_tcp())
+
+
 async def administer(shops: Shops, request: Callable[[Administrator], Awaitable[_T]]) -> _T:
     """Send an administrator's request, until it succeeds.
 
@@ -37,7 +44,7 @@ async def administer(shops: Shops, request: Callable[[Administrator], Awaitable[
         InvariantError: it does not.
     """
     deadline = shops.loop.now + HEAL_SECONDS
-    async with Administrator(["0" * 32], dial_tcp()) as administrator:
+    async with _administrator() as administrator:
         while True:
             try:
                 return await request(administrator)
@@ -65,11 +72,16 @@ async def heal(shops: Shops, earlier: Release) -> None:
         await _take_way_out(shops, earlier)
     if ledger.disputed:
         await _repair(shops)
-    if not await shops.answering(hosts, HEAL_SECONDS):
-        reasons = [await shops.why_not_ready(host) for host in hosts]
-        raise InvariantError(f"healed: not all copies answer: {reasons}")
+    await _check_all_answer(shops)
     await _activate(shops)
+    await _check_all_answer(shops)
     await _check_equal(shops)
+
+
+async def _check_all_answer(shops: Shops) -> None:
+    if not await shops.answering(shops.all, HEAL_SECONDS):
+        reasons = [await shops.why_not_ready(host) for host in shops.all]
+        raise InvariantError(f"healed: not all copies answer: {reasons}")
 
 
 async def _take_way_out(shops: Shops, earlier: Release) -> None:
@@ -97,16 +109,16 @@ async def _take_way_out(shops: Shops, earlier: Release) -> None:
 
 def _disputed_effects(shops: Shops, host: ShopHost) -> dict[int, Effect]:
     assert host.node is not None
-    effects = effects_in(host.node.state)
+    effects = effects_in(host.node._given.state)  # `Node.state` refuses a copy that differs
     return {number: effects.get(number) for number in shops.ledger.disputed}
 
 
 async def _repair(shops: Shops) -> None:
     """Check that an outvoted copy is withheld, and give all servers the best state."""
     hosts, ledger = shops.all, shops.ledger
-    if shops.needs_whole_comparison:  # the leader begins one after a snapshot
+    if ledger.needs_whole_comparison:  # the leader begins one after a snapshot
         for host in hosts:
-            async with Administrator(["0" * 32], dial_tcp()) as administrator:
+            async with _administrator() as administrator:
                 with suppress(RaftHttpError):  # its copy may be known to differ
                     await administrator.snapshot(host.address, ADMINISTER_SECONDS)
     await shops.wait(KNOWN_SECONDS)
@@ -125,11 +137,19 @@ async def _repair(shops: Shops) -> None:
         host.forbidden = None
     for host in hosts:
         if copies[host] != copies[source]:
-            shops.seen["repair"] += 1
-            await administer(
-                shops,
-                lambda one, host=host: one.repair(host.address, source.id, ADMINISTER_SECONDS),  # type: ignore[misc] # binds `host`
-            )
+            await _give_state(shops, host, source)
+
+
+async def _give_state(shops: Shops, host: ShopHost, source: ShopHost) -> None:
+    shops.seen["repair"] += 1
+    _, path = await administer(
+        shops, lambda one: one.repair(host.address, source.id, ADMINISTER_SECONDS)
+    )
+    try:
+        with Path(path).open("rb") as file:  # noqa: ASYNC230 - time is virtual
+            read_backup(file)
+    except (OSError, RaftHttpError) as error:
+        raise InvariantError(f"repair: {host.id} has no backup of its state: {error}") from error
 
 
 async def _check_withheld(shops: Shops, host: ShopHost, effects: dict[int, Effect]) -> None:
@@ -162,9 +182,6 @@ async def _activate(shops: Shops) -> None:
 
 async def _check_equal(shops: Shops) -> None:
     hosts = shops.all
-    if not await shops.answering(hosts, HEAL_SECONDS):
-        reasons = [await shops.why_not_ready(host) for host in hosts]
-        raise InvariantError(f"healed: not all copies answer: {reasons}")
     await shops.until(
         lambda: len({host.raft and host.raft.applied_index for host in hosts}) == 1,
         "all servers have applied the same entries",

@@ -27,6 +27,8 @@ KEPT: Final = "limit: kept by a clean stop"
 WRONG_MAJORITY: Final = "limit: the majority is wrong"
 LIMITS: Final = (FIRST_TIME, BEFORE_CRASH, UNSAMPLED, KEPT, WRONG_MAJORITY)
 """The last two only follow from one of the first three."""
+EXCUSED_ANSWERS: Final = "answers with a changed effect"
+"""A limit has allowed it, or the operator has accepted a replay."""
 
 STORED_SECONDS: Final = 0.3
 """A member has stored the checksum of a command so long after it has applied it."""
@@ -91,12 +93,15 @@ class Ledger:
 
     Attributes:
         acknowledged: the numbers of the commands whose callers got a result or an exception.
+        needs_whole_comparison: whether a copy has a difference that no sample shows, and that
+            was not in a checked replay.
         failure: the first broken invariant that was found inside a command.
     """
 
     def __init__(self, now: Callable[[], float], seen: Counter[str]) -> None:
         self.acknowledged: list[int] = []
         self.failure: InvariantError | None = None
+        self.needs_whole_comparison = False
         self._now, self._seen = now, seen
         self._commands: dict[int, _Command] = {}
         self._refused: set[int] = set()
@@ -137,6 +142,7 @@ class Ledger:
                 self._seen[limit] += 1
                 command.excused.add(effect)
                 copy.has_excused = True
+                self.needs_whole_comparison |= not call.count and limit != UNSAMPLED
             else:
                 self._seen["differing replay"] += not copy.rewritten
                 copy.rewritten[call.number] = effect
@@ -206,15 +212,17 @@ class Ledger:
         Raises:
             InvariantError: it lacks an effect, or has a wrong one.
         """
-        copy, now = self._copy(server), self._now()
+        copy, now, is_excused = self._copy(server), self._now(), False
         for number in sorted({*self.acknowledged[:acknowledged], *effects}):
             command, effect = self._commands.get(number), effects.get(number)
             if command is None or number in self._refused:
                 raise InvariantError(f"effects: {server} has {number}, which was refused or undone")
             if not command.allows(effect):
                 raise InvariantError(f"effects: {server} answers with {effect} for {command}")
+            is_excused = is_excused or effect != command.effect
             copy.held_since.setdefault(number, now)
         self._seen["answer"] += 1
+        self._seen[EXCUSED_ANSWERS] += is_excused
         self._seen["answer after a differing replay"] += bool(copy.rewritten)
         copy.has_answered, copy.rewritten = True, {}
 
@@ -231,6 +239,7 @@ class Ledger:
             command = self._commands[number]
             self._seen["changed for good"] += effects.get(number) != command.effect
             command.effect, command.excused = effects.get(number), set()
+        self.needs_whole_comparison = False
         for copy in self._copies.values():
             copy.has_excused = False
 

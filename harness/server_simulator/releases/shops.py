@@ -54,13 +54,10 @@ class ShopHost(Host):
     _stopped_with: frozenset[int] = frozenset()
 
     async def _open(self) -> None:
-        await NodeMember._open(self)  # no release of a run may refuse to start
-        assert self.node is not None
-        await self.work(self, self.node)
-
-    async def _begin(self, process: Any) -> None:
         try:
-            await self._open()
+            await NodeMember._open(self)  # no release of a run may refuse to start
+            assert self.node is not None
+            await self.work(self, self.node)
         except InvariantError as error:
             self.ledger.failure = self.ledger.failure or error
         except Exception as error:  # noqa: BLE001 - it ends the run
@@ -103,7 +100,6 @@ class Shops(Hosts):
         super().__init__(loop, rng, cast("Any", self._program), cast("Any", self._work))
         self.ledger = Ledger(lambda: loop.now, self.seen)
         self.agreeing: list[Release] = []
-        self.needs_whole_comparison = False
         self._numbers = itertools.count()
         for host in self.all:
             host.ledger = self.ledger

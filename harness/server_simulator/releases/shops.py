@@ -212,6 +212,9 @@ class Shops(Hosts):
                 self.seen["refused read"] += 1
                 if error.outcome is not Outcome.DEFINITE:
                     raise InvariantError(f"errors: a read has raised {error!r}") from error
+                has_reason = self.ledger.disputed or self.ledger.has_rewritten(host.id)
+                if "differs" in str(error) and not has_reason:
+                    raise InvariantError(f"withheld: without a reason: {error}") from error
             else:
                 self.ledger.check_answer(host.id, effects, acknowledged)
                 if host.forbidden and all(effects.get(n) == e for n, e in host.forbidden.items()):

@@ -39,8 +39,8 @@ def test_another_limit_changes_no_acknowledged_order(step: Step) -> None:
 @pytest.mark.parametrize(
     "seeds",
     [
-        pytest.param(range(14), marks=pytest.mark.slow),
-        pytest.param(range(14, 500), marks=pytest.mark.soak),
+        pytest.param(range(12), marks=pytest.mark.slow),
+        pytest.param(range(12, 500), marks=pytest.mark.soak),
     ],
     ids=str,
 )

@@ -38,6 +38,11 @@ def unchecked_replays_after_stops(patch: Patch) -> None:
     unchecked_replays(patch)
 
 
+def replays_are_not_compared_whole(patch: Patch) -> None:
+    """A replay that reaches its checksums counts as right, though they only sample the state."""
+    patch.set(CopyGuard, "is_confirmed", True)
+
+
 def differing_copies_answer(patch: Patch) -> None:
     """A copy that is known to differ answers reads."""
     original = Reads.read_index
@@ -98,6 +103,7 @@ BUGS: Final = (
     (no_snapshot_at_a_stop, _found("effects", "fee", "rolling", "stop")),
     (unchecked_replays, _found("effects", "limit", "rolling", "crash")),
     (unchecked_replays_after_stops, _found("effects", "limit", "rolling", "stop")),
+    (replays_are_not_compared_whole, _found("unsampled", "fee", "withdrawn", "crash")),
     (differing_copies_answer, _found("effects", "limit", "together", "crash")),
     (outvoted_copies_go_on, _found("outvoted", "limit", "withdrawn", "stop", is_careless=True)),
     (differing_copies_take_snapshots, _found("effects", "limit", "together", "crash")),

@@ -66,7 +66,7 @@ def test_every_copy_that_answers_has_every_acknowledged_effect(seeds: range) -> 
     ("step", "cases"),
     [
         (Step(("limit",), "together", "crash"), {"went back", "accepted replay"}),
-        (Step(("fee",), "withdrawn", "crash"), {UNSAMPLED}),
+        (Step(("fee",), "withdrawn", "crash"), {UNSAMPLED, "repaired after a whole comparison"}),
         (
             Step(("limit",), "rolling", "mixed", is_careless=True),
             {FIRST_TIME, BEFORE_CRASH, WRONG_MAJORITY, "outvoted and restarted", "repair"},

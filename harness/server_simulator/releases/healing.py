@@ -113,6 +113,22 @@ def _disputed_effects(shops: Shops, host: ShopHost) -> dict[int, Effect]:
     return {number: effects.get(number) for number in shops.ledger.disputed}
 
 
+async def check_replays_yield(shops: Shops) -> None:
+    """Check that copies which have replayed without a sign take the state of one that has not.
+
+    Raises:
+        InvariantError: they do not, without help.
+    """
+    right = {number: shops.ledger.effect_of(number) for number in shops.ledger.disputed}
+
+    def are_right() -> bool:
+        return all(host.node and _disputed_effects(shops, host) == right for host in shops.all)
+
+    if not await shops.wait(KNOWN_SECONDS, are_right):
+        raise InvariantError("unsampled: no comparison of the whole state has repaired a replay")
+    shops.seen["repaired after a whole comparison"] += 1
+
+
 async def _repair(shops: Shops) -> None:
     """Check that an outvoted copy is withheld, and give all servers the best state."""
     hosts, ledger = shops.all, shops.ledger

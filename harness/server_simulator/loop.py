@@ -159,9 +159,14 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         """Let the running callback compute for `seconds`, while its process does nothing else."""
         self._current.busy_until = self.now_in_callback + seconds
 
+    def _process_of(self, context: Context | None) -> Process:
+        """Return the owner of a new callback. Commands run in a context without `PROCESS`."""
+        current = self._current
+        return PROCESS.get(current) if context is None else context.get(PROCESS, current)
+
     def call_soon(self, callback: Any, *args: Any, context: Context | None = None) -> Any:  # type: ignore[override] # no TypeVarTuple
         """See `asyncio.AbstractEventLoop`."""
-        process = PROCESS.get(self.world) if context is None else context.get(PROCESS, self.world)
+        process = self._process_of(context)
         handle = asyncio.Handle(callback, args, self, context)
         self._ready.append((handle, process))
         return handle
@@ -182,7 +187,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         self, when: float, callback: Any, *args: Any, context: Context | None = None
     ) -> Any:
         """See `asyncio.AbstractEventLoop`. `when` is a time of the calling process's clock."""
-        process = PROCESS.get(self.world) if context is None else context.get(PROCESS, self.world)
+        process = self._process_of(context)
         handle = asyncio.TimerHandle(when, callback, args, self, context)
         self._count += 1
         due = when / self._current.rate + _TICK_SECONDS

@@ -1,0 +1,216 @@
+"""After a step, all copies must be equal and ready again.
+
+The operator may help only where the ledger has a reason for it: if every server has replayed its
+log differently, or if a limit has let copies differ.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, TypeVar
+
+from harness.invariants import InvariantError
+from harness.portraits import difference, portrait
+from harness.server_simulator.patches import SECRET
+from harness.server_simulator.releases.ledger import STORED_SECONDS, WRONG_MAJORITY
+from harness.server_simulator.releases.shop import Effect, Release, effects_in
+from harness.server_simulator.releases.shops import ACCEPT_REPLAY, ShopHost, Shops
+from harness.server_simulator.run import HEAL_SECONDS
+from rafthttp import RaftError
+from rafthttp.http.administrator import Administrator
+from rafthttp.http.outgoing.dial import dial_tcp
+from rafthttp.raft.errors import RaftHttpError
+from rafthttp.raft.offline.backup_file import read_backup
+
+_T = TypeVar("_T")
+
+KNOWN_SECONDS: Final = 5.0
+"""Without faults, a difference is known after so long: an election, a sample or a comparison of the
+whole state, and two rounds of the leader's questions."""
+ADMINISTER_SECONDS: Final = 3.0
+
+
+def _administrator() -> Administrator:
+    return Administrator([SECRET], dial_tcp())
+
+
+async def administer(shops: Shops, request: Callable[[Administrator], Awaitable[_T]]) -> _T:
+    """Send an administrator's request, until it succeeds.
+
+    Raises:
+        InvariantError: it does not.
+    """
+    deadline = shops.loop.now + HEAL_SECONDS
+    async with _administrator() as administrator:
+        while True:
+            try:
+                return await request(administrator)
+            except RaftHttpError as error:
+                if shops.loop.now > deadline:
+                    raise InvariantError(f"healed: an administrator gets {error!r}") from error
+            await shops.wait(0.5)
+
+
+async def heal(shops: Shops, earlier: Release) -> None:
+    """Wait until all copies are equal and answer, and help if there is a reason.
+
+    All servers have the same release, and there are no faults.
+
+    Args:
+        shops: the servers.
+        earlier: the release to which the operator may go back.
+
+    Raises:
+        InvariantError: the copies stay different or do not answer, or a check has failed.
+    """
+    hosts, ledger = shops.all, shops.ledger
+    await shops.answering(hosts, KNOWN_SECONDS / 2)
+    if not any(host.answered_at > shops.loop.now - 1 for host in hosts):
+        await _take_way_out(shops, earlier)
+    if ledger.disputed:
+        await _repair(shops)
+    await _check_all_answer(shops)
+    await _activate(shops)
+    await _check_all_answer(shops)
+    await _check_equal(shops)
+
+
+async def _check_all_answer(shops: Shops) -> None:
+    if not await shops.answering(shops.all, HEAL_SECONDS):
+        reasons = [await shops.why_not_ready(host) for host in shops.all]
+        raise InvariantError(f"healed: not all copies answer: {reasons}")
+
+
+async def _take_way_out(shops: Shops, earlier: Release) -> None:
+    """Go back or accept a replay, if no server has a state that the others could take."""
+    hosts, ledger = shops.all, shops.ledger
+    if not ledger.disputed and not all(ledger.has_rewritten(host.id) for host in hosts):
+        return
+    asked = {}
+    for host in hosts:
+        if found := re.search(rf"{ACCEPT_REPLAY}=(\d+)", await shops.why_not_ready(host)):
+            asked[host] = found[1]
+    if not asked:
+        return
+    if not ledger.disputed and shops.rng.random() < 0.6:
+        shops.seen["went back"] += 1
+        for host in hosts:
+            await shops.end(host, shops.rng.choice(("stop", "stop", "crash")))
+            host.release = earlier
+            host.start()
+    else:
+        shops.seen["accepted replay"] += 1
+        await shops.accept_replay(*shops.rng.choice(list(asked.items())))
+    await shops.answering(hosts, KNOWN_SECONDS)
+
+
+def _disputed_effects(shops: Shops, host: ShopHost) -> dict[int, Effect]:
+    assert host.node is not None
+    effects = effects_in(host.node._given.state)  # `Node.state` refuses a copy that differs
+    return {number: effects.get(number) for number in shops.ledger.disputed}
+
+
+async def check_replays_yield(shops: Shops) -> None:
+    """Check that copies which have replayed without a sign take the state of one that has not.
+
+    Raises:
+        InvariantError: they do not, without help.
+    """
+    right = {number: shops.ledger.effect_of(number) for number in shops.ledger.disputed}
+
+    def are_right() -> bool:
+        return all(host.node and _disputed_effects(shops, host) == right for host in shops.all)
+
+    if not await shops.wait(KNOWN_SECONDS, are_right):
+        raise InvariantError("unsampled: no comparison of the whole state has repaired a replay")
+    shops.seen["repaired after a whole comparison"] += 1
+
+
+async def _repair(shops: Shops) -> None:
+    """Check that an outvoted copy is withheld, and give all servers the best state."""
+    hosts, ledger = shops.all, shops.ledger
+    if ledger.needs_whole_comparison:  # the leader begins one after a snapshot
+        for host in hosts:
+            async with _administrator() as administrator:
+                with suppress(RaftHttpError):  # its copy may be known to differ
+                    await administrator.snapshot(host.address, ADMINISTER_SECONDS)
+    await shops.wait(KNOWN_SECONDS)
+    copies = {host: _disputed_effects(shops, host) for host in hosts}
+
+    def wrong_effects(host: ShopHost) -> int:
+        return sum(effect != ledger.effect_of(n) for n, effect in copies[host].items())
+
+    source = min(hosts, key=wrong_effects)
+    for host in hosts:
+        one, other = (copies[peer] for peer in hosts if peer is not host)
+        if one == other != copies[host]:
+            shops.seen[WRONG_MAJORITY] += host is source
+            await _check_withheld(shops, host, copies[host])
+    for host in hosts:
+        host.forbidden = None
+    for host in hosts:
+        if copies[host] != copies[source]:
+            await _give_state(shops, host, source)
+
+
+async def _give_state(shops: Shops, host: ShopHost, source: ShopHost) -> None:
+    shops.seen["repair"] += 1
+    _, path = await administer(
+        shops, lambda one: one.repair(host.address, source.id, ADMINISTER_SECONDS)
+    )
+    try:
+        with Path(path).open("rb") as file:  # noqa: ASYNC230 - time is virtual
+            read_backup(file)
+    except (OSError, RaftHttpError) as error:
+        raise InvariantError(f"repair: {host.id} has no backup of its state: {error}") from error
+
+
+async def _check_withheld(shops: Shops, host: ShopHost, effects: dict[int, Effect]) -> None:
+    """Check that a copy answers nothing and is not ready, also after a restart."""
+    shops.seen["outvoted"] += 1
+    host.forbidden = effects
+    if not await shops.why_not_ready(host):
+        raise InvariantError(f"outvoted: {host.id} is ready, though it differs")
+    await shops.wait(STORED_SECONDS)
+    if shops.rng.random() < 0.5:
+        shops.seen["outvoted and restarted"] += 1
+        await shops.end(host, shops.rng.choice(("stop", "crash")))
+        host.start()
+    await shops.wait(1.0)
+
+
+async def _activate(shops: Shops) -> None:
+    """Wait until the newest command of the release can be used."""
+    host, deadline = shops.rng.choice(shops.all), shops.loop.now + HEAL_SECONDS
+    assert host.node is not None
+    while True:
+        try:
+            ping = getattr(host.shop, host.release.new_commands[-1])
+            return await shops.run_in(host, host.node.call(ping))
+        except RaftError as error:
+            if shops.loop.now > deadline:
+                raise InvariantError(f"healed: the release is not active: {error}") from error
+        await shops.wait(0.1)
+
+
+async def _check_equal(shops: Shops) -> None:
+    hosts = shops.all
+    await shops.until(
+        lambda: len({host.raft and host.raft.applied_index for host in hosts}) == 1,
+        "all servers have applied the same entries",
+    )
+    states = [host.node.state for host in hosts if host.node]
+    plain = [
+        vars(state) | {"orders": {n: vars(order) for n, order in state.orders.items()}}
+        for state in states
+    ]
+    for other in plain[1:]:
+        if text := difference(portrait(other), portrait(plain[0])):
+            raise InvariantError(f"states: they differ {text}")
+    shops.ledger.settle(effects_in(states[0]))
+    for host in hosts:
+        if reason := await shops.why_not_ready(host):
+            raise InvariantError(f"healed: {host.id} answers, but is not ready: {reason}")

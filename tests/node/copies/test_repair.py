@@ -36,11 +36,12 @@ from rafthttp import (
 )
 from rafthttp.cli import run
 from rafthttp.http import Administrator, dial_tcp, read_secrets
+from rafthttp.node.copies.judge import Sweep
 from rafthttp.node.copies.reports import Condition
 from rafthttp.node.web.metrics import _metrics
 from rafthttp.raft import FileSnapshotStore, SqliteStore
 from rafthttp.raft.errors import SnapshotError
-from rafthttp.state.replica.replay import ACCEPT
+from rafthttp.state.replica.replay import ACCEPT, Difference
 
 pytestmark = pytest.mark.slow
 
@@ -164,6 +165,79 @@ async def test_two_replays_that_no_sample_refutes_yield_to_the_member_without_on
         assert "after the replay of the commands at log index" in caplog.text
         assert "Shop.pay()" in caplog.text
         assert "differs from that of a majority" not in caplog.text
+
+
+@pytest.mark.parametrize("change", [{"limit": 9}, {"fee": 3}], ids=["raises", "only a sample"])
+async def test_a_member_that_has_missed_the_commands_repairs_no_replay(tmp_path, change):
+    async with TypedNodes(tmp_path, release()) as nodes:
+        await call(nodes.running[0], "open_accounts", 1)
+        await nodes.running[2].read()
+        await nodes.stop(2)
+        await call(nodes.running[0], "order", "large", 20)
+        await call(nodes.running[0], "pay", 0, 30)
+        await crash(nodes, 0, 1)
+        for number in range(3):
+            await nodes.start(number, release(**change))
+        await nodes.running[2].read()
+        await asyncio.sleep(1)  # several rounds of a repair
+        assert [condition(nodes.running[one]) for one in (0, 1)] == [Condition.REPLAY_DIFFERS] * 2
+        await nodes.stop(0)
+        await nodes.start(0, release())
+        for number in (0, 1):
+            await until(lambda at=number: not condition(nodes.running[at]), "a usable copy")
+            state = await nodes.running[number].read()
+            assert (list(state.orders), state.balances) == (["large"], [70])
+
+
+async def test_an_accepted_replay_does_not_undo_the_snapshot_of_another_member(
+    tmp_path, monkeypatch
+):
+    async with TypedNodes(tmp_path, release()) as nodes:
+        await call(nodes.running[0], "order", "early", 20)
+        for number in (1, 2):
+            await nodes.running[number].read()
+            await nodes.running[number].raft.snapshot()
+        await call(nodes.running[0], "order", "late", 20)
+        taken = snapshot_index(nodes.running[0])
+        await crash(nodes, 0, 1, 2)
+        for number in range(3):
+            await until_withheld(await nodes.start(number, release(9)), Condition.REPLAY_DIFFERS)
+        assert snapshot_index(nodes.running[0]) == taken
+        text = await why_not_ready(nodes.running[0])
+        await nodes.stop(0)
+        monkeypatch.setenv(ACCEPT, re.search(rf"{ACCEPT}=(\d+)", text)[1])
+        assert await orders(await nodes.start(0, release(9))) == []
+        await asyncio.sleep(1)  # several rounds of a repair
+        for number in (1, 2):
+            assert condition(nodes.running[number]) is Condition.REPLAY_DIFFERS
+
+
+async def test_a_failed_repair_leaves_a_copy_withheld_whose_replay_differed_meanwhile(tmp_path):
+    async with TypedNodes(tmp_path, release()) as nodes:
+        await call(nodes.running[0], "order", "large", 20)
+        await crash(nodes, 1, 2)
+        guard = nodes.running[0]._runner.parts().copy.guard
+        with guard.repairing("another"):
+            guard._replay_differs(Difference(5, 5, ("Shop.order()",)))
+        assert guard.condition is Condition.REPLAY_DIFFERS
+
+
+async def test_a_right_replay_does_not_yield_to_a_canary(tmp_path, monkeypatch):
+    async with TypedNodes(tmp_path, release()) as nodes:
+        await call(nodes.running[0], "order", "small", 3)
+        await nodes.stop(2)
+        canary = await ready(nodes, 2)
+        await crash(nodes, 0, 1)
+        monkeypatch.setattr(Sweep, "covers", lambda *_: False)  # as long as with a large state
+        for number in (0, 1):
+            await nodes.start(number, release())
+        await nodes.running[0].read()
+        if canary.leader.id == canary.id:
+            await canary.leadership_transfer(nodes.running[0].id)
+        await call(nodes.running[0], "order", "large", 20)
+        await until_withheld(canary)
+        for number in (0, 1):
+            assert await orders(nodes.running[number]) == ["small", "large"]
 
 
 async def differing_canary(nodes):

@@ -14,6 +14,7 @@ from typing import Final
 import msgspec
 
 from rafthttp.node.copies.reports import Condition, Question, StateReport, Verdict
+from rafthttp.node.copies.witness import FirstRun, Witness
 from rafthttp.node.given_state import TypedState, Withheld
 from rafthttp.raft.errors import ReplicaFailedError, ShutdownError
 from rafthttp.raft.raft import Raft, applied_reader, copy_control
@@ -59,9 +60,11 @@ class CopyGuard:
         ]
         self._check = ReplayCheck(points, self._replay_differs)
         self._replayed_checksum = points[-1].checksum if points else 0
+        self._witness = Witness(max(control.snapshot_index, self._check.until))
         self._condition, self._since = Condition.USABLE, 0
         self._difference: Difference | None = None
         self.is_news = False
+        self.keeps_data = keeps_data
         configuration = raft.get_configuration().configuration
         self._is_confirmed = len(configuration.servers) <= 1
         self._is_only_voter = [one.id for one in configuration.voters] == [raft.id]
@@ -128,20 +131,41 @@ class CopyGuard:
     @property
     def accepted_index(self) -> Index:
         """The last checkpoint of a replay that differs and was accepted, or 0."""
-        return self._check.until if self._check.is_accepted else 0
+        return self._check.until if self._check.accepted_at else 0
 
     @property
     def is_confirmed(self) -> bool:
         """Whether the copy is not from a replay, or was compared whole with the others since."""
         check = self._check
-        if self._is_confirmed or check.is_accepted or self._reader.replacements:
+        if self._is_confirmed or check.accepted_at or self._reader.replacements:
             return True
         return self._raft.applied_index >= check.until and not check.first
+
+    def first_run(self, *, has_majority: bool) -> FirstRun | None:
+        """Return what a state must agree with to replace this one, or None if any state will do."""
+        check = self._check
+        if has_majority and self._stored.answered < self._since:
+            return None  # callers have had their results from the others
+        place = self._difference or check.whole()
+        is_seen = self._fsm.history.checksum_at(check.until) not in (None, self._replayed_checksum)
+        return FirstRun(
+            check.until,
+            self._replayed_checksum,
+            self._control.snapshot_index,
+            None if is_seen else (place.first, place.last),
+            has_majority,
+        )
+
+    def objection(self, run: FirstRun) -> str | None:
+        """Return why this copy may not replace that of a member with this first run, or None."""
+        return self._witness.objection(run, self._fsm.history, self._check.accepted_at)
 
     def report(self, digest: bytes, question: Question) -> StateReport:
         """Follow the verdict in a question, and return this member's report."""
         history = self._fsm.history
         checksum = history.checksum_at(question.index)
+        if question.index:
+            self._witness.has_caught_up(max(question.index, self._raft.last_index))
         if question.verdict is not None and question.verdict.checksum == checksum:
             self._follow(question.verdict)
         return StateReport(
@@ -164,7 +188,7 @@ class CopyGuard:
         try:
             yield
         finally:
-            if control.withheld is not None:  # it was not replaced
+            if self.condition is Condition.REPAIRING:  # not replaced, and not refuted meanwhile
                 self._withhold(*before)
             control.store_soon()
 
@@ -189,9 +213,11 @@ class CopyGuard:
         self._fsm.cluster_waiters.wake()
 
     def _differ(self, since: Index) -> None:
+        has_answered = max(self._stored.answered, self._control.answered_index) >= since
         text = (
             f"{self._raft.id} answers no reads, because its state differs from that of a majority"
-            f" since log index {since}. {REPAIR_ADVICE}"
+            f" since log index {since}. It has answered {'' if has_answered else 'no '}callers from"
+            f" that state. {REPAIR_ADVICE}"
         )
         _log.error("%s", text)
         self._withhold(Condition.DIFFERS, text, since)
@@ -236,6 +262,13 @@ class CopyGuard:
         if history.index > control.snapshot_index:
             point = Checkpoint.of(history, rules, with_sample=is_idle and not control.has_failed)
             self._stored.add(point, max(control.snapshot_index, self.accepted_index))
+        if self._condition is Condition.DIFFERS and control.withheld is None:
+            self._condition = Condition.USABLE
+            _log.error(
+                "%s was so far behind that the leader's snapshot has replaced its state, which"
+                " differed from that of a majority. Only the backup of that state has its writes",
+                self._raft.id,
+            )
         self._stored.differs_since = self._since if self.condition is Condition.DIFFERS else 0
         self._stored.answered = max(self._stored.answered, control.answered_index)
         data, before = msgspec.msgpack.encode(self._stored), self._written

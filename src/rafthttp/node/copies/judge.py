@@ -4,7 +4,7 @@ The checksums of two members are equal up to one entry, and differ from there on
 finds it. In each round, three rules apply in this order:
 
 1. A copy that has left the others since its replay yields to those that had no replay, however many
-   others have replayed alike.
+   others have replayed alike; unless a later command has had another result there.
 2. A copy that differs from equal copies on a majority of voters is withheld.
 3. Other differences are only reported. Different results start a comparison of the whole state.
 
@@ -23,7 +23,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from rafthttp.node.copies.guard import REPAIR_ADVICE
 from rafthttp.node.copies.reports import Condition, Question, StateReport, Verdict
-from rafthttp.raft.raft import Raft
+from rafthttp.raft.raft import Raft, applied_reader
 from rafthttp.raft.types import Index, ServerID
 from rafthttp.state.replica.fsm import TypedFSM
 
@@ -69,9 +69,16 @@ class Judge:
         """The members with another result before this index, until a sweep has cleared them."""
         self._warn_at: dict[ServerID, float] = {}
         self._transfer_at = -math.inf
+        self._replacements = applied_reader(raft).replacements
+        self._restored: Index = 0
+        """Behind a restore, an earlier index names different commands on different members."""
 
     async def compare(self, question: Question, reports: Reports, sweep: Sweep) -> None:
         """Judge the answers to one question. `reports` has this member's own, too."""
+        if self._replacements != (count := applied_reader(self._raft).replacements):
+            self._replacements, self._restored = count, self._raft.applied_index
+        if question.index < self._restored and not any(one.condition for one in reports.values()):
+            return
         self.sweep_from = max(self.sweep_from, *(one.replayed for one in reports.values()))
         if not await self._judge_replays(question, reports, sweep):
             return
@@ -87,6 +94,9 @@ class Judge:
                 await self._compare_with(name, question, reports, sweep)
             equal = self._usual(checksums)
             differing = {name: self._since(name, equal) for name in checksums if name not in equal}
+            differing |= {
+                one: reports[one].since - 1 for one in differing if reports[one].condition
+            }
             for name in sorted(differing.keys() - self.differing.keys()):
                 self._report(name, differing[name])
         is_checked = self._fsm.rules.is_checked and question.index >= self._fsm.activated_index
@@ -116,11 +126,15 @@ class Judge:
             has_left = False
             if report.checksum not in sure.values():
                 for other in sure:
+                    since = Question(question.index, report.replayed)
                     earlier = await self._ask(other, Question(report.replayed))
-                    if earlier is None:
+                    own, theirs = await self._ask(name, since), await self._ask(other, since)
+                    if earlier is None or own is None or theirs is None:
                         return False
-                    # Otherwise it had differed before its restart, and may be the right one.
-                    has_left = has_left or earlier.checksum == report.replayed_checksum
+                    # Otherwise it had differed before its restart, or a later command has had
+                    # another outcome. In both cases it may be the right one.
+                    was_same = earlier.checksum == report.replayed_checksum
+                    has_left = has_left or (was_same and own.results == theirs.results)
             if has_left:
                 await self._tell(name, question, reports, Condition.REPLAY_DIFFERS)
             elif sweep.covers(report.replayed, question):

@@ -21,7 +21,8 @@ from rafthttp.http.messages import ForwardResponse
 from rafthttp.http.streams.handshake import printable
 from rafthttp.node.copies.backup_info import describe, meta_of
 from rafthttp.node.copies.guard import CopyGuard
-from rafthttp.node.copies.reports import ANSWER_SECONDS, STATE, Condition
+from rafthttp.node.copies.reports import ANSWER_SECONDS, STATE, Condition, Question, StateReport
+from rafthttp.node.copies.witness import FirstRun
 from rafthttp.raft.errors import Outcome, RaftError, SnapshotError
 from rafthttp.raft.offline.backup_file import BackupInfo, write_backup
 from rafthttp.raft.raft import Raft, copy_control
@@ -60,10 +61,12 @@ class Wanted(msgspec.Struct):
     Attributes:
         index: the state must have this entry.
         by_operator: whether an operator has chosen this copy, which may differ from the majority.
+        first_run: the state must agree with it.
     """
 
     index: int
     by_operator: bool = False
+    first_run: FirstRun | None = None
 
 
 class Repairs:
@@ -98,10 +101,10 @@ class Repairs:
         guard = self._guard
         while True:
             await self._fsm.cluster_waiters.until(lambda: guard.is_news or guard.awaits_repair)
-            if guard.is_news:
-                guard.is_news = False
+            is_news, guard.is_news = guard.is_news, False
+            if is_news:
                 await self._keep_differing()
-            await self._repair_replay()
+            await self._repair_replay(has_backup=is_news)
 
     def begin(self, source: str, tasks: Supervisor) -> asyncio.Future[Path]:
         """Take the state of a member, as an operator has chosen. It goes on if no one waits.
@@ -139,6 +142,8 @@ class Repairs:
                 await self._control.wait_applied(wanted.index)
         except TimeoutError:
             raise SnapshotError(f"it has not reached log index {wanted.index} yet") from None
+        if wanted.first_run and (objection := self._guard.objection(wanted.first_run)):
+            raise SnapshotError(objection)
         copy = await self._control.capture()
         try:
             self._check_fit(wanted)
@@ -171,28 +176,56 @@ class Repairs:
                 await self._take(member, by_operator=True)
         return backup
 
-    async def _repair_replay(self) -> None:
+    async def _repair_replay(self, *, has_backup: bool) -> None:
         clock = asyncio.get_running_loop().time
         warn_at = clock() + _FIRST_REMINDER_SECONDS
         while self._guard.awaits_repair:
             causes: list[str] = []
-            for member in self._others():
+            sources = await self._sources(causes)
+            if sources and not has_backup:
+                has_backup = True
+                await self._keep_differing()
+            voters = self._raft.get_configuration().configuration.voters
+            has_majority = 2 * sum(one in voters for one in sources) > len(voters)
+            for member in sources:
                 try:
-                    await self._take_unasked(member)
+                    await self._take_unasked(member, has_majority=has_majority)
                 except RaftError as error:
                     causes.append(str(error))
                 else:
                     return
             if clock() >= warn_at and (withheld := self._guard.withheld()) is not None:
                 warn_at = clock() + _REMINDER_SECONDS
-                _log.error("%s. No member can give its state: %s", withheld.text, "; ".join(causes))
+                _log.error(
+                    "%s. No member can give its state: %s. To choose one, run `rafthttp repair`",
+                    withheld.text,
+                    "; ".join(causes),
+                )
             await asyncio.sleep(_PAUSE_SECONDS)
 
-    async def _take_unasked(self, member: Server) -> None:
-        await self._request(member, STATE, b"", ANSWER_SECONDS)  # a frozen member would hold it up
+    async def _sources(self, causes: list[str]) -> list[Server]:
+        """Return the members with a usable copy and no open replay, and note why others are not."""
+        sources: list[Server] = []
+        for member in self._others():
+            try:
+                answer = await self._request(member, STATE, Question(0).encode(), ANSWER_SECONDS)
+            except RaftError as error:
+                causes.append(str(error))
+                continue
+            report = msgspec.msgpack.decode(answer, type=StateReport)
+            if report.condition:
+                causes.append(f"{member.id} withholds its copy, too")
+            elif report.replayed:
+                causes.append(f"the replay of {member.id} is still being checked")
+            else:
+                sources.append(member)
+        return sources
+
+    async def _take_unasked(self, member: Server, *, has_majority: bool) -> None:
         async with self._one_at_a_time:
             if self._guard.awaits_repair:
-                await self._take(member, by_operator=False)
+                run = self._guard.first_run(has_majority=has_majority)
+                await self._take(member, by_operator=False, first_run=run)
 
     def _others(self) -> list[Server]:
         """Return the other members, the leader first: callers have had their results from it."""
@@ -200,9 +233,12 @@ class Repairs:
         others = [one for one in raft.get_configuration().configuration if one.id != raft.id]
         return sorted(others, key=lambda one: leader is None or one.id != leader.id)
 
-    async def _take(self, member: Server, *, by_operator: bool) -> None:
+    async def _take(
+        self, member: Server, *, by_operator: bool, first_run: FirstRun | None = None
+    ) -> None:
         # The state ends behind every stored checkpoint, so none of them can refute it later.
-        wanted = Wanted(max(self._raft.applied_index, self._guard.checked_index), by_operator)
+        index = max(self._raft.applied_index, self._guard.checked_index)
+        wanted = Wanted(index, by_operator, first_run)
         answer = await self._request(member, COPY, msgspec.json.encode(wanted), _COPY_SECONDS)
         key, info = msgspec.json.decode(answer, type=tuple[str, BackupInfo])
 
@@ -234,7 +270,7 @@ class Repairs:
 
     async def _keep_differing(self) -> None:
         """Back up the copy: after a restart with another program, no replay may bring it back."""
-        if self._data_dir is None:
+        if not self._guard.keeps_data:
             return
         try:
             async with self._one_at_a_time:

@@ -53,7 +53,7 @@ class History:
     Attributes:
         index: Of the last command.
         checksum: Of the commands that have raised, and of samples of the state.
-        results: The sum of the checksums of all results.
+        results: The sum of the checksums of all results, and of the commands that have raised.
         time_ns: Of the last command; 0 after a snapshot in format 1.
         floor: All commands behind this index are kept.
     """
@@ -108,6 +108,7 @@ class History:
         """
         if result is None:
             self.checksum = crc32(index.to_bytes(8), self.checksum)
+            self.results = (self.results + crc32(index.to_bytes(8))) & _MASK
         elif result:
             self.results = (self.results + crc32(result, index & _MASK)) & _MASK
         self._append(index, data)

@@ -111,11 +111,13 @@ class Difference(NamedTuple):
         return (
             f"the replay of the log differs: {self} had another outcome than the first time. A"
             " release has changed a command or a model that it builds, or Python or a library"
-            " computes otherwise, or a command uses clocks or random numbers. The log and the"
-            " snapshots are unchanged. Start the previous release, stop it cleanly so that it takes"
-            " a snapshot, and release again. Or keep the old rule for old entries, with `version`."
-            f" Or start once with {ACCEPT}={self.last}, which accepts this replay and may lose"
-            " acknowledged writes"
+            " computes otherwise. If the program is the same, a command uses clocks or random"
+            " numbers, or a read has changed the state, as that of a missing key in a defaultdict"
+            " does. The log and the snapshots are unchanged. Start the previous release, stop it"
+            " cleanly so that it takes a snapshot, and release again. Or keep the old rule for old"
+            f" entries, with `version`. Or start once with {ACCEPT}={self.last}, which accepts the"
+            " whole replay from there on and may lose acknowledged writes; in a cluster, on the"
+            " member whose message has the highest number"
         )
 
 
@@ -125,7 +127,7 @@ class ReplayCheck:
     Attributes:
         until: the index of the last checkpoint. `passed` needs each command up to it.
         first: the index of the first command of the application that was replayed, or 0.
-        is_accepted: whether the replay has differed where the operator has accepted that.
+        accepted_at: the index at which the replay has differed as the operator has accepted, or 0.
     """
 
     def __init__(self, points: Iterable[Checkpoint], on_differs: Callable[[Difference], None]):
@@ -139,7 +141,7 @@ class ReplayCheck:
         self._accepted = read_accepted_index()
         self.until: Index = self._points[-1].index if self._points else 0
         self.first: Index = 0
-        self.is_accepted = False
+        self.accepted_at: Index = 0
         self._since: Index = 0
         self._names: dict[str, None] = {}
         self._all_names: dict[str, None] = {}
@@ -180,11 +182,13 @@ class ReplayCheck:
         if place.last != self._accepted:
             self._on_differs(place)
             return
-        self.is_accepted = True
+        self.accepted_at = place.last
         _log.warning(
             "In the replay of the log, %s had another outcome than the first time. This member goes"
-            " on with the new outcome, as %s says. Remove that variable",
+            " on with the new outcome of all commands up to index %d, as %s says. Remove that"
+            " variable",
             place,
+            self.until,
             ACCEPT,
         )
 

@@ -141,6 +141,7 @@ soak: $(STAMP)  ## run the long tests, then 30 minutes of each simulator (MINUTE
 	@# The first seed is the number of days since 1970, times a million: other seeds every day.
 	$(BIN)/python -m harness.simulate --minutes $(or $(MINUTES),30) --first $$(($$(date +%s) / 86400 * 1000000))
 	$(BIN)/python -m harness.simulate --servers --minutes $(or $(MINUTES),30) --first $$(($$(date +%s) / 86400 * 1000000))
+	$(BIN)/python -m harness.simulate --releases --minutes $(or $(MINUTES),30) --first $$(($$(date +%s) / 86400 * 1000000))
 	$(BIN)/python -m harness.explorer --minutes $(or $(EXPLORE),60) --first $$(($$(date +%s) / 86400 * 1000))
 
 fuzz: $(STAMP)  ## search for inputs that cause errors, with atheris (MINUTES=5 FUZZERS=1 TARGETS="endpoint")

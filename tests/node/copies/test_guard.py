@@ -135,6 +135,13 @@ async def test_a_recovery_checks_its_replay_too(tmp_path):
         assert await orders(node) == ["large"]
 
 
+def test_a_checkpoint_keeps_its_sample_when_the_same_index_is_stored_again():
+    stored = Stored()
+    for point in (Checkpoint(5, 1, 1, sample=7), Checkpoint(5, 1, 1), Checkpoint(6, 2, 2)):
+        stored.add(point, 0)
+    assert [one.sample for one in stored.points] == [7, None]
+
+
 @pytest.mark.parametrize("seed", range(3))
 async def test_the_same_program_always_repeats_its_commands(tmp_path, seed):
     rng, expected = random.Random(seed), []

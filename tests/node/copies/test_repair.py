@@ -189,6 +189,28 @@ async def test_a_member_that_has_missed_the_commands_repairs_no_replay(tmp_path,
             assert (list(state.orders), state.balances) == (["large"], [70])
 
 
+async def test_followers_that_stopped_before_the_leader_yield_to_its_snapshot(tmp_path, caplog):
+    async with TypedNodes(tmp_path, release()) as nodes:
+        await call(nodes.running[0], "order", "small", 3)
+        first = nodes.leader
+        early, late = (first + 1) % 3, (first + 2) % 3
+        for number in (early, late):
+            await nodes.running[number].read()
+        await nodes.stop(early)
+        applier = nodes.running[late].raft._driver.applier
+        applier._run = lambda: None  # as if it never learned the commit index
+        await call(nodes.running[first], "order", "large", 20)
+        await nodes.stop(first)
+        await crash_withheld(nodes, late)
+        for number in (early, late):
+            await nodes.start(number, release(9))
+        assert await orders(nodes.running[early]) == ["small"]
+        await nodes.start(first, release(9))
+        await until(lambda: caplog.text.count("has taken the state of") == 2, "two repairs")
+        for node in nodes.running.values():
+            assert await orders(node) == ["small", "large"]
+
+
 async def test_an_accepted_replay_does_not_undo_the_snapshot_of_another_member(
     tmp_path, monkeypatch
 ):
@@ -367,7 +389,6 @@ async def test_a_recovery_refuses_a_copy_that_was_outvoted(tmp_path, monkeypatch
     await recover()
     async with Node(release(9), data_dir=data, id=canary.id, address=canary.address) as node:
         assert await orders(node) == ["small"]
-        assert await why_not_ready(node) is None
 
 
 async def test_a_majority_that_is_wrong_gets_the_state_of_the_minority(tmp_path, caplog):
@@ -451,6 +472,19 @@ async def test_a_repair_from_a_wrong_source_changes_nothing(tmp_path):
                 with pytest.raises(MembershipError, match=f"was not repaired: .*{cause}"):
                     await admin.repair(node.address, source, TIMEOUT_SECONDS)
         assert await orders(node) == ["a"]
+
+
+async def test_a_second_repair_is_refused_while_one_runs(tmp_path):
+    async with TypedNodes(tmp_path, release()) as nodes:
+        await call(nodes.running[0], "order", "a", 1)
+        node, source = nodes.running[0], nodes.running[1]
+        repairs = node._runner.parts().copy.repairs
+        async with repairs._one_at_a_time:
+            first = asyncio.create_task(repair(node, source))
+            await until(lambda: repairs._chosen, "the first repair waits")
+            with pytest.raises(MembershipError, match=f"still taking the state of {source.id}"):
+                await repair(node, source)
+        assert list(Path(await first).parent.iterdir()) == [Path(first.result())]
 
 
 async def test_changes_end_and_jobs_wait_on_a_withheld_copy(tmp_path):

@@ -2,6 +2,7 @@
 
 import asyncio
 import shutil
+import socket
 import threading
 from typing import Any
 
@@ -161,6 +162,29 @@ async def test_an_emptied_member_gets_a_snapshot_that_was_taken_for_it(tmp_path,
             await nodes.stop(number := (nodes.leader + 1) % 3)
             await nodes.start(number)
             await call(leader, "order", f"larger{_}", 30)
+
+
+@pytest.mark.slow
+async def test_no_further_snapshots_are_taken_for_a_member_that_is_down(tmp_path, caplog):
+    async with TypedNodes(tmp_path, release()) as nodes:
+        await call(nodes.running[0], "order", "first", 1)
+        leader, number = nodes.running[nodes.leader], (nodes.leader + 1) % 3
+        await nodes.stop(number)
+        address = nodes._listeners[number].getsockname()
+        nodes._listeners[number].close()  # connections are refused at once
+        for count in range(3):
+            await call(leader, "order", f"missed{count}", 1)
+        await leader.raft._driver.snapshots.compact(
+            (await leader.raft.snapshot()).index, at_least=leader.raft.applied_index
+        )
+        await until(lambda: "No snapshot could be sent" in caplog.text, "a failed transfer")
+        taken = snapshot_index(leader)
+        for count in range(10):
+            await call(leader, "order", str(count), 1)
+            await asyncio.sleep(0.2)
+        assert snapshot_index(leader) == taken
+        nodes._listeners[number] = socket.create_server(address)
+        assert await orders(await nodes.start(number)) == await orders(leader)
 
 
 @pytest.mark.slow

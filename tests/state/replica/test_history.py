@@ -1,5 +1,6 @@
 """Checksums of copies of a state: equal while the states are, and different afterwards."""
 
+import zlib
 from typing import Any
 
 import pytest
@@ -69,7 +70,8 @@ def test_only_the_last_commands_are_kept(monkeypatch: pytest.MonkeyPatch) -> Non
     assert [applied.log_index for applied in kept.after(kept.floor)] == [3, 5, 8]
     assert kept.floor == 2
     assert [applied.log_index for applied in kept.after(5)] == [8]
-    assert kept.checksum_at(4) is kept.checksum_at(2) is None
+    assert kept.checksum_at(4) is kept.checksum_at(1) is None
+    assert kept.checksum_at(2) == zlib.crc32(b"answer")
     monkeypatch.setattr(history, "SIZE_BYTES_MAX", 10)
     kept.add(9, b"12345678", b"")
     assert kept.floor >= 3

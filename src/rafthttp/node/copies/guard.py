@@ -13,8 +13,8 @@ from typing import Final
 
 import msgspec
 
-from rafthttp.node.copies.reports import Condition, Question, StateReport, Verdict
-from rafthttp.node.copies.witness import FirstRun, Witness
+from rafthttp.node.copies.reports import Condition, Question, Start, StateReport, Verdict
+from rafthttp.node.copies.witness import FirstRun, objection
 from rafthttp.node.given_state import TypedState, Withheld
 from rafthttp.raft.errors import ReplicaFailedError, ShutdownError
 from rafthttp.raft.raft import Raft, applied_reader, copy_control
@@ -60,7 +60,9 @@ class CopyGuard:
         ]
         self._check = ReplayCheck(points, self._replay_differs)
         self._replayed_checksum = points[-1].checksum if points else 0
-        self._witness = Witness(max(control.snapshot_index, self._check.until))
+        self._first_run = self._check.until, self._replayed_checksum
+        """The index and the checksum that a state must have, to replace this one."""
+        self._start = Start(max(self._fsm.history.index, self._check.until), self._stored.answered)
         self._condition, self._since = Condition.USABLE, 0
         self._difference: Difference | None = None
         self.is_news = False
@@ -143,29 +145,25 @@ class CopyGuard:
 
     def first_run(self, *, has_majority: bool) -> FirstRun | None:
         """Return what a state must agree with to replace this one, or None if any state will do."""
-        check = self._check
         if has_majority and self._stored.answered < self._since:
             return None  # callers have had their results from the others
-        place = self._difference or check.whole()
-        is_seen = self._fsm.history.checksum_at(check.until) not in (None, self._replayed_checksum)
-        return FirstRun(
-            check.until,
-            self._replayed_checksum,
-            self._control.snapshot_index,
-            None if is_seen else (place.first, place.last),
-            has_majority,
-        )
+        index, checksum = self._first_run
+        place = self._difference or self._check.whole()
+        is_seen = self._fsm.history.checksum_at(index) not in (None, checksum)
+        unseen = None if is_seen else (place.first, place.last)
+        return FirstRun(index, checksum, self._control.snapshot_index, unseen, has_majority)
 
     def objection(self, run: FirstRun) -> str | None:
         """Return why this copy may not replace that of a member with this first run, or None."""
-        return self._witness.objection(run, self._fsm.history, self._check.accepted_at)
+        return objection(run, self._start, self._fsm.history, self._check.accepted_at)
 
     def report(self, digest: bytes, question: Question) -> StateReport:
         """Follow the verdict in a question, and return this member's report."""
         history = self._fsm.history
         checksum = history.checksum_at(question.index)
-        if question.index:
-            self._witness.has_caught_up(max(question.index, self._raft.last_index))
+        if question.after and self._start.late_until is None:  # only a leader asks for results
+            late_until = max(question.index, self._raft.last_index)
+            self._start = msgspec.structs.replace(self._start, late_until=late_until)
         if question.verdict is not None and question.verdict.checksum == checksum:
             self._follow(question.verdict)
         return StateReport(
@@ -177,6 +175,7 @@ class CopyGuard:
             self._since,
             0 if self.is_confirmed else self._check.until,
             self._replayed_checksum,
+            self._start,
         )
 
     @contextmanager
@@ -201,6 +200,15 @@ class CopyGuard:
         elif condition is Condition.USABLE and verdict.condition is Condition.DIFFERS:
             self.is_news = True
             self._differ(verdict.since)
+        elif condition is Condition.USABLE and verdict.first_run is not None:
+            self.is_news, self._first_run = True, verdict.first_run
+            self._await_repair(
+                verdict.since,
+                f"it has applied the commands from log index {verdict.since} on only after its"
+                " start, with another outcome than the member that has answered their callers. A"
+                " release has changed what one of them does. Keep the old rule for old entries,"
+                " with `version`",
+            )
         elif condition is Condition.USABLE and verdict.condition is Condition.REPLAY_DIFFERS:
             self.is_news = True
             self._await_repair(
@@ -214,10 +222,11 @@ class CopyGuard:
 
     def _differ(self, since: Index) -> None:
         has_answered = max(self._stored.answered, self._control.answered_index) >= since
+        answers = "may have answered" if has_answered else "has answered no"
         text = (
             f"{self._raft.id} answers no reads, because its state differs from that of a majority"
-            f" since log index {since}. It has answered {'' if has_answered else 'no '}callers from"
-            f" that state. {REPAIR_ADVICE}"
+            f" since log index {since}, or a later one. It {answers} callers from that state."
+            f" {REPAIR_ADVICE}"
         )
         _log.error("%s", text)
         self._withhold(Condition.DIFFERS, text, since)

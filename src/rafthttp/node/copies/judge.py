@@ -4,7 +4,8 @@ The checksums of two members are equal up to one entry, and differ from there on
 finds it. In each round, three rules apply in this order:
 
 1. A copy that has left the others since its replay yields to those that had no replay, however many
-   others have replayed alike; unless a later command has had another result there.
+   others have replayed alike; unless a later command has had another result there. Likewise, a
+   copy that has applied entries late yields to the member that has answered their callers.
 2. A copy that differs from equal copies on a majority of voters is withheld.
 3. Other differences are only reported. Different results start a comparison of the whole state.
 
@@ -13,6 +14,7 @@ Until `CHECKED_REPLAYS` is active, harmless results change the checksums, so onl
 
 from __future__ import annotations
 
+import itertools
 import logging
 import math
 import random
@@ -80,6 +82,8 @@ class Judge:
         if question.index < self._restored and not any(one.condition for one in reports.values()):
             return
         self.sweep_from = max(self.sweep_from, *(one.replayed for one in reports.values()))
+        if not await self._judge_late_entries(question, reports):
+            return
         if not await self._judge_replays(question, reports, sweep):
             return
         checksums = {
@@ -112,17 +116,38 @@ class Judge:
         self.differing = silent | differing | withheld
         await self._hand_over(reports, equal)
 
+    async def _judge_late_entries(self, question: Question, reports: Reports) -> bool:
+        """Apply rule 1 to members that have stopped before the leader, and returned with it.
+
+        Returns:
+            False if a member that it needs has stopped answering.
+        """
+        usable = _usable(reports)
+        for (name, report), (other, ahead) in itertools.permutations(usable.items(), 2):
+            start, index = report.start, ahead.start.known
+            has_missed = start.is_late(index, index) and ahead.start.answered > start.known
+            if not has_missed or report.checksum == ahead.checksum or reports[name].condition:
+                continue
+            own = await self._ask(name, Question(index))
+            theirs = await self._ask(other, Question(index))
+            if own is None or theirs is None:
+                return False
+            if theirs.checksum is not None and own.checksum not in (None, theirs.checksum):
+                differs, run = Condition.REPLAY_DIFFERS, (index, theirs.checksum)
+                await self._tell(name, question, reports, differs, start.known + 1, first_run=run)
+        return True
+
     async def _judge_replays(self, question: Question, reports: Reports, sweep: Sweep) -> bool:
         """Apply rule 1. Return False if a member that it needs has stopped answering."""
-        usable = {
-            name: one
-            for name, one in reports.items()
-            if one.checksum is not None and not one.condition
-        }
-        sure = {name: one.checksum for name, one in usable.items() if not one.replayed}
+        usable = _usable(reports)
         for name, report in usable.items():
-            if not report.replayed:
+            if not (last := report.replayed):
                 continue
+            sure = {
+                other: one.checksum
+                for other, one in usable.items()
+                if not one.replayed and not one.start.is_late(last, last)
+            }
             has_left = False
             if report.checksum not in sure.values():
                 for other in sure:
@@ -162,11 +187,12 @@ class Judge:
         since: Index = 0,
         *,
         is_confirmed: bool = False,
+        first_run: tuple[Index, int] | None = None,
     ) -> None:
         """Send a member a verdict, and note its condition. The next round repeats a lost one."""
         report = reports[name]
         assert report.checksum is not None, "the verdict is about that checksum"
-        verdict = Verdict(report.checksum, condition, since, is_confirmed)
+        verdict = Verdict(report.checksum, condition, since, is_confirmed, first_run)
         answer = await self._ask(name, Question(question.index, question.after, verdict))
         since = since or report.replayed if answer is None else answer.since
         reports[name] = report._replace(condition=condition, since=since)
@@ -276,6 +302,13 @@ class Judge:
             self._fsm.describe_command_after(agreed),
             name,
         )
+
+
+def _usable(reports: Reports) -> Reports:
+    """Return the reports of members that use their copy, and know the checksum in question."""
+    return {
+        name: one for name, one in reports.items() if one.checksum is not None and not one.condition
+    }
 
 
 def _is_same(own: StateReport, other: StateReport) -> bool:

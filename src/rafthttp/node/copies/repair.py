@@ -9,6 +9,7 @@ import asyncio
 import logging
 import os
 import tempfile
+from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import closing
 from pathlib import Path
@@ -29,7 +30,7 @@ from rafthttp.raft.raft import Raft, copy_control
 from rafthttp.raft.runtime.snapshots.repair import StateCopy
 from rafthttp.raft.storage.private_files import make_directory, sync_directory
 from rafthttp.raft.support.supervisor import Supervisor
-from rafthttp.raft.types import Server, ServerID
+from rafthttp.raft.types import Index, Server, ServerID
 from rafthttp.state.replica.fsm import TypedFSM
 
 _log: Final = logging.getLogger("rafthttp.node")
@@ -95,6 +96,8 @@ class Repairs:
         self._cluster_id = cluster_id
         self._data_dir = None if data_dir is None else data_dir.absolute()
         self._one_at_a_time = asyncio.Lock()
+        self._chosen: ServerID | None = None
+        """The source of an operator's repair that has not ended."""
 
     async def run(self) -> None:
         """Keep a backup of a copy that was found to differ, and repair a replay. Never return."""
@@ -169,46 +172,58 @@ class Repairs:
         if member is None or member.id == raft.id:
             others = ", ".join(one.id for one in self._others()) or "none"
             raise SnapshotError(f"{source!r:.200} is none of the other members, which are {others}")
-        async with self._one_at_a_time:
-            await self._request(member, STATE, b"", ANSWER_SECONDS)
-            with self._guard.repairing(member.id):
-                backup = await self._back_up()
-                await self._take(member, by_operator=True)
+        if self._chosen is not None:
+            raise SnapshotError(f"it is still taking the state of {self._chosen}; wait for that")
+        self._chosen = member.id
+        try:
+            async with self._one_at_a_time:
+                await self._request(member, STATE, b"", ANSWER_SECONDS)
+                with self._guard.repairing(member.id):
+                    backup = await self._back_up()
+                    await self._take(member, by_operator=True)
+        finally:
+            self._chosen = None
         return backup
 
     async def _repair_replay(self, *, has_backup: bool) -> None:
         clock = asyncio.get_running_loop().time
         warn_at = clock() + _FIRST_REMINDER_SECONDS
+        index = self._fsm.history.index
         while self._guard.awaits_repair:
             causes: list[str] = []
-            sources = await self._sources(causes)
+            sources = await self._sources(index, causes)
             if sources and not has_backup:
                 has_backup = True
                 await self._keep_differing()
-            voters = self._raft.get_configuration().configuration.voters
-            has_majority = 2 * sum(one in voters for one in sources) > len(voters)
-            for member in sources:
+            attempts = [(one, False) for one in sources]
+            attempts += [(one, True) for one in self._majority(sources)]
+            for member, has_majority in attempts:
                 try:
                     await self._take_unasked(member, has_majority=has_majority)
                 except RaftError as error:
                     causes.append(str(error))
                 else:
                     return
+            index = self._fsm.history.index  # the others have it after the pause
             if clock() >= warn_at and (withheld := self._guard.withheld()) is not None:
                 warn_at = clock() + _REMINDER_SECONDS
                 _log.error(
                     "%s. No member can give its state: %s. To choose one, run `rafthttp repair`",
                     withheld.text,
-                    "; ".join(causes),
+                    "; ".join(dict.fromkeys(causes)),
                 )
             await asyncio.sleep(_PAUSE_SECONDS)
 
-    async def _sources(self, causes: list[str]) -> list[Server]:
-        """Return the members with a usable copy and no open replay, and note why others are not."""
-        sources: list[Server] = []
+    async def _sources(self, index: Index, causes: list[str]) -> dict[Server, int | None]:
+        """Return each member with a usable copy and no open replay, and its checksum at an index.
+
+        Add to `causes` why each other member is left out.
+        """
+        sources: dict[Server, int | None] = {}
+        question = Question(index).encode()
         for member in self._others():
             try:
-                answer = await self._request(member, STATE, Question(0).encode(), ANSWER_SECONDS)
+                answer = await self._request(member, STATE, question, ANSWER_SECONDS)
             except RaftError as error:
                 causes.append(str(error))
                 continue
@@ -218,8 +233,15 @@ class Repairs:
             elif report.replayed:
                 causes.append(f"the replay of {member.id} is still being checked")
             else:
-                sources.append(member)
+                sources[member] = report.checksum
         return sources
+
+    def _majority(self, checksums: dict[Server, int | None]) -> list[Server]:
+        """Return the members that have the same checksum as a majority of the voters."""
+        voters = self._raft.get_configuration().configuration.voters
+        counts = Counter(checksums.get(one) for one in voters)
+        usual = [one for one in counts if one is not None and 2 * counts[one] > len(voters)]
+        return [member for member, checksum in checksums.items() if checksum in usual]
 
     async def _take_unasked(self, member: Server, *, has_majority: bool) -> None:
         async with self._one_at_a_time:

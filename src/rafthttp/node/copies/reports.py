@@ -35,12 +35,15 @@ class Verdict(msgspec.Struct, array_like=True):
         condition: of the copy from now on.
         since: the first index at which the copy may differ.
         is_confirmed: whether the whole state was compared after the member's replay.
+        first_run: the index and the checksum that another member had, where this one has applied
+            entries late.
     """
 
     checksum: int
     condition: Condition
     since: int = 0
     is_confirmed: bool = False
+    first_run: tuple[int, int] | None = None
 
 
 class Question(msgspec.Struct, array_like=True):
@@ -71,6 +74,25 @@ class Question(msgspec.Struct, array_like=True):
             return None
 
 
+class Start(msgspec.Struct, array_like=True, frozen=True):
+    """What a member knew when it started.
+
+    Attributes:
+        known: the last command in its snapshot or its checkpoints; 0 for a new member.
+        answered: the last index whose result it had given to a caller.
+        late_until: it has applied the entries behind `known` up to here only after the start,
+            perhaps with another release. None until a leader has asked for its checksum.
+    """
+
+    known: int = 0
+    answered: int = 0
+    late_until: int | None = None
+
+    def is_late(self, first: int, last: int) -> bool:
+        """Return whether one of these entries may have been applied late."""
+        return 0 < self.known < last and (self.late_until is None or first <= self.late_until)
+
+
 class StateReport(NamedTuple):
     """What a member reports of its copy. Earlier releases get only the fields that they can read.
 
@@ -83,6 +105,7 @@ class StateReport(NamedTuple):
         since: unless it is usable, the first index at which it may differ.
         replayed: the last checkpoint of its replay, until a verdict confirms it; otherwise 0.
         replayed_checksum: of that checkpoint.
+        start: of its process.
     """
 
     digest: bytes
@@ -93,3 +116,4 @@ class StateReport(NamedTuple):
     since: int = 0
     replayed: int = 0
     replayed_checksum: int = 0
+    start: Start = Start()

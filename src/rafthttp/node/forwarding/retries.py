@@ -123,8 +123,9 @@ class Retries:
                     failure = self._failure()
                     if failure and (cause := describe_failure(failure)) not in str(error):
                         error = _with_failure(error, cause)
-                    if repeatable and not applies_once and error.outcome is Outcome.UNKNOWN:
-                        raise ShutdownError(str(error)) from error  # a read has no effect
+                    is_read = repeatable and not applies_once
+                    if is_read and error.outcome is Outcome.UNKNOWN and self._has_ended():
+                        raise ShutdownError(str(error)) from error  # it has no effect
                     if is_unknown and error.outcome is Outcome.DEFINITE:
                         # Only the last attempt had no effect for sure.
                         raise type(error)(

@@ -60,7 +60,7 @@ class History:
 
     def __init__(self, index: int = 0, checksum: int = 0, next_sample_ns: int = 0) -> None:
         self.index = self.floor = index
-        self.checksum = checksum
+        self.checksum = self._floor_checksum = checksum
         self.next_sample_ns = next_sample_ns
         self.time_ns = 0
         self.results = self._floor_results = 0
@@ -141,6 +141,7 @@ class History:
             self._size_bytes -= len(self._datas[count])
             count += 1
         self.floor, self._floor_results = self._indexes[count - 1], self._results[count - 1]
+        self._floor_checksum = self._checksums[count - 1]
         del self._indexes[:count], self._checksums[:count], self._datas[:count]
         del self._results[:count]
 
@@ -164,7 +165,7 @@ class History:
 
         It did not if the command was undone by the restore of a backup.
         """
-        return index == self.floor or self.checksum_at(index) is not None
+        return self.checksum_at(index) is not None
 
     def after(self, index: int) -> list[AppliedCommand]:
         """Return all commands behind an index, which must not be lower than `floor`."""
@@ -193,6 +194,8 @@ class History:
         """Return the checksum of a command, or None if it is not known."""
         if index == self.index:  # also directly after a restore
             return self.checksum
+        if index == self.floor:
+            return self._floor_checksum
         found = self._position(index)
         return None if found is None else self._checksums[found]
 

@@ -78,6 +78,8 @@ class Stored(msgspec.Struct, array_like=True):
 
     def add(self, point: Checkpoint, snapshot_index: Index) -> None:
         """Add the newest checkpoint, and drop those that a snapshot covers or that lie closest."""
+        if self.points and msgspec.structs.replace(self.points[-1], sample=None) == point:
+            point = self.points[-1]  # it may have a sample
         points = [one for one in self.points if snapshot_index < one.index < point.index]
         points.append(point)
         if len(points) > _POINTS_MAX:
@@ -111,13 +113,15 @@ class Difference(NamedTuple):
         return (
             f"the replay of the log differs: {self} had another outcome than the first time. A"
             " release has changed a command or a model that it builds, or Python or a library"
-            " computes otherwise. If the program is the same, a command uses clocks or random"
-            " numbers, or a read has changed the state, as that of a missing key in a defaultdict"
-            " does. The log and the snapshots are unchanged. Start the previous release, stop it"
-            " cleanly so that it takes a snapshot, and release again. Or keep the old rule for old"
-            f" entries, with `version`. Or start once with {ACCEPT}={self.last}, which accepts the"
-            " whole replay from there on and may lose acknowledged writes; in a cluster, on the"
-            " member whose message has the highest number"
+            " computes otherwise. If the program is the same, a command uses clocks, random"
+            " numbers or the order of a set, or a read has changed the state, as one that fills an"
+            " attribute does; then correct that, and accept the replay. The log and the snapshots"
+            " are unchanged. Start the previous release, stop it cleanly so that it takes a"
+            " snapshot (for a large state, run `rafthttp snapshot` first), and release again."
+            " Or keep the old rule for old entries, with `version`. Or start once with"
+            f" {ACCEPT}={self.last}, which accepts the whole replay from there on and may lose"
+            " acknowledged writes; in a cluster, on the member whose message names the latest"
+            " commands"
         )
 
 
@@ -127,7 +131,7 @@ class ReplayCheck:
     Attributes:
         until: the index of the last checkpoint. `passed` needs each command up to it.
         first: the index of the first command of the application that was replayed, or 0.
-        accepted_at: the index at which the replay has differed as the operator has accepted, or 0.
+        accepted_at: the first index of a difference that the operator has accepted, or 0.
     """
 
     def __init__(self, points: Iterable[Checkpoint], on_differs: Callable[[Difference], None]):
@@ -152,6 +156,7 @@ class ReplayCheck:
         index, points = history.index, self._points
         self._since = self._since or index
         if name is not None:
+            self._since = self._since if self._names else index
             self._names[name] = self._all_names[name] = None
             self.first = self.first or index
         while points and points[0].index < index:  # a snapshot has covered it
@@ -182,7 +187,7 @@ class ReplayCheck:
         if place.last != self._accepted:
             self._on_differs(place)
             return
-        self.accepted_at = place.last
+        self.accepted_at = place.first
         _log.warning(
             "In the replay of the log, %s had another outcome than the first time. This member goes"
             " on with the new outcome of all commands up to index %d, as %s says. Remove that"

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterable
+from contextlib import ExitStack
 from typing import BinaryIO
 
 from rafthttp.raft.errors import Outcome, RaftError, SnapshotError, describe_error
@@ -38,16 +39,17 @@ class StateCopy:
 async def capture_copy(snapshots: Snapshots) -> StateCopy:
     """Write the present state; see `CopyControl.capture`."""
     worker = snapshots.workers.start("rafthttp-copy")
-    target = None
+    left = ExitStack()  # only the worker closes it, after the job that may still be running
     try:
         target = await snapshots.write_copy(worker)
-        return StateCopy(target, await worker.call(target.read_back))
+        left.callback(target.cancel)
+        file = await worker.call(lambda: left.enter_context(target.read_back()))
     except BaseException:
-        if target is not None:
-            worker.post(target.cancel)
+        worker.post(left.close)
         raise
     finally:
         worker.finish()
+    return StateCopy(target, file)
 
 
 async def replace_state(

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable
 from typing import BinaryIO, Final, NamedTuple, Protocol
 
@@ -48,6 +49,8 @@ _STALLED_S: Final = 30.0
 # How often to try to open the newest snapshot. Snapshots are seconds apart and opening one takes
 # milliseconds, so the second attempt succeeds.
 _OPENS_MAX: Final = 3
+# Between two looks at whether a member answers again.
+_LOOK_SECONDS: Final = 0.1
 
 FIRST_ENTRIES: Final = 2
 """A member that lacks one of these is new: a founding member has only the first configuration."""
@@ -147,6 +150,8 @@ class SnapshotSender:
         self.preparing: dict[ServerID, int] = {}
         self._gets_log: set[ServerID] = set()
         self._next_fresh = 0.0
+        self._failed_ns: dict[ServerID, int] = {}
+        """When the last transfer to a member has failed."""
 
     def holds_back(self, send: Send) -> bool:
         """Return whether to drop entries for a new member. The core then learns that they failed.
@@ -215,7 +220,13 @@ class SnapshotSender:
             self._owner.wake()
 
     async def _refresh(self, peer: ServerID) -> None:
-        """Take a snapshot for a member. For one that keeps refusing, use half the time at most."""
+        """Take a snapshot for a member. For one that keeps refusing, use half the time at most.
+
+        After a failed transfer, first wait until the member answers: it may be down for days.
+        """
+        failed_ns = self._failed_ns.pop(peer, -1)
+        while (self._core.contact_ns(peer) or math.inf) <= failed_ns:  # noqa: ASYNC110 - no event
+            await asyncio.sleep(_LOOK_SECONDS)
         clock = asyncio.get_running_loop().time
         await asyncio.sleep(self._next_fresh - clock())
         try:
@@ -250,6 +261,7 @@ class SnapshotSender:
             if sending is not None and sending.task is asyncio.current_task():
                 del self._tasks[peer]
             if response is None or meta is None:
+                self._failed_ns[peer] = self._owner.now_ns()
                 self._core.snapshots.on_send_failed(peer, ask.epoch, self._owner.now_ns())
             elif is_plausible_term(self._core, response.term):
                 if not response.success and response.term <= ask.term:

@@ -175,7 +175,7 @@ class Snapshots:
         if self.last_index < applier.applied:
             _log.warning(
                 "%s stops without a snapshot: %s. Nothing is lost: the next start applies the log"
-                " from index %d again.",
+                " from index %d again. Before a release, take a snapshot and then stop.",
                 self.config.local_id,
                 cause,
                 self.last_index + 1,

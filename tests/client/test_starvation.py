@@ -9,7 +9,7 @@ from harness.waiting import until
 from rafthttp.client import starvation
 from rafthttp.client.order import LOCAL, NoMemberError
 from rafthttp.client.starvation import Starvation
-from rafthttp.raft.errors import ForwardError, Outcome, TimedOutError
+from rafthttp.raft.errors import ForwardError, Outcome, ShutdownError, TimedOutError
 from rafthttp.raft.support.supervisor import Supervisor
 
 OWN, OTHER = "own:1", "other:1"
@@ -105,3 +105,25 @@ async def test_a_blocked_loop_makes_way_for_its_member_unless_others_answer(clus
     await until(lambda: client.is_refusing or not cluster.tasks.tasks)
     assert client.is_refusing is (other is not None)
     await cluster.tasks.close()
+
+
+async def test_calls_get_the_error_of_a_stopped_member_while_no_other_reads(cluster, caplog):
+    cluster.errors[LOCAL] = ShutdownError("add() raised MemoryError")
+    client = cluster.client()
+    client.suspect()
+    await until(client.refusal)
+    await until(lambda: client.refusal(Outcome.UNKNOWN))
+    refusal = cluster.client().refusal()
+    assert isinstance(refusal, ShutdownError)
+    assert (str(refusal), refusal.outcome) == ("add() raised MemoryError", Outcome.DEFINITE)
+    assert "no worker" not in caplog.text
+    await cluster.tasks.close()
+
+
+async def test_calls_go_to_other_members_if_only_this_one_has_stopped(cluster, monkeypatch):
+    monkeypatch.setattr(starvation, "_OWN_READS", 10**9)  # a refusal would not end
+    cluster.errors.update({LOCAL: ShutdownError("add() raised MemoryError"), OTHER: None})
+    client = cluster.client()
+    client.suspect()
+    await until(lambda: client.is_refusing or not cluster.tasks.tasks)
+    assert client.refusal() is None

@@ -1,5 +1,6 @@
 """A command that stops every member is named, and a correction by index gets past it."""
 
+import asyncio
 import re
 
 import pytest
@@ -7,7 +8,17 @@ import pytest
 from harness.pages import block, run_python
 from harness.servers.typed_nodes import TypedNodes
 from harness.waiting import until
-from rafthttp import FSM, Node, RaftError, ReplicaFailedError, StateMachine, command
+from rafthttp import (
+    FSM,
+    AsyncClient,
+    Node,
+    Outcome,
+    RaftError,
+    ReplicaFailedError,
+    StateMachine,
+    cli,
+    command,
+)
 
 
 def halls(refuses_from=None):
@@ -53,6 +64,31 @@ async def test_a_correction_by_index_keeps_every_earlier_write(tmp_path, caplog)
             assert {name: len(one) for name, one in (await node.read()).seats.items()} == {
                 "arena": 2000
             }
+
+
+@pytest.mark.slow
+async def test_only_those_with_a_key_learn_the_cause_from_a_stopped_member(tmp_path, capsys):
+    first, cause = halls(), r"Halls\.add\(\) at log index \d+ raised MemoryError"
+    secret, other = tmp_path / "secret", tmp_path / "other"
+    async with TypedNodes(tmp_path, first, 1) as nodes:
+        node = nodes.running[0]
+
+        async def status(secret_file):
+            words = ["status", "--url", node.address, "--secret-file", str(secret_file)]
+            assert await asyncio.to_thread(cli.run, words) == 1
+            return capsys.readouterr().err
+
+        async with AsyncClient([node.address], key_file=secret, timeout=2) as client:
+            await client.call(first.add, "arena", 2000)
+            for outcome in (Outcome.UNKNOWN, Outcome.DEFINITE):
+                with pytest.raises(RaftError, match=cause) as caught:
+                    await client.call(first.add, "typo", 10**15)
+                assert caught.value.outcome is outcome
+        assert re.search(cause, await status(secret))
+        assert cli.run(["secret", str(other)]) == 0
+        refusal = await status(other)
+        assert "--secret-file FILE" in refusal
+        assert "MemoryError" not in refusal
 
 
 async def test_a_correction_without_the_index_is_refused_as_it_would_delete_a_write(tmp_path):

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from rafthttp.client.attempts import UnknownRequestError
 from rafthttp.client.sender import Sender
-from rafthttp.client.starvation import StarvedError
+from rafthttp.client.starvation import StarvedError, StoppedError
 from rafthttp.http.outgoing.requests import CONNECTIONS_MAX
 from rafthttp.node.operations import client_format as messages
 from rafthttp.raft.errors import OverloadedError, RaftError
@@ -201,7 +201,7 @@ class RemoteClaims:
             request = messages.Wait([lease.fence for lease in leases], wait)
             answer = await self._send_new(request, self._sender.timeout + wait, ttl)
             first, removed, pause = answer[:3] if answer else await self._ask_old(leases, wait, ttl)
-        except StarvedError:  # each waiter asks for its place again, and gets the error
+        except (StarvedError, StoppedError):  # each waiter asks again, and gets the error
             for lease in leases:
                 if (wake := self._wakes.get(lease)) and not lease.is_first:
                     lease.is_removed = True

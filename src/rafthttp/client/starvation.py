@@ -9,6 +9,9 @@ member still cannot read, it refuses its calls for a time. The backlog then drai
 
 An ASGI worker whose calls block its event loop does the same. It also needs that loop to replace a
 member that has ended.
+
+A member that has stopped waits for no connection. Calls are then refused only while no other member
+can read, so that the workers stay free for the probes, and their error is that of the member.
 """
 
 from __future__ import annotations
@@ -24,7 +27,7 @@ from weakref import WeakKeyDictionary
 
 from rafthttp.client.order import LOCAL, NoMemberError
 from rafthttp.node.operations.client_format import ClientRequest, Look, Wait
-from rafthttp.raft.errors import Outcome, OverloadedError, RaftError
+from rafthttp.raft.errors import Outcome, OverloadedError, RaftError, ShutdownError
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import ServerAddress
 
@@ -50,12 +53,18 @@ _CAUSE: Final = (
     " other members. So calls fail at once until a leader is reached"
 )
 
-_refused_until: Final[WeakKeyDictionary[object, float]] = WeakKeyDictionary()
-"""By node, because a view may create a client for each request."""
+_refusals: Final[WeakKeyDictionary[object, tuple[float, str]]] = WeakKeyDictionary()
+"""The end and the cause of each. By node, because a view may create a client for each request."""
+
+_NO_REFUSAL: Final = (0.0, _CAUSE)
 
 
 class StarvedError(OverloadedError):
     """The worker must be free to accept connections, and may not wait for a leader."""
+
+
+class StoppedError(ShutdownError):
+    """The member of this host has stopped, and no other one answers in its place."""
 
 
 class Worker(Protocol):
@@ -102,7 +111,7 @@ class Starvation:
         self._has_no_reader = False
         """Whether the other members could not read either, during this refusal."""
 
-    def refusal(self, outcome: Outcome = Outcome.DEFINITE) -> StarvedError | None:
+    def refusal(self, outcome: Outcome = Outcome.DEFINITE) -> RaftError | None:
         """Return the error for a call that may not wait.
 
         A command whose `outcome` is unknown so far goes on while another host may give its answer.
@@ -110,7 +119,10 @@ class Starvation:
         if not self.is_refusing:
             return None
         self.suspect()
-        return StarvedError(_CAUSE) if outcome is Outcome.DEFINITE or self._has_no_reader else None
+        if outcome is Outcome.UNKNOWN and not self._has_no_reader:
+            return None
+        _, cause = _refusals.get(self._node, _NO_REFUSAL)
+        return StarvedError(cause) if cause == _CAUSE else StoppedError(cause)
 
     def suspect(self) -> None:
         """Note that an attempt has failed, and begin to find out whether calls may wait."""
@@ -121,35 +133,46 @@ class Starvation:
     @property
     def is_refusing(self) -> bool:
         """Whether calls may not wait. Any thread may read this."""
-        return bool(_refused_until) and time.monotonic() < _refused_until.get(self._node, 0.0)
+        return bool(_refusals) and time.monotonic() < _refusals.get(self._node, _NO_REFUSAL)[0]
 
     async def _look(self, own: ServerAddress) -> None:
         others = [one for one in self._addresses if one != own]
+        _, cause = _refusals.get(self._node, _NO_REFUSAL)
         if not self.is_refusing:
-            if not await self._is_starved(own, others if time.monotonic() < self._due else ()):
+            error = await self._why_starved(own, others if time.monotonic() < self._due else ())
+            if isinstance(error, ShutdownError):
+                error = await self._why_no_read(others, _KNOCK_SECONDS)
+            if error is None:
                 return
-            if not self.is_refusing:  # another client may have been faster
+            cause = _cause_of(error)
+            if cause == _CAUSE and not self.is_refusing:  # another client may have been faster
                 _log.warning("%s", _CAUSE)
         self._due = time.monotonic() + _AGAIN_SECONDS
         for turn in itertools.count():
-            _refused_until[self._node] = time.monotonic() + _REFUSAL_SECONDS
+            _refusals[self._node] = time.monotonic() + _REFUSAL_SECONDS, cause
             asked = others if turn >= _OWN_READS else ()
-            if await self._why_no_read(asked, _KNOCK_SECONDS) is None:
+            if (error := await self._why_no_read(asked, _KNOCK_SECONDS)) is None:
                 break
+            cause = _cause_of(error)
             self._has_no_reader = turn >= _OWN_READS
         self._has_no_reader = False
-        if _refused_until.pop(self._node, None) is not None:
+        if _refusals.pop(self._node, None) is not None:
             _log.info("the calls of this worker wait for their answers again")
 
-    async def _is_starved(self, own: ServerAddress, others: Sequence[ServerAddress]) -> bool:
+    async def _why_starved(
+        self, own: ServerAddress, others: Sequence[ServerAddress]
+    ) -> RaftError | None:
+        """Return the error of this host's member, or None if calls may wait."""
         if await self._why_no_read(others, _PATIENCE_SECONDS) is None:
-            return False
+            return None
         not_taken, error = await asyncio.gather(
             self._try(own, Look("", 0, is_current=False), _KNOCK_SECONDS),
             self._why_no_read(others, _KNOCK_SECONDS),
         )
         # A member that is silent, as during a long command, could not use a connection either.
-        return not (not_taken is None or error is None or isinstance(error.__cause__, OSError))
+        if not_taken is None or error is None or isinstance(error.__cause__, OSError):
+            return None
+        return error
 
     async def _why_no_read(
         self, others: Sequence[ServerAddress], seconds: float
@@ -187,3 +210,8 @@ class Starvation:
         except RaftError as error:
             return error
         return None
+
+
+def _cause_of(error: RaftError) -> str:
+    """Return what a refused call is told, after this error of its host's member."""
+    return str(error) if isinstance(error, ShutdownError) else _CAUSE

@@ -28,6 +28,7 @@ from rafthttp.node.membership.health import ClusterHealth
 from rafthttp.node.membership.member import Membership
 from rafthttp.node.monitoring.own_report import Reporter
 from rafthttp.node.monitoring.poll import Monitor
+from rafthttp.node.monitoring.readiness import why_not_healthy
 from rafthttp.node.operations.backups import Backups
 from rafthttp.node.operations.table import AnsweringNode, operation_table
 from rafthttp.node.parts import NodeParts
@@ -206,6 +207,7 @@ class Assembly:
                 serving=membership.has_state and not membership.is_restoring,
             )
             on_failure.pop_all()  # from now on the server closes its stores and its transport
+        handler.failure = lambda: None if raft.failure is None else why_not_healthy(raft)
         copy = None if stored is None else await self._guard(raft, layer, transport, stored, stack)
         leader_client.asker = reads_of(raft).asker
         leader_client.proposer.typed = None if self._typed is None else self._typed.fsm

@@ -137,6 +137,7 @@ class Handler:
         port: The local port of the latest request, if the web server provides it.
         first_request_at: The event loop's time at the first request, None before it.
         join_refusal: Why this server adds no others, if it does not.
+        failure: Returns the error that has stopped this server, for those who may send requests.
         conflict: Whether a member of another cluster takes this server for one of its own.
         call_streams: Answers the calls that other members forward on streams.
         client_streams: Answers the calls of clients on streams.
@@ -172,6 +173,7 @@ class Handler:
         self.port: int | None = None
         self.first_request_at: float | None = None
         self.join_refusal = ""
+        self.failure: Callable[[], str | None] = lambda: None
         self.conflict = Conflict()
         self._unchecked: WeakKeyDictionary[Stream, str] = WeakKeyDictionary()
         """Streams accepted while `cluster_id` was None, with the cluster id that their peer
@@ -519,9 +521,9 @@ class Handler:
     def _busy(text: str) -> RequestRefusedError:
         return RequestRefusedError(503, text, headers=RETRY_AFTER)
 
-    @staticmethod
-    def _shutting_down() -> RequestRefusedError:
-        return RequestRefusedError(503, "the server is shutting down", headers=NOTHING_DONE)
+    def _shutting_down(self) -> RequestRefusedError:
+        text = self.failure() or "the server is shutting down"
+        return RequestRefusedError(503, text, headers=NOTHING_DONE)
 
 
 def _peer_info(purpose: Purpose, request: Request) -> PeerInfo:

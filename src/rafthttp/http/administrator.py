@@ -143,6 +143,9 @@ class Administrator:
             ForwardError: Unknown outcome: the member may still take the state.
         """
         response = await self._change(parse_address(member), "repair", source_id, timeout)
+        if response.status == HTTPStatus.BAD_REQUEST:  # it does not know the operation
+            text = f"{member} has an earlier release, which cannot be repaired: upgrade it first"
+            raise MembershipError(text, status=response.status)
         return msgspec.json.decode(_body(response, member), type=tuple[str, str])
 
     async def backup(

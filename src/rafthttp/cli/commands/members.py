@@ -26,6 +26,7 @@ from rafthttp.cli.output import CommandFailedError, ExitCode, out, size_text
 from rafthttp.cli.parser import Parser
 from rafthttp.http import Administrator, TLSFiles, dial_tcp, dial_tls, read_secrets
 from rafthttp.http.address_lists import parse_urls
+from rafthttp.http.outgoing.foreign_answer import ANOTHER_SECRET
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.inputs import unquoted
 
@@ -185,7 +186,8 @@ def administer(
             raise CommandFailedError(text, ExitCode.OUTCOME_UNKNOWN) from None
         if isinstance(error, MembershipError) and error.status == 503:
             raise CommandFailedError(str(error), ExitCode.NOT_HEALTHY) from None
-        raise CommandFailedError(str(error)) from None
+        advice = "give the members' secret with --secret-file FILE"
+        raise CommandFailedError(str(error).replace(ANOTHER_SECRET, advice)) from None
     except ValueError as error:
         raise CommandFailedError(f"{options.url}: {error}") from None
 

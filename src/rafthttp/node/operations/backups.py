@@ -27,6 +27,7 @@ from rafthttp.raft.errors import (
     Outcome,
     RaftError,
     RaftHttpError,
+    ShutdownError,
     SnapshotError,
 )
 from rafthttp.raft.runtime.snapshots.repair import StateCopy
@@ -150,6 +151,8 @@ class Backups:
             try:
                 await self._node.linearizable()
             except RaftError as error:
+                if isinstance(error.__cause__ or error, ShutdownError):  # as for a withheld copy
+                    raise  # by a 503, the administrator would take it for a lost quorum
                 return ForwardResponse(503, str(error).encode())
         cluster_id = self._node.cluster_id
         meta, file = await asyncio.to_thread(store.open, (await self._snapshot(store)).id)

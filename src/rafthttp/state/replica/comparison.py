@@ -31,7 +31,15 @@ from typing import Any, Final, TypeAlias
 from rafthttp.raft.support.object_graphs import discard
 from rafthttp.state.replica.active_rules import ActiveRules
 from rafthttp.state.replica.rules import Rules
-from rafthttp.state.values.checksums import Checksums, Opened, as_compared, opened
+from rafthttp.state.values.checksums import (
+    FILLED_MAX,
+    Checksums,
+    Opened,
+    as_compared,
+    filled_entries,
+    grows_by_reads,
+    opened,
+)
 from rafthttp.state.values.library import row_of
 from rafthttp.state.values.packing import DEPTH_MAX, SCALARS, pack
 from rafthttp.state.values.table import Table
@@ -102,10 +110,12 @@ class _Pieces(Sequence[Any]):
 
 
 def _open(table: Table, value: Any) -> Opened:
-    """Do the same as `opened`, but divide text and bytes into pieces."""
+    """Do the same as `opened`, but divide text into pieces, and skip what reads have added."""
     kind = type(value)
     if kind is str or kind is bytes or kind is bytearray:
         return kind.__name__, None, _Pieces(value)
+    if grows_by_reads(table, value) and len(value) <= FILLED_MAX:
+        return opened(table, value)[0], *filled_entries(table, value)
     return opened(table, value)
 
 

@@ -7,10 +7,14 @@ copy, but two on a copy that was restored and has used the constant again.
 from __future__ import annotations
 
 import sys
-from collections import OrderedDict, defaultdict
+from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Collection, Iterator
-from datetime import tzinfo
+from contextlib import suppress
+from datetime import date, tzinfo
+from decimal import Decimal
+from itertools import islice
 from typing import Any, Final, TypeAlias
+from uuid import UUID
 from zlib import crc32
 
 from rafthttp.state.values.library import Box, factory_of, keys_and_items
@@ -28,6 +32,12 @@ _DICT: Final = (".dict", ())
 
 _ROUNDS_MAX: Final = 8
 """In a value with cycles, the checksum of an object depends on objects so many references away."""
+
+FILLED_MAX: Final = 1000
+"""`filled_entries` reads so many entries."""
+_ZERO_KINDS: Final = (int, float, bool, str, bytes, Decimal, deque)
+_EMPTY_FACTORIES: Final = (*_ZERO_KINDS, list, dict, Counter, OrderedDict)
+_SORTED_KEYS: Final = (str, int, bytes, UUID, date)
 
 
 def whole_as_int(value: Any) -> Any:
@@ -86,6 +96,53 @@ def opened(table: Table, value: Any) -> Opened:
             return equal
         return ("?", *keys_and_items(value)) if isinstance(value, dict) else ("?", None, ())
     return row.name, None, parts
+
+
+def grows_by_reads(table: Table, value: Any) -> bool:
+    """Return whether copies are compared by the `filled_entries` of a value.
+
+    It is a `defaultdict` to which a read of a missing key adds an empty entry, on one copy only.
+    """
+    if not table.is_checked or type(value) is not defaultdict:
+        return False
+    factory = factory_of(value)
+    return any(factory is one for one in _EMPTY_FACTORIES)
+
+
+def filled_entries(table: Table, value: Any) -> tuple[list[Any], list[Any]]:
+    """Return the keys and items of the newest entries that are neither empty nor zero.
+
+    A key that was read before a command fills it has an earlier place. So if these are all entries,
+    they are sorted, unless that could run code of the application.
+    """
+    newest = islice(reversed(value.items()), FILLED_MAX)
+    pairs = [pair for pair in newest if not _is_empty(as_restored(table, pair[1]))][::-1]
+    if len(value) <= FILLED_MAX:
+        keys = [as_restored(table, key) for key, _ in pairs]
+        kinds = set(map(type, keys))
+        if len(kinds) == 1 and kinds.issubset(_SORTED_KEYS):
+            pairs = [pairs[at] for at in sorted(range(len(keys)), key=keys.__getitem__)]
+    return [key for key, _ in pairs], [item for _, item in pairs]
+
+
+def as_restored(table: Table, value: Any) -> Any:
+    """Do the same as `as_compared`, also for subclasses of other small values."""
+    if (
+        table.is_tolerant
+        and isinstance(value, Decimal | UUID | date)
+        and not table.has(type(value))
+    ):
+        with suppress(Exception):  # a snapshot reports it
+            return stand_in(value)
+    return as_compared(table, value)
+
+
+def _is_empty(value: Any) -> bool:
+    if type(value) in _ZERO_KINDS:
+        return not value
+    if isinstance(value, list):  # a snapshot may turn a subclass into the plain value
+        return not list.__len__(value)
+    return isinstance(value, dict) and not dict.__len__(value)
 
 
 def _opened_stand_in(table: Table, value: Any) -> Opened | None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from decimal import Decimal
 from itertools import islice
 from typing import Any, Final
 from zlib import crc32
@@ -16,7 +17,14 @@ from zlib import crc32
 from msgspec import Raw
 from msgspec.msgpack import Ext
 
-from rafthttp.state.values.checksums import as_compared, opened
+from rafthttp.state.values.checksums import (
+    FILLED_MAX,
+    as_compared,
+    as_restored,
+    filled_entries,
+    grows_by_reads,
+    opened,
+)
 from rafthttp.state.values.packing import SCALARS, pack
 from rafthttp.state.values.table import Table
 
@@ -26,6 +34,8 @@ _NEWEST_ITEMS: Final = 8
 _WORK_MAX: Final = 1200
 """For all fields together, where a scalar counts as 1: a fraction of a millisecond."""
 _OBJECT_WORK: Final = 8
+_ENTRIES_PER_WORK: Final = 4
+"""Of a `defaultdict` whose empty entries are left out."""
 _LARGE_FIELDS: Final = 4
 """So many large fields share the work of one sample."""
 _ATTRIBUTES_MAX: Final = 500
@@ -104,6 +114,8 @@ class _SampleReader:
             if certain > _ATTRIBUTES_MAX:
                 return ()
         label, keys, items = opened(self._table, value)
+        if grows_by_reads(table, value):
+            return self._open_filled(label, value)
         if record is not None and len(items) > _ATTRIBUTES_MAX:
             return ()
         self.found += (label, len(items))
@@ -111,6 +123,28 @@ class _SampleReader:
             return list(items)
         parts: Any = items, keys or ()
         return [one for part in parts for one in islice(reversed(part), _NEWEST_ITEMS)]
+
+    def _open_filled(self, label: Any, value: Any) -> Sequence[Any]:
+        """Do the same for a `defaultdict`, without what reads of missing keys have added."""
+        keys, items = filled_entries(self._table, value)
+        self.found.append(label)
+        if len(value) > FILLED_MAX:  # its filled entries cannot be counted
+            self.work += FILLED_MAX // _ENTRIES_PER_WORK
+        else:  # the last entries need not be the newest, so all of them count a little
+            self.work += len(items) // _ENTRIES_PER_WORK
+            self.found.append(crc32(pack([self._outline(one) for one in items])))
+        return [*items[-_NEWEST_ITEMS:], *keys[-_NEWEST_ITEMS:]]
+
+    def _outline(self, value: Any) -> Any:
+        """Return a scalar or its ends, the digits of a decimal, the length of a list, or None."""
+        if (ends := _ends_if_long(value)) is not None:
+            return ends
+        if isinstance(value, list):
+            return list.__len__(value)
+        compared = as_restored(self._table, value)
+        if type(compared) is Decimal:
+            return str(compared)[:_END]
+        return compared if type(compared) in SCALARS else None
 
 
 def _ends_if_long(value: Any) -> tuple[Any, ...] | None:

@@ -1,6 +1,7 @@
 """What is stored in a state machine outside a command fails no command, and is never stale."""
 
 import functools
+from collections import Counter
 
 import pytest
 from django.utils import functional
@@ -57,6 +58,36 @@ def test_a_cached_property_is_always_current(cached, is_inherited):
     members.first.fsm.restore(empty)
     assert state.total == 0
     assert vars(state) == {"prices": []}
+
+
+@pytest.mark.parametrize("cached", CACHES)
+def test_a_command_that_could_write_into_a_cached_property_is_warned_of_once(cached, caplog):
+    class Visits(StateMachine):
+        names: list[str]
+
+        @cached
+        def seen(self):
+            return Counter()
+
+        @cached
+        def count(self):
+            return len(self.names)
+
+        @property
+        def visitors(self):
+            return self.names
+
+        @command
+        def visit(self, name: str) -> int:
+            self.seen[name] += 1
+            self.visitors.append(name)
+            return self.count
+
+    members = Members(Visits)
+    assert members.first.state.seen == {}
+    assert "each read" not in caplog.text
+    assert [members.call(Visits.visit, "ann") for _ in range(2)] == [1, 2]
+    assert caplog.text.count("each read") == caplog.text.count("seen of Visits is computed") == 1
 
 
 def test_a_command_may_empty_a_cache_but_not_set_it_and_a_property_keeps_its_setter():

@@ -5,10 +5,13 @@ A cache there would be on one copy only, and out of date after the next command.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+import logging
+from collections.abc import Callable, Collection, MutableMapping, MutableSequence, MutableSet
 from functools import cache
 from types import FunctionType, GetSetDescriptorType, MemberDescriptorType
 from typing import Any, Final
+
+_logger: Final = logging.getLogger("rafthttp.node")
 
 _NEVER_STORE: Final = (classmethod, staticmethod, GetSetDescriptorType, MemberDescriptorType)
 _CACHED_FUNCTION: Final[Any] = type(cache(len))
@@ -24,19 +27,38 @@ class Uncached:
         # That of functools or of Django. Without a write, no other thread can find the value.
         self._is_cache = type(descriptor).__name__ == "cached_property"
         self._compute = getattr(descriptor, "func", None) if self._is_cache else None
+        self._has_warned = False
 
     def __get__(self, machine: Any, owner: type | None = None) -> Any:
         if machine is None:
             return self.__wrapped__.__get__(None, owner)
         if self._compute is not None:
-            return self._compute(machine)
+            return self._checked(machine, self._compute(machine))
         values, fields = vars(machine), machine._definition.fields
         kept = fields if len(values) == len(fields) else set(values)
         try:
-            return self.__wrapped__.__get__(machine, owner)
+            value = self.__wrapped__.__get__(machine, owner)
+            return value if len(values) == len(kept) else self._checked(machine, value)
         finally:
             if len(values) != len(kept):
                 remove_attributes(machine, kept)
+
+    def _checked(self, machine: Any, value: Any) -> Any:
+        """Return a value that is not kept. Warn once if a command could write into it."""
+        if (
+            machine._log is not None
+            and not self._has_warned
+            and isinstance(value, MutableMapping | MutableSequence | MutableSet)
+        ):
+            self._has_warned = True
+            _logger.warning(
+                "%s of %s is computed at each read, so what a command writes into this %s is lost."
+                " To keep that, make it a field. If commands only read it, make it a property",
+                self._name,
+                type(machine).__name__,
+                type(value).__name__,
+            )
+        return value
 
     def __set__(self, machine: Any, value: Any) -> None:
         if hasattr(self.__wrapped__, "__set__") and not self._is_cache:

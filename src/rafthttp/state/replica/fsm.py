@@ -423,8 +423,9 @@ def _refusal(error: BaseException, method: Method, log: Log) -> Exception:
     except Exception:  # noqa: BLE001 - it is `error`
         raise ReplicaFailedError(
             f"the command {method.label} at log index {log.index} raised"
-            f" {describe_error(error).removesuffix(': ')}. If its arguments are the cause, let it"
-            f" refuse them where self.entry.index >= {log.index}"
+            f" {describe_error(error).removesuffix(': ')}. Another member may have acknowledged"
+            " it: give this one more memory or disk space. Only if every member has stopped at this"
+            f" index, let the command refuse its arguments where self.entry.index >= {log.index}"
         ) from error
     except BaseException:  # it may come from a signal, and must end the process
         error.add_note(f"It was in the command {method.label}.")

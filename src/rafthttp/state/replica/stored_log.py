@@ -155,8 +155,9 @@ def _check_new_defaults(rules: Rules) -> None:
         raise ReplicaFailedError(
             f"{', and '.join(found.values())}. The next start would have another default, and"
             " could not open the data. Nothing was written. Use None or a constant, and set the"
-            " value in a command (self.entry.time) or where it is called. A model may also have a"
-            f" default_factory. If the value never changes, start with {setting(found)}"
+            " value in a command (self.entry.time) or where it is called. Only a model that callers"
+            " build, and no command, may have such a default_factory. If the value never changes,"
+            f" start with {setting(found)}"
         )
 
 

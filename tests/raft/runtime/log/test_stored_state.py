@@ -211,6 +211,19 @@ def test_with_every_snapshot_broken_the_start_is_refused(tmp_path: Path) -> None
         start(log_of(1, [1] * 12), snapshots)
 
 
+@pytest.mark.parametrize(
+    ("first", "count", "is_whole"), [(1, 7, True), (2, 7, False), (1, 4, False)]
+)
+def test_the_refusal_of_a_broken_snapshot_advises_a_replay_only_of_a_whole_log(
+    tmp_path: Path, first: int, count: int, is_whole: bool
+) -> None:
+    snapshots = FileSnapshotStore(tmp_path)
+    broken(tmp_path, add(snapshots, 5, 1, state_of(b"old")))
+    with pytest.raises(StorageError, match="move its data aside and let it join again") as raised:
+        start(log_of(first, [1] * count), snapshots)
+    assert ("move the snapshots aside" in str(raised.value)) == is_whole
+
+
 def test_a_snapshot_that_the_state_machine_refuses_is_replaced_by_the_one_before(
     tmp_path: Path,
 ) -> None:

@@ -203,7 +203,9 @@ def load(
             (S10).
         StorageError: there are snapshots, but none can be restored (S9).
     """
-    snapshot = restore_newest(snapshot_store, restore, log_store.first_index())
+    snapshot = restore_newest(
+        snapshot_store, restore, log_store.first_index(), log_store.last_index()
+    )
     if snapshot is not None:
         if _replaces_log(log_store, snapshot):
             _log.warning(
@@ -287,6 +289,7 @@ def restore_newest(
     store: SnapshotStore | None,
     restore: Callable[[SnapshotStore, SnapshotMeta], None] | None,
     first_index: Index = 0,
+    last_index: Index = 0,
 ) -> SnapshotMeta | None:
     """Restore the newest snapshot that the state machine accepts, as hashicorp/raft does (S9).
 
@@ -294,6 +297,7 @@ def restore_newest(
         store: None if no snapshots are kept.
         restore: lets the state machine read a snapshot; None if it need not.
         first_index: of the log that must continue the snapshot.
+        last_index: of that log.
 
     Returns:
         The snapshot, or None if there is none.
@@ -307,7 +311,8 @@ def restore_newest(
         return None
     failures: list[str] = []
     refusal: ReplicaFailedError | None = None
-    for meta in store.list():
+    listed = store.list()
+    for meta in listed:
         if refusal is not None and meta.index + 1 < first_index:
             break
         try:
@@ -331,7 +336,18 @@ def restore_newest(
             f"{refusal}. Start a release that has it as before; the data are unchanged"
         ) from None
     if failures:
-        raise StorageError("none of the snapshots can be restored: " + "; ".join(failures))
+        advice = (
+            "If they are damaged and other servers have the state, remove this server from the"
+            " cluster, move its data aside and let it join again"
+        )
+        if first_index == 1 and last_index >= listed[0].index:
+            advice += (
+                ". Or, as the log is whole, move the snapshots aside: the next start then replays"
+                " all of it with the present program, unchecked"
+            )
+        raise StorageError(
+            f"none of the snapshots can be restored: {'; '.join(failures)}. {advice}"
+        )
     return None
 
 

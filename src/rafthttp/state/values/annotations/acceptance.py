@@ -28,8 +28,9 @@ def advice(names: Iterable[str]) -> str:
     """Return what follows the text "has another default"."""
     return (
         f" (it must be the same in every process). To accept the change, start with"
-        f" {setting(names)} until this program is active. Stored values stay as they are, and"
-        " what has no stored value gets the new default"
+        f" {setting(names)} until this program is active. Values in a snapshot or in the arguments"
+        " of a command stay as they are. All else gets the new default, also the objects that"
+        " commands have built since the last snapshot"
     )
 
 

@@ -31,6 +31,7 @@ KNOWN_SECONDS: Final = 5.0
 """Without faults, a difference is known after so long: an election, a sample or a comparison of the
 whole state, and two rounds of the leader's questions."""
 ADMINISTER_SECONDS: Final = 3.0
+_REPLAY_DIFFERS: Final = re.compile("until it has the state of|does not repair itself")
 
 
 def _administrator() -> Administrator:
@@ -143,8 +144,10 @@ async def _repair(shops: Shops) -> None:
     def wrong_effects(host: ShopHost) -> int:
         return sum(effect != ledger.effect_of(n) for n, effect in copies[host].items())
 
-    source = min(hosts, key=wrong_effects)
-    for host in hosts:
+    # A replay that differs is no vote, and waits for the operator while the other copies disagree.
+    waiting = [host for host in hosts if _REPLAY_DIFFERS.search(await shops.why_not_ready(host))]
+    source = min((host for host in hosts if host not in waiting), key=wrong_effects)
+    for host in () if waiting else hosts:
         one, other = (copies[peer] for peer in hosts if peer is not host)
         if one == other != copies[host]:
             shops.seen[WRONG_MAJORITY] += host is source
@@ -152,7 +155,7 @@ async def _repair(shops: Shops) -> None:
     for host in hosts:
         host.forbidden = None
     for host in hosts:
-        if copies[host] != copies[source]:
+        if copies[host] != copies[source] or host in waiting:
             await _give_state(shops, host, source)
 
 

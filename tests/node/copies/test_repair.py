@@ -178,7 +178,9 @@ async def test_a_member_that_has_missed_the_commands_repairs_no_replay(tmp_path,
         await crash(nodes, 0, 1)
         for number in range(3):
             await nodes.start(number, release(**change))
-        await nodes.running[2].read()
+        await call(nodes.running[2], "order", "later", 1)
+        await nodes.stop(2)  # its snapshot hides the checksums of the missed commands
+        await (await nodes.start(2, release(**change))).read()
         await asyncio.sleep(1)  # several rounds of a repair
         assert [condition(nodes.running[one]) for one in (0, 1)] == [Condition.REPLAY_DIFFERS] * 2
         await nodes.stop(0)
@@ -186,7 +188,20 @@ async def test_a_member_that_has_missed_the_commands_repairs_no_replay(tmp_path,
         for number in (0, 1):
             await until(lambda at=number: not condition(nodes.running[at]), "a usable copy")
             state = await nodes.running[number].read()
-            assert (list(state.orders), state.balances) == (["large"], [70])
+            assert (list(state.orders), state.balances) == (["large", "later"], [70])
+
+
+async def test_one_member_that_has_stopped_cleanly_repairs_two_that_have_crashed(tmp_path):
+    async with TypedNodes(tmp_path, release()) as nodes:
+        await call(nodes.running[0], "order", "large", 20)
+        await crash(nodes, 0)
+        await call(nodes.running[1], "order", "later", 1)
+        await nodes.running[2].read()
+        await crash(nodes, 1)
+        await nodes.stop(2)
+        await nodes.start(2, release(9))
+        assert await orders(await nodes.start(0, release(9))) == ["large", "later"]
+        assert await orders(await nodes.start(1, release(9))) == ["large", "later"]
 
 
 async def test_followers_that_stopped_before_the_leader_yield_to_its_snapshot(tmp_path, caplog):

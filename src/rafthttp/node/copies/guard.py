@@ -62,7 +62,8 @@ class CopyGuard:
         self._replayed_checksum = points[-1].checksum if points else 0
         self._first_run = self._check.until, self._replayed_checksum
         """The index and the checksum that a state must have, to replace this one."""
-        self._start = Start(max(self._fsm.history.index, self._check.until), self._stored.answered)
+        known = max(self._fsm.history.index, self._check.until)
+        self._start = Start(known, self._stored.answered, tuple(self._stored.late))
         self._condition, self._since = Condition.USABLE, 0
         self._difference: Difference | None = None
         self.is_news = False
@@ -148,14 +149,16 @@ class CopyGuard:
         if has_majority and self._stored.answered < self._since:
             return None  # callers have had their results from the others
         index, checksum = self._first_run
-        place = self._difference or self._check.whole()
+        place = self._difference
         is_seen = self._fsm.history.checksum_at(index) not in (None, checksum)
-        unseen = None if is_seen else (place.first, place.last)
-        return FirstRun(index, checksum, self._control.snapshot_index, unseen, has_majority)
+        first, last = (self._since, index) if place is None else (place.first, place.last)
+        snapshot_index = self._control.snapshot_index
+        return FirstRun(index, checksum, snapshot_index, first, last, is_seen, has_majority)
 
     def objection(self, run: FirstRun) -> str | None:
         """Return why this copy may not replace that of a member with this first run, or None."""
-        return objection(run, self._start, self._fsm.history, self._check.accepted_at)
+        is_late = self._start.has_missed(run.first, run.last)
+        return objection(run, self._fsm.history, self._check.accepted_at, is_late=is_late)
 
     def report(self, digest: bytes, question: Question) -> StateReport:
         """Follow the verdict in a question, and return this member's report."""
@@ -280,6 +283,9 @@ class CopyGuard:
             )
         self._stored.differs_since = self._since if self.condition is Condition.DIFFERS else 0
         self._stored.answered = max(self._stored.answered, control.answered_index)
+        known, late_until = self._start.known, self._start.late_until or history.index
+        if 0 < known < min(late_until, history.index):
+            self._stored.add_late(known + 1, min(late_until, history.index))
         data, before = msgspec.msgpack.encode(self._stored), self._written
         self._written = data
         return {} if data == before else {CHECKPOINTS: data}

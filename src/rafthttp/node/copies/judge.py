@@ -125,8 +125,11 @@ class Judge:
         usable = _usable(reports)
         for (name, report), (other, ahead) in itertools.permutations(usable.items(), 2):
             start, index = report.start, ahead.start.known
-            has_missed = start.is_late(index, index) and ahead.start.answered > start.known
-            if not has_missed or report.checksum == ahead.checksum or reports[name].condition:
+            if report.checksum == ahead.checksum or reports[name].condition:
+                continue
+            has_led = ahead.start.answered > start.known
+            has_run_on = has_led and not ahead.start.has_missed(start.known, index)
+            if not (has_run_on and start.is_late(index, index)):
                 continue
             own = await self._ask(name, Question(index))
             theirs = await self._ask(other, Question(index))
@@ -146,7 +149,7 @@ class Judge:
             sure = {
                 other: one.checksum
                 for other, one in usable.items()
-                if not one.replayed and not one.start.is_late(last, last)
+                if not one.replayed and not one.start.has_missed(last, last)
             }
             has_left = False
             if report.checksum not in sure.values():

@@ -80,17 +80,24 @@ class Start(msgspec.Struct, array_like=True, frozen=True):
     Attributes:
         known: the last command in its snapshot or its checkpoints; 0 for a new member.
         answered: the last index whose result it had given to a caller.
+        missed: `Stored.late`, from earlier starts.
         late_until: it has applied the entries behind `known` up to here only after the start,
             perhaps with another release. None until a leader has asked for its checksum.
     """
 
     known: int = 0
     answered: int = 0
+    missed: tuple[tuple[int, int], ...] = ()
     late_until: int | None = None
 
     def is_late(self, first: int, last: int) -> bool:
-        """Return whether one of these entries may have been applied late."""
+        """Return whether one of these entries may have been applied late, since this start."""
         return 0 < self.known < last and (self.late_until is None or first <= self.late_until)
+
+    def has_missed(self, first: int, last: int) -> bool:
+        """Return the same for this start or an earlier one."""
+        was_late = any(begin <= last and first <= end for begin, end in self.missed)
+        return was_late or self.is_late(first, last)
 
 
 class StateReport(NamedTuple):

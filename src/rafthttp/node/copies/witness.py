@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import msgspec
 
-from rafthttp.node.copies.reports import Start
 from rafthttp.raft.types import Index
 from rafthttp.state.replica.history import History
 
@@ -20,25 +19,29 @@ class FirstRun(msgspec.Struct):
         index: of its last checkpoint.
         checksum: of that checkpoint.
         snapshot_index: of its snapshot, which has the outcome of all earlier commands.
-        unseen: the first and the last index in question, if no checksum shows the difference.
+        first: the first index in question.
+        last: the last one.
+        is_seen: whether the checksum shows the difference. Otherwise only the state does.
         has_majority: whether the member that is asked has the checksum of a majority of voters.
     """
 
     index: int
     checksum: int
     snapshot_index: int
-    unseen: tuple[int, int] | None
+    first: int
+    last: int
+    is_seen: bool
     has_majority: bool
 
 
-def objection(run: FirstRun, start: Start, history: History, accepted: Index) -> str | None:
+def objection(run: FirstRun, history: History, accepted: Index, *, is_late: bool) -> str | None:
     """Return why a copy may have another outcome than a first run, or None.
 
     Args:
         run: of the other member.
-        start: of the member with this copy.
         history: of this copy, which has applied `run.index`.
         accepted: where the operator has accepted a replay of this copy, or 0.
+        is_late: whether it has missed commands in question, and applied them after a start.
     """
     if accepted > run.snapshot_index:
         return None
@@ -47,7 +50,6 @@ def objection(run: FirstRun, start: Start, history: History, accepted: Index) ->
         if accepted:
             return f"it has accepted another outcome of earlier commands, from index {accepted} on"
         return "those commands have had another outcome there than the first time"
-    is_late = run.unseen is not None and start.is_late(*run.unseen)
-    if (checksum is None or is_late) and not run.has_majority:
-        return "nothing shows that it has the first outcome, and it is not one of a majority"
+    if is_late and not (run.is_seen and checksum is not None) and not run.has_majority:
+        return "it has applied those commands only after a restart, and is not one of a majority"
     return None

@@ -32,6 +32,7 @@ ACCEPT: Final = "RAFTHTTP_ACCEPT_REPLAY"
 
 _POINTS_MAX: Final = 48
 """About 1 KiB, so that the store writes no further page for them."""
+_LATE_MAX: Final = 8
 _NAMES_MAX: Final = 10
 
 
@@ -65,16 +66,24 @@ class Stored(msgspec.Struct, array_like=True):
         points: in the order of the log.
         differs_since: the first index at which the copy may differ from a majority, or 0.
         answered: the last index whose result a caller has had from this member.
+        late: the first and the last index of the entries that it has applied only after one of its
+            last starts, perhaps with another release than the other members.
     """
 
     points: list[Checkpoint] = []
     differs_since: int = 0
     answered: int = 0
+    late: list[tuple[int, int]] = []
 
     @classmethod
     def decode(cls, data: bytes | None) -> Stored:
         """Read the value of `CHECKPOINTS`."""
         return cls() if data is None else msgspec.msgpack.decode(data, type=cls)
+
+    def add_late(self, first: Index, last: Index) -> None:
+        """Note which entries this process has applied late so far."""
+        earlier = [one for one in self.late if one[0] != first]
+        self.late = [*earlier, (first, last)][-_LATE_MAX:]
 
     def add(self, point: Checkpoint, snapshot_index: Index) -> None:
         """Add the newest checkpoint, and drop those that a snapshot covers or that lie closest."""

@@ -1,18 +1,22 @@
 """A new release takes effect in a running cluster once every member runs it."""
 
+import asyncio
 from pathlib import Path
 from typing import Any, ClassVar
 
 import pytest
 
 from harness.servers.typed_nodes import TypedNodes
+from harness.shop_releases import call, compare_often, release, until_withheld
 from harness.waiting import until
 from rafthttp import (
     Config,
     Node,
+    Outcome,
     ReplicaFailedError,
     StateMachine,
     StorageError,
+    TimedOutError,
     VersionError,
     command,
 )
@@ -61,6 +65,130 @@ async def test_a_release_is_active_soon_after_the_last_member_runs_it(tmp_path: 
             await node.call(MoreSeats.book, "c")
             assert await node.call(MoreSeats.free, "C") == 3
             assert (await node.read()).taken == ["a", "b", "b"]
+
+
+class AuditedSeats(StateMachine):
+    taken: list[str]
+    audit: list[str]
+    untouched: list[str]
+
+    @command
+    def book(self, seat: str) -> int:
+        self.taken.append(seat)
+        self.audit.append(seat)
+        return len(self.taken)
+
+
+async def until_active(node):
+    await until(lambda: not node._typed.fsm.rules.differ, "it is active")
+
+
+@pytest.mark.parametrize("has_crashed", [False, True])
+async def test_a_sole_voter_activates_before_its_first_command(tmp_path, caplog, has_crashed):
+    async with Node(Seats, data_dir=tmp_path) as node:
+        await node.call(Seats.book, "a")
+        if has_crashed:
+            await node.raft.snapshot()
+            await node.raft.shutdown()
+    async with Node(AuditedSeats, data_dir=tmp_path) as node:
+        await asyncio.gather(*(node.call(AuditedSeats.book, seat) for seat in "bcd"))
+        await until_active(node)
+        assert (await node.read()).audit == ["b", "c", "d"]
+    assert "discards" not in caplog.text
+
+
+async def test_commands_wait_while_the_workers_of_a_new_leader_attach(tmp_path):
+    async with Node(Seats, data_dir=tmp_path) as node:
+        await node.call(Seats.book, "a")
+    node, answers = Node(AuditedSeats, data_dir=tmp_path), iter([True] * 20)
+    node._typed.fsm.has_unlike_copies = lambda: next(answers, False)
+    async with node:
+        await node.call(AuditedSeats.book, "b")
+        await until_active(node)
+        assert (await node.read()).audit == ["b"]
+
+
+@pytest.mark.slow
+async def test_the_commands_of_all_members_wait_for_a_new_leaders_round(tmp_path, monkeypatch):
+    may_ask, ask_all = asyncio.Event(), agreement.Agreement._ask_all
+
+    async def late_round(self):
+        await may_ask.wait()
+        await ask_all(self)
+
+    async with TypedNodes[Any](tmp_path, Seats) as nodes:
+        await nodes.running[0].call(Seats.book, "a")
+        for node in nodes.running.values():
+            await node.read()
+        for number in range(3):
+            await nodes.stop(number)
+        monkeypatch.setattr(agreement.Agreement, "_ask_all", late_round)
+        started = [await nodes.start(number, AuditedSeats) for number in range(3)]
+        for node in started:
+            await node.read()
+        leader = nodes.running[nodes.leader]
+        with pytest.raises(TimedOutError) as raised:
+            await leader._typed.calls.call(AuditedSeats.book, ("refused",), {}, 0.1)
+        assert raised.value.outcome is Outcome.DEFINITE
+        calls = asyncio.gather(*(node.call(AuditedSeats.book, node.id) for node in started))
+        for node in started:
+            await node.read()
+        may_ask.set()
+        await calls
+        await until_active(leader)
+        assert sorted((await leader.read()).audit) == sorted(node.id for node in started)
+
+
+@pytest.mark.slow
+async def test_a_reset_names_the_field_whose_value_it_discards(tmp_path, caplog):
+    async with TypedNodes[Any](tmp_path, Seats) as nodes:
+        await nodes.running[0].call(Seats.book, "a")
+        for number in range(3):
+            await nodes.stop(number)
+        node, _ = [await nodes.start(number, AuditedSeats) for number in (0, 1)]
+        await node.call(AuditedSeats.book, "b")  # a silent member does not hold commands back
+        await nodes.start(2, AuditedSeats)
+        await until_active(node)
+        assert (await node.read()).audit == []
+    assert "This discards the value of AuditedSeats.audit. " in caplog.text
+
+
+@pytest.mark.slow
+async def test_a_difference_in_the_last_command_shows_on_a_quiet_site(tmp_path, monkeypatch):
+    compare_often(monkeypatch)
+    async with TypedNodes(tmp_path, release()) as nodes:
+        leader, number = nodes.running[nodes.leader], (nodes.leader + 1) % 3
+        await nodes.stop(number)
+        odd = await nodes.start(number, release(fee=3))
+        await call(leader, "open_accounts", 1)
+        await odd.read()
+        monkeypatch.setattr(agreement, "_IDLE_SWEEPS_MAX", 0)
+        await call(leader, "open_accounts", 1)
+        await call(leader, "pay", 0, 30)
+        await until_withheld(odd)
+
+
+@pytest.mark.slow
+async def test_an_idle_leader_writes_one_entry_after_each_burst(monkeypatch):
+    rounds, ask_all = [], agreement.Agreement._ask_all
+
+    async def counted_round(self):
+        await ask_all(self)
+        rounds.append(self)
+
+    compare_often(monkeypatch)
+    monkeypatch.setattr(agreement.Agreement, "_ask_all", counted_round)
+    async with Node(Seats) as node:
+        fsm = node._typed.fsm
+        for _ in range(2):
+            await node.call(Seats.book, "a")
+            while fsm.is_sampled:
+                await node.call(Seats.book, "b")
+            index = node.raft.last_index
+            await until(lambda: fsm.is_sampled, "a sample")
+            rounds.clear()
+            await until(lambda: len(rounds) >= 25, "rounds until another sample would be due")
+            assert node.raft.last_index == index + 1
 
 
 async def test_a_new_cluster_with_different_programs_calls_nothing(tmp_path, caplog, monkeypatch):

@@ -1,7 +1,8 @@
 """`Agreement`: the leader compares what members know of the state, and whether their copies agree.
 
 It asks each member what its program knows (`TypedFSM.digest`). When all know the same, and it is
-not what is active, it writes an entry from which on all members use it.
+not what is active, it writes an entry from which on all members use it. The commands of a new
+leader wait for that first round (`TypedFSM.awaits_round`).
 
 It also collects the checksums of the same log entry for the `Judge`. After a member has taken a
 snapshot, or when the judge needs it, it lets the checksums cover the whole state
@@ -12,8 +13,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Final
 
 import msgspec
@@ -51,9 +54,17 @@ _PAUSE_SECONDS: Final = 1.0
 _FIRST_PAUSE_SECONDS: Final = 0.02
 """The same in a new cluster, whose first calls wait for the first round."""
 
+_EAGER_SECONDS: Final = 5.0
+"""So long, a new leader whose program is not active asks as often: others may just be starting."""
+
+_HOLD_SECONDS: Final = 2.0
+"""So long, its commands wait if all members run its program, but one is not ready for it. A member
+with workers is not in its first second."""
+
 _SHORT_PAUSE_SECONDS: Final = 0.2
-"""The same while format 1 is active, because some calls wait for format 2; and while this member's
-copy is withheld, because commands wait until it has passed on any leadership."""
+"""Between two rounds while this program is not active, because some calls wait for that, and new
+fields are then reset; and while this member's copy is withheld, because commands wait until it has
+passed on any leadership."""
 
 _REMINDER_SECONDS: Final = 60.0
 
@@ -114,6 +125,10 @@ class Agreement:
         """They are asked for their results behind this command."""
         self._warn_at: float | None = None
         """When to warn that this program is not active."""
+        self._term, self._leads_since = 0, -math.inf
+        """The last term in which this member has led, and the time of its first round."""
+        self._sampled: Index = 0
+        """`TypedFSM.changed_index` when this member last wrote an entry for a sample."""
 
     @property
     def differing(self) -> Mapping[ServerID, Index]:
@@ -155,32 +170,46 @@ class Agreement:
                         self._raft.id,
                         error,
                     )
-                    await asyncio.sleep(_REMINDER_SECONDS)
+                    await self._pause(_REMINDER_SECONDS)
                 except RaftError as error:  # another member leads, or will soon
                     _log.debug("%s: could not activate this release: %s", self._raft.id, error)
             else:
                 self._judge, self._warn_at = Judge(self._raft, self._fsm, self._ask), None
                 self._index = self._judged = self._fsm.history.index
             rules = self._fsm.rules
-            is_urgent = rules.is_format_1 or bool(self._guard.condition)
+            is_urgent = rules.differ or rules.is_format_1 or bool(self._guard.condition)
             pause = min(_SHORT_PAUSE_SECONDS, _PAUSE_SECONDS) if is_urgent else _PAUSE_SECONDS
-            await asyncio.sleep(pause if rules.active else _FIRST_PAUSE_SECONDS)
+            is_new = time.monotonic() < self._leads_since + _EAGER_SECONDS
+            is_eager = not rules.active or (rules.differ and is_new)
+            await self._pause(_FIRST_PAUSE_SECONDS if is_eager else pause)
+
+    async def _pause(self, seconds: float) -> None:
+        """Sleep, but only briefly if commands wait for the next round."""
+        raft, fsm = self._raft, self._fsm
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await asyncio.sleep(_FIRST_PAUSE_SECONDS)
+                await fsm.cluster_waiters.until(
+                    lambda: raft.state is State.LEADER and fsm.awaits_round(raft.current_term)
+                )
 
     async def _ask_all(self) -> None:
-        raft, fsm = self._raft, self._fsm
+        raft, fsm, term = self._raft, self._fsm, self._raft.current_term
+        if term != self._term:
+            self._term, self._leads_since = term, time.monotonic()
+        if fsm.awaits_round(term) and not self._guard.condition:
+            await raft.read_index(timeout=ANSWER_SECONDS)  # the log may have later rules
         index = fsm.history.recent(self._index)
         question = Question(index, min(max(self._judged, fsm.history.floor), index))
         members = [one for one in raft.get_configuration().configuration if one.id != raft.id]
         reports = await asyncio.gather(*(self._ask(member.id, question) for member in members))
-        activation = None if self._guard.condition else self._activation(reports)
-        if activation is not None:
-            await raft.apply(plain(activation), timeout=ANSWER_SECONDS)
-        elif self._waits_for_outdated_checks(reports):
+        if not await self._activate(reports, term) and self._waits_for_outdated_checks(reports):
             self.repeat_check()
             await asyncio.gather(*(self._request(member, CHECK) for member in members))
         self._warn_if_inactive(members, reports)
         answered = {one.id: report for one, report in zip(members, reports, strict=True) if report}
         answered[raft.id] = self._own_report(question)
+        is_idle = self._index == fsm.history.index
         self._index, self._judged = fsm.history.index, index
         await self._judge.compare(question, answered, self._last_sweep)
         snapshot_index = max([fsm.snapshot_index, *(one.snapshot_index for one in reports if one)])
@@ -190,6 +219,38 @@ class Agreement:
         is_due = is_due or self._judge.sweep_from > self._swept
         if is_due and fsm.rules.is_format_2:
             self._is_sweep_due.set()
+        if is_idle:
+            await self._sample()
+
+    async def _activate(self, reports: Sequence[StateReport | None], term: int) -> bool:
+        """Write an activation if one is due, and return whether it was. Commands may then go on."""
+        fsm = self._fsm
+        activation = None if self._guard.condition else self._activation(reports)
+        if activation is None:
+            digests = {self._offered, *(one.digest if one else None for one in reports)}
+            is_near = digests - {fsm.digest} in ({fsm.digest + MIXED}, {fsm.digest + UNCHECKED})
+            if not is_near or time.monotonic() >= self._leads_since + _HOLD_SECONDS:
+                fsm.asked_term = term
+            return False
+        try:
+            await self._raft.apply(plain(activation), timeout=ANSWER_SECONDS)
+        except EntryTooLargeError:
+            fsm.asked_term = term
+            raise
+        fsm.asked_term = term
+        return True
+
+    async def _sample(self) -> None:
+        """Let the checksums cover the last commands. A sample is only taken at an entry."""
+        fsm, changed = self._fsm, self._fsm.changed_index
+        if fsm.is_sampled or changed == self._sampled or self._guard.condition:
+            return
+        rules = fsm.rules
+        is_due = time.time_ns() >= fsm.history.next_sample_ns
+        if is_due and rules.is_checked and rules.refusal is None:
+            _, entry = fsm.encode(ClusterState.compare, ([],), {})
+            await self._raft.apply(plain(entry), timeout=ANSWER_SECONDS)
+            self._sampled, self._index = changed, fsm.history.index
 
     def _activation(self, reports: Sequence[StateReport | None]) -> bytes | None:
         """Return the entry that makes this program active, if all members run it."""

@@ -4,6 +4,8 @@ Clients and followers repeat a command whose answer is late. The replicas apply 
 copy is written to every disk. Copies of large commands would keep a busy cluster from ever catching
 up (ADR 5). A repetition is still written under a new leader that has not yet applied the first
 entry, or if the first attempt never reached the log.
+
+A new leader whose program is not active holds commands back until it has tried to activate it.
 """
 
 from __future__ import annotations
@@ -13,6 +15,7 @@ from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
+from rafthttp.raft.errors import Outcome, TimedOutError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.types import State
 from rafthttp.state.replica.fsm import TypedFSM
@@ -26,6 +29,9 @@ _PROPOSED_MAX: Final = 4096
 
 _SECONDS_MIN: Final = 0.001
 """A barrier may use up the timeout, and `Raft.apply` refuses one that is not above 0."""
+
+_LOOK_SECONDS: Final = 0.005
+"""Between two looks whether commands must still be held back."""
 
 
 class Proposer:
@@ -43,19 +49,52 @@ class Proposer:
         self.typed: TypedFSM[Any] | None = None
         self._proposed = OrderedDict[bytes, None]()
         """The latest envelopes, which may be in the log. To forget one only costs a copy."""
+        self._released: asyncio.Event | None = None
+        """While commands are held back. They go on in the order in which they came."""
 
-    def is_too_old(self) -> bool:
-        """Return whether a command of the application would stop this server (`ActiveRules`)."""
-        return self.typed is not None and self.typed.rules.is_too_old
+    def checks_all(self) -> bool:
+        """Return whether small commands, too, must go through `apply`."""
+        return self.typed is not None and (self.typed.rules.differ or self._released is not None)
 
     def apply(self, raft: Raft, data: bytes, timeout: float) -> Awaitable[Any]:
         """Do the same as `Raft.apply`."""
-        if self.typed is not None and self.typed.rules.is_too_old:
-            return self._apply_checked(raft, self.typed, data, timeout)
+        typed = self.typed
+        if typed is not None and (typed.rules.differ or self._released is not None):
+            if self._released is None and _must_wait(raft, typed):
+                self._released = asyncio.Event()
+                typed.cluster_waiters.wake()  # `Agreement` then asks at once
+                asyncio.get_running_loop().call_soon(self._release, raft, typed, self._released)
+            if self._released is not None:
+                return self._apply_later(raft, self._released, data, timeout)
+            if typed.rules.is_too_old:
+                return self._apply_checked(raft, typed, data, timeout)
         is_large = len(data) >= LARGE_SIZE_BYTES
         if is_large and raft.state is State.LEADER and (head := request_head(data)):
             return self._apply_once(raft, head, data, timeout)
         return raft.apply(data, timeout=timeout)
+
+    def _release(self, raft: Raft, typed: TypedFSM[Any], released: asyncio.Event) -> None:
+        if _must_wait(raft, typed):
+            loop = asyncio.get_running_loop()
+            loop.call_later(_LOOK_SECONDS, self._release, raft, typed, released)
+        else:
+            self._released = None
+            released.set()
+
+    async def _apply_later(
+        self, raft: Raft, released: asyncio.Event, data: bytes, timeout: float
+    ) -> Any:
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + timeout
+        try:
+            async with asyncio.timeout_at(deadline):
+                await released.wait()
+        except TimeoutError:
+            raise TimedOutError(
+                "the new leader has not yet found out whether its release can take effect",
+                outcome=Outcome.DEFINITE,
+            ) from None
+        return await self.apply(raft, data, max(deadline - loop.time(), _SECONDS_MIN))
 
     async def _apply_checked(
         self, raft: Raft, typed: TypedFSM[Any], data: bytes, timeout: float
@@ -80,3 +119,7 @@ class Proposer:
         if len(self._proposed) > _PROPOSED_MAX:
             self._proposed.popitem(last=False)
         return await raft.apply(data, timeout=timeout)
+
+
+def _must_wait(raft: Raft, typed: TypedFSM[Any]) -> bool:
+    return raft.state is State.LEADER and typed.awaits_round(raft.current_term)

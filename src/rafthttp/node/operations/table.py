@@ -148,10 +148,10 @@ async def answer_member(
 async def apply(parts: AnsweringParts, request: ForwardRequest) -> ForwardResponse:
     """Replicate commands, and return the result or the error of each."""
     raft, commands = parts.raft, messages.decode_commands(request.body)
-    is_too_old = parts.leader_client.proposer.is_too_old()
+    checks_all = parts.leader_client.proposer.checks_all()
     calls = [
         raft.apply(data, timeout=timeout)
-        if len(data) < LARGE_SIZE_BYTES and not is_too_old
+        if len(data) < LARGE_SIZE_BYTES and not checks_all
         else parts.leader_client.proposer.apply(raft, data, timeout)
         for data, timeout in commands
     ]

@@ -66,6 +66,9 @@ class TypedFSM(FSM, Generic[_S]):
         rules: by which entries are applied now.
         history: the last commands.
         changed_index: the last log index at which a command may have changed a state.
+        is_sampled: whether a sample has followed the last command of the application.
+        asked_term: the last term in which this member, as the leader, has found out whether its
+            program can replace the present `rules`; or 0.
         snapshot_index: the last command in the last snapshot that was taken or restored.
         activated_index: the last activation that this copy has applied and that changed a program.
         replay: checks the commands that a start applies again.
@@ -97,6 +100,8 @@ class TypedFSM(FSM, Generic[_S]):
         )
         self.history = History()
         self.changed_index = 0
+        self.is_sampled = True
+        self.asked_term = 0
         self.snapshot_index = self.activated_index = 0
         self.replay: ReplayCheck | None = None
         self.earlier_version = 0
@@ -161,6 +166,13 @@ class TypedFSM(FSM, Generic[_S]):
     def activation(self) -> bytes:
         """Return the log entry after which all members use what this program knows."""
         return self.rules.activation()
+
+    def awaits_round(self, term: int) -> bool:
+        """Return whether the leader of a term must try to activate this program before a command.
+
+        The activation would reset what the command puts into a new field.
+        """
+        return self.rules.differ and self.asked_term != term
 
     def method(self, function: Callable[..., Any]) -> Method:
         """Return the command or query that `function` stands for.
@@ -310,6 +322,7 @@ class TypedFSM(FSM, Generic[_S]):
         history = self.history
         if machine is self.application:
             self.changed_index = log.index
+            self.is_sampled = False
             if self.inspector is not None:
                 self.inspector.after_command(method.label, log.index)
         else:
@@ -325,6 +338,7 @@ class TypedFSM(FSM, Generic[_S]):
         history.time_ns = time_ns = log.appended_at_ns or 0
         if time_ns >= history.next_sample_ns:
             history.add_sample(self.rules.sample(log.index, before), time_ns)
+            self.is_sampled = True
         if self.rules.is_checked:
             compared = None if has_raised else b"" if seen is results.NONE else seen
             history.add_checked(log.index, data, compared)
@@ -393,6 +407,7 @@ class TypedFSM(FSM, Generic[_S]):
 
     def _adopt_rules(self, *, was_format_1: bool) -> None:
         """Apply later entries by the schemas that are active now."""
+        self.asked_term = 0
         self.rules = ActiveRules(self.machines, self.cluster.schemas)
         for rules in self.rules.of.values():
             rules.machine._go_on_with(rules.version, rules.decimals)

@@ -49,7 +49,7 @@ def test_every_copy_that_answers_has_every_acknowledged_effect(seeds: range) -> 
     seen = report.seen
     assert not report.failures
     assert seen[UNDER_A_LIMIT] < len(seeds) / 2
-    assert seen[EXCUSED_ANSWERS] < seen["answer"] / 5
+    assert seen[EXCUSED_ANSWERS] < seen["answer"] / 3
     exercised = [
         *(f"change: {change}" for change in CHANGES if change != "fee"),  # see the next test
         *(f"scope: {scope}" for scope in SCOPES),

@@ -55,11 +55,11 @@ _FIRST_PAUSE_SECONDS: Final = 0.02
 """The same in a new cluster, whose first calls wait for the first round."""
 
 _EAGER_SECONDS: Final = 5.0
-"""So long, a new leader whose program is not active asks as often: others may just be starting."""
+"""How long a new leader keeps that pace if its program is not active: others may be starting."""
 
 _HOLD_SECONDS: Final = 2.0
-"""So long, its commands wait if all members run its program, but one is not ready for it. A member
-with workers is not in its first second."""
+"""How long its commands wait if all members run its program, but one is not ready to activate it.
+A member with workers needs about a second for that."""
 
 _SHORT_PAUSE_SECONDS: Final = 0.2
 """Between two rounds while this program is not active, because some calls wait for that, and new
@@ -227,8 +227,8 @@ class Agreement:
         fsm = self._fsm
         activation = None if self._guard.condition else self._activation(reports)
         if activation is None:
-            digests = {self._offered, *(one.digest if one else None for one in reports)}
-            is_near = digests - {fsm.digest} in ({fsm.digest + MIXED}, {fsm.digest + UNCHECKED})
+            others = self._other_digests(reports)
+            is_near = others in ({fsm.digest + MIXED}, {fsm.digest + UNCHECKED})
             if not is_near or time.monotonic() >= self._leads_since + _HOLD_SECONDS:
                 fsm.asked_term = term
             return False
@@ -265,9 +265,12 @@ class Agreement:
 
     def _waits_for_outdated_checks(self, reports: Sequence[StateReport | None]) -> bool:
         """Return whether nothing else keeps the cluster from changing to format 2."""
-        digest = self._fsm.digest
+        return self._other_digests(reports) == {self._fsm.digest + OUTDATED}
+
+    def _other_digests(self, reports: Sequence[StateReport | None]) -> set[bytes | None]:
+        """Return what members offer besides this program. None stands for a silent member."""
         digests = {self._offered, *(one.digest if one else None for one in reports)}
-        return digests - {digest} == {digest + OUTDATED}
+        return digests - {self._fsm.digest}
 
     def _warn_if_inactive(
         self, members: Sequence[Server], reports: Sequence[StateReport | None]

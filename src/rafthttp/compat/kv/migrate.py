@@ -12,7 +12,6 @@ import shutil
 import tempfile
 from collections.abc import AsyncIterator, Generator, Iterator
 from contextlib import closing, contextmanager, suppress
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -28,7 +27,11 @@ from rafthttp.raft.errors import (
     SessionFormatError,
     StorageError,
 )
-from rafthttp.raft.offline.backup_file import BackupInfo, BackupMembers, BackupServer, write_backup
+from rafthttp.raft.offline.backup_file import (
+    BackupInfo,
+    describe,
+    write_backup,
+)
 from rafthttp.raft.offline.cluster_id import CLUSTER_ID
 from rafthttp.raft.runtime.log import stored_state
 from rafthttp.raft.storage.lock import LOCK_FILE
@@ -184,18 +187,10 @@ def _convert(directory: Path, file: Path) -> list[str]:
     configuration_index, configuration = stored.configurations[-1]
     with (directory / "state").open("w+b") as state:
         _write_state(old, Log(last, term, LogType.COMMAND, b""), state)
-        info = BackupInfo(
-            id=f"{term}-{last}-migrated",
-            index=last,
-            term=term,
-            configuration=BackupMembers(
-                [BackupServer(int(one.suffrage), one.id, one.address) for one in configuration]
-            ),
-            configuration_index=configuration_index,
-            size=state.tell(),
-            cluster_id=cluster_id.decode(errors="replace") if cluster_id else None,
-            taken_at=datetime.now(UTC),
+        meta = SnapshotMeta(
+            f"{term}-{last}-migrated", last, term, configuration, configuration_index, state.tell()
         )
+        info = describe(meta, cluster_id.decode(errors="replace") if cluster_id else None)
         _write_file(file, info, state)
     keys = "1 key" if len(old.values) == 1 else f"{len(old.values)} keys"
     lines = [f"{keys} of {member}, whose log ends at term {term}, entry {last}"]

@@ -73,7 +73,7 @@ class Judge:
         self._transfer_at = -math.inf
         self._replacements = applied_reader(raft).replacements
         self._restored: Index = 0
-        """Behind a restore, an earlier index names different commands on different members."""
+        """The index of the last restore. Members may have different commands at an earlier one."""
 
     async def compare(self, question: Question, reports: Reports, sweep: Sweep) -> None:
         """Judge the answers to one question. `reports` has this member's own, too."""
@@ -210,8 +210,8 @@ class Judge:
         return groups[usual]
 
     def _is_majority(self, names: set[ServerID]) -> bool:
-        voters = self._raft.get_configuration().configuration.voters
-        return 2 * sum(one.id in names for one in voters) > len(voters)
+        configuration = self._raft.get_configuration().configuration
+        return sum(one.id in names for one in configuration.voters) >= configuration.quorum_size
 
     def _since(self, name: ServerID, equal: set[ServerID]) -> Index:
         """Return the last index at which a member was known to have the usual state."""

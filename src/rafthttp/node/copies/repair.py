@@ -20,12 +20,11 @@ import msgspec
 from rafthttp.disk_flush import flush
 from rafthttp.http.messages import ForwardResponse
 from rafthttp.http.streams.handshake import printable
-from rafthttp.node.copies.backup_info import describe, meta_of
 from rafthttp.node.copies.guard import CopyGuard
 from rafthttp.node.copies.reports import ANSWER_SECONDS, STATE, Condition, Question, StateReport
 from rafthttp.node.copies.witness import FirstRun
 from rafthttp.raft.errors import Outcome, RaftError, SnapshotError
-from rafthttp.raft.offline.backup_file import BackupInfo, write_backup
+from rafthttp.raft.offline.backup_file import BackupInfo, describe, meta_of, write_backup
 from rafthttp.raft.raft import Raft, copy_control
 from rafthttp.raft.runtime.snapshots.repair import StateCopy
 from rafthttp.raft.storage.private_files import make_directory, sync_directory
@@ -238,9 +237,10 @@ class Repairs:
 
     def _majority(self, checksums: dict[Server, int | None]) -> list[Server]:
         """Return the members that have the same checksum as a majority of the voters."""
-        voters = self._raft.get_configuration().configuration.voters
-        counts = Counter(checksums.get(one) for one in voters)
-        usual = [one for one in counts if one is not None and 2 * counts[one] > len(voters)]
+        configuration = self._raft.get_configuration().configuration
+        counts = Counter(checksums.get(one) for one in configuration.voters)
+        quorum = configuration.quorum_size
+        usual = [one for one in counts if one is not None and counts[one] >= quorum]
         return [member for member, checksum in checksums.items() if checksum in usual]
 
     async def _take_unasked(self, member: Server, *, has_majority: bool) -> None:

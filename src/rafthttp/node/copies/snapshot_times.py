@@ -29,7 +29,7 @@ _PAUSE_FACTOR: Final = 200
 """If that is longer, a change waits up to so many times as long as the last snapshot took. So these
 snapshots take at most 1 % of the time."""
 _LOOKS: Final = 60
-"""So often within `AGE_SECONDS`, the task looks for a change."""
+"""How many times within `AGE_SECONDS` the task looks for a change."""
 
 
 class SnapshotTimes:

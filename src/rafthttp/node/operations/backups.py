@@ -19,7 +19,6 @@ import msgspec
 
 from rafthttp.http.administrator import PIECE_BYTES
 from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
-from rafthttp.node.copies.backup_info import describe
 from rafthttp.node.copies.repair import Repairs, Wanted
 from rafthttp.node.operations.administrators import AdministeredNode
 from rafthttp.raft.errors import (
@@ -30,6 +29,7 @@ from rafthttp.raft.errors import (
     ShutdownError,
     SnapshotError,
 )
+from rafthttp.raft.offline.backup_file import describe
 from rafthttp.raft.runtime.snapshots.repair import StateCopy
 from rafthttp.raft.storage.protocols import SnapshotMeta, SnapshotStore
 from rafthttp.raft.support.supervisor import Supervisor

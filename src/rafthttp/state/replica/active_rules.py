@@ -34,7 +34,7 @@ ACTIVATE: Final = "raft.activate"
 """The only command that is always active."""
 ACTIVATION_HEAD: Final = head_of(ACTIVATE)
 
-_CANNOT_GO_ON: Final = "this program cannot go on with the state of its cluster"
+CANNOT_GO_ON: Final = "this program cannot go on with the state of its cluster"
 
 Runnable: TypeAlias = tuple[Rules, Method, Callable[..., Any], Callable[[bytes], Any]]
 """A command with its rules, its bound function, and what reads its arguments."""
@@ -82,7 +82,7 @@ class ActiveRules:
                     self.of[machine._prefix] = OldRules(machine, active[machine._prefix])
         for rules in self.of.values():
             found = found or rules.why_unfit
-        self.refusal = None if found is None else f"{_CANNOT_GO_ON}: {found}"
+        self.refusal = None if found is None else f"{CANNOT_GO_ON}: {found}"
         self.is_too_old = any(rules.why_too_old is not None for rules in self.of.values())
         version = 1 if self.is_format_1 else self.of[ClusterState._prefix].version
         self.earlier_version = version if version < ClusterState.version else 0
@@ -124,7 +124,7 @@ class ActiveRules:
         if self.is_too_old and self.refusal is None:
             for rules in self.of.values():
                 if rules.why_too_old is not None and name in rules.commands:
-                    return f"{_CANNOT_GO_ON}: {rules.why_too_old}"
+                    return f"{CANNOT_GO_ON}: {rules.why_too_old}"
         return self.refusal
 
     def check_writable(self, entry: bytes) -> None:

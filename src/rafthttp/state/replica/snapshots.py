@@ -25,7 +25,7 @@ from rafthttp.raft.support.object_graphs import free
 from rafthttp.state.encoding.definition import Definition
 from rafthttp.state.encoding.schema import Schema
 from rafthttp.state.machine import StateMachine
-from rafthttp.state.replica.active_rules import ActiveRules
+from rafthttp.state.replica.active_rules import CANNOT_GO_ON, ActiveRules
 from rafthttp.state.replica.history import History
 from rafthttp.state.replica.rules import ExactRules, OldRules, Rules
 from rafthttp.state.sessions.snapshot import read_parts, read_up_to
@@ -288,7 +288,7 @@ def _read_fields(
 
 def _declared_error(attribute: NotActiveError) -> ReplicaFailedError:
     return ReplicaFailedError(
-        f"this program cannot go on with the state of its cluster: it declares {attribute}, which"
+        f"{CANNOT_GO_ON}: it declares {attribute}, which"
         " stored objects already have as an undeclared attribute. The activation of this release"
         " would reset their values. Give the new attribute another name"
     )

@@ -37,7 +37,6 @@ from rafthttp.client.starvation import Starvation
 from rafthttp.client.streams import Streams
 from rafthttp.http.messages import OUTCOME_HEADER
 from rafthttp.http.outgoing.dial import dial_tcp, dial_tls
-from rafthttp.http.outgoing.foreign_answer import ANOTHER_SECRET
 from rafthttp.http.outgoing.requests import MemberClient
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.secret_files import follow, read_lines
@@ -54,6 +53,7 @@ from rafthttp.node.operations.client_format import (
     Wait,
 )
 from rafthttp.raft.errors import (
+    ANOTHER_SECRET,
     ConfigError,
     ForwardError,
     Outcome,

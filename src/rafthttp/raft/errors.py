@@ -426,6 +426,10 @@ def describe_error(error: BaseException) -> str:
     return text.encode("utf-8", "backslashreplace").decode()
 
 
+ANOTHER_SECRET: Final = "do both servers have the same secret?"  # noqa: S105 - a question
+"""Ends the text of an error for a refused signature. The command line has other advice."""
+
+
 def describe_failure(error: BaseException) -> str:
     """Return why a server has stopped. Add the type and notes, as some errors have no text."""
     notes: list[str] = getattr(error, "__notes__", [])

@@ -26,8 +26,7 @@ from rafthttp.cli.output import CommandFailedError, ExitCode, out, size_text
 from rafthttp.cli.parser import Parser
 from rafthttp.http import Administrator, TLSFiles, dial_tcp, dial_tls, read_secrets
 from rafthttp.http.address_lists import parse_urls
-from rafthttp.http.outgoing.foreign_answer import ANOTHER_SECRET
-from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.errors import ANOTHER_SECRET, ConfigError
 from rafthttp.raft.support.inputs import unquoted
 
 _T = TypeVar("_T")

@@ -27,11 +27,8 @@ from rafthttp.raft.errors import (
     SessionFormatError,
     StorageError,
 )
-from rafthttp.raft.offline.backup_file import (
-    BackupInfo,
-    describe,
-    write_backup,
-)
+from rafthttp.raft.offline.backup_file import BackupInfo, write_backup
+from rafthttp.raft.offline.backup_info import describe
 from rafthttp.raft.offline.cluster_id import CLUSTER_ID
 from rafthttp.raft.runtime.log import stored_state
 from rafthttp.raft.storage.lock import LOCK_FILE

@@ -16,11 +16,11 @@ from typing import Final
 from rafthttp.http.outgoing.connection import ClientResponse
 from rafthttp.http.security.signatures import SIGNATURE_HEADER
 from rafthttp.http.streams.handshake import printable
+from rafthttp.raft.errors import ANOTHER_SECRET
 from rafthttp.raft.transport.repeats import Repeats
 
 _log = logging.getLogger("rafthttp.http")
 
-ANOTHER_SECRET: Final = "do both servers have the same secret?"  # noqa: S105 - a question
 MAYBE_TLS: Final = "if this port expects TLS, this side needs the TLS settings, too"
 
 _PASSING_SECONDS: Final = 10.0  # an ordinary restart takes less

@@ -24,7 +24,8 @@ from rafthttp.node.copies.guard import CopyGuard
 from rafthttp.node.copies.reports import ANSWER_SECONDS, STATE, Condition, Question, StateReport
 from rafthttp.node.copies.witness import FirstRun
 from rafthttp.raft.errors import Outcome, RaftError, SnapshotError
-from rafthttp.raft.offline.backup_file import BackupInfo, describe, meta_of, write_backup
+from rafthttp.raft.offline.backup_file import BackupInfo, write_backup
+from rafthttp.raft.offline.backup_info import describe, meta_of
 from rafthttp.raft.raft import Raft, copy_control
 from rafthttp.raft.runtime.snapshots.repair import StateCopy
 from rafthttp.raft.storage.private_files import make_directory, sync_directory

@@ -29,7 +29,7 @@ from rafthttp.raft.errors import (
     ShutdownError,
     SnapshotError,
 )
-from rafthttp.raft.offline.backup_file import describe
+from rafthttp.raft.offline.backup_info import describe
 from rafthttp.raft.runtime.snapshots.repair import StateCopy
 from rafthttp.raft.storage.protocols import SnapshotMeta, SnapshotStore
 from rafthttp.raft.support.supervisor import Supervisor

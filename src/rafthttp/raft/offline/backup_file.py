@@ -11,15 +11,13 @@ import hashlib
 import tarfile
 import zlib
 from collections.abc import AsyncIterable, Callable, Iterator
-from datetime import UTC, datetime
+from datetime import datetime
 from typing import Annotated, BinaryIO, Final, Literal
 
 import msgspec
 from msgspec import Meta, Struct, field
 
 from rafthttp.raft.errors import CorruptSnapshotError
-from rafthttp.raft.storage.protocols import SnapshotMeta
-from rafthttp.raft.types import Configuration, Server, ServerAddress, ServerID, Suffrage
 
 _META: Final = "meta.json"
 _STATE: Final = "state.bin"
@@ -64,32 +62,6 @@ class BackupInfo(Struct, frozen=True, kw_only=True, rename="pascal"):
     size: _Number
     cluster_id: str | None = field(name="ClusterID", default=None)
     taken_at: Annotated[datetime, Meta(tz=True)] | None = None
-
-
-def describe(meta: SnapshotMeta, cluster_id: str | None) -> BackupInfo:
-    """Describe a backup of this snapshot that is taken now."""
-    servers = [BackupServer(int(one.suffrage), one.id, one.address) for one in meta.configuration]
-    return BackupInfo(
-        id=meta.id,
-        index=meta.index,
-        term=meta.term,
-        configuration=BackupMembers(servers),
-        configuration_index=meta.configuration_index,
-        size=meta.size,
-        cluster_id=cluster_id,
-        taken_at=datetime.now(UTC),
-    )
-
-
-def meta_of(info: BackupInfo) -> SnapshotMeta:
-    """Describe the snapshot in a backup."""
-    servers = tuple(
-        Server(ServerID(one.id), ServerAddress(one.address), Suffrage(one.suffrage))
-        for one in info.configuration.servers
-    )
-    return SnapshotMeta(
-        info.id, info.index, info.term, Configuration(servers), info.configuration_index, info.size
-    )
 
 
 async def write_backup(file: BinaryIO, info: BackupInfo, state: AsyncIterable[bytes]) -> None:

@@ -202,6 +202,7 @@ def break_a_disk(cluster: ServeCluster) -> None:
     (node.data_dir / "snapshots").rename(node.data_dir / "elsewhere")
     (node.data_dir / "snapshots").touch()
     wait_until(lambda: values(cluster, node)["snapshot_failures_total"], "a snapshot fails")
+    wait_for_line(cluster, "snapshot_failed")  # the first failure may be that of one for a member
     assert node.process is not None
     resource.prlimit(node.process.pid, resource.RLIMIT_FSIZE, (400_000, 400_000))
     with suppress(httpx.TransportError):

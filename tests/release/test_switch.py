@@ -82,6 +82,7 @@ def test_after_the_switch_a_member_with_the_release_stops(release, today, tmp_pa
 
         # The member takes a snapshot after the switch. The release falls back on its older one.
         cluster.servers[third].wait_for("Took snapshot")
+        cluster.kill(third)  # the snapshot of a clean stop would push the older one out
         refuses_the_release(SWITCH_IS_ACTIVE)
 
         # It has only the log, as after a crash before the first snapshot.

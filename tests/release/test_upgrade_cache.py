@@ -1,5 +1,6 @@
 """The cache takes effect once every member has it, and not before."""
 
+import shutil
 from contextlib import suppress
 
 import pytest
@@ -15,7 +16,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.process]
 def test_calls_are_refused_until_the_last_member_is_upgraded(today, tmp_path, monkeypatch):
     monkeypatch.setenv("RAFTHTTP_SECRET_FILE", str(tmp_path / "secret"))
     release = build(LAST_WITHOUT_CACHE)
-    with TypedCluster(tmp_path) as cluster:
+    # This application keeps its log behind a snapshot, so the release can start from that log.
+    with TypedCluster(tmp_path, module="theatre") as cluster:
         new, undecided, old = cluster.members
         cluster.start(release)
         cluster.write(3)
@@ -39,8 +41,11 @@ def test_calls_are_refused_until_the_last_member_is_upgraded(today, tmp_path, mo
             assert wait_until(count, "the cache is active") == 1
             cluster.write(3)
             cluster.check_copies()
-            cluster.check_none_is_reported()
+            cluster.servers[old].stop()
+            shutil.rmtree(cluster.data_dir(old) / "snapshots")  # the release cannot read format 3
             refused = cluster.launch(release, old)
             wait_until(lambda: refused.process.poll() is not None, "the earlier release stops")
             assert "version 6 of ClusterState is active" in refused.output()
             assert client.cache.incr("visits") == 2
+            cluster.start(today, old)
+            cluster.check_none_is_reported()

@@ -283,6 +283,7 @@ async def test_other_data_needs_no_migration(tmp_path, is_service, has_snapshot)
         await (node.call(KeyValues.put, "a", b"1") if is_service else node.apply(b"command"))
         if has_snapshot:
             await node.raft.snapshot()
+        await node.raft.shutdown()  # a clean stop would take a snapshot
     assert bool(FileSnapshotStore(tmp_path / "data" / "snapshots").list()) == has_snapshot
     text = "this release starts on it as it is" if is_service else "but of another program"
     with pytest.raises(DataDirectoryError, match=text):

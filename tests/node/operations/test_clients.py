@@ -25,6 +25,7 @@ from rafthttp import (
 )
 from rafthttp.http import ForwardRequest, Principal
 from rafthttp.http.headers import Headers
+from rafthttp.node.copies.snapshot_times import SnapshotTimes
 from rafthttp.node.forwarding.format import decode_answers
 from rafthttp.node.operations import clients
 from rafthttp.node.operations.client_format import Invoke
@@ -115,6 +116,8 @@ async def test_a_command_cannot_be_stale(tmp_path) -> None:
 async def test_a_member_that_has_not_caught_up_answers_no_stale_query(
     tmp_path, monkeypatch, has_lost_its_disk
 ) -> None:
+    # A new member gets the log, as it does if no snapshot can be taken.
+    monkeypatch.setattr(SnapshotTimes, "_has_past", lambda _: False)
     async with TypedNodes(tmp_path, Counter) as nodes:
         number = (nodes.leader + 1) % 3
         await nodes.running[number].call(Counter.add)

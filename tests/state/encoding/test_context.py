@@ -8,6 +8,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from decimal import ROUND_DOWN, ROUND_HALF_UP, Decimal
 from typing import Annotated
+from zoneinfo import ZoneInfo
 
 import pytest
 from pydantic import BaseModel, PlainSerializer, PlainValidator, field_validator
@@ -187,14 +188,14 @@ def test_the_time_zone_that_django_has_activated_does_not_reach_a_command():
     class Clock(StateMachine):
         @command
         def switch(self) -> None:
-            timezone.activate("Europe/Paris")
+            timezone.activate(ZoneInfo("Europe/Paris"))
 
         @command
         def forget(self) -> None:
             timezone.deactivate()
 
     def main():
-        timezone.activate("Asia/Tokyo")
+        timezone.activate(ZoneInfo("Asia/Tokyo"))
         before = dict(contextvars.copy_context())
         Clock().switch()
         Clock().forget()

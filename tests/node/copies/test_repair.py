@@ -4,6 +4,7 @@ import asyncio
 import io
 import re
 from contextlib import asynccontextmanager, closing
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -36,8 +37,8 @@ from rafthttp import (
 )
 from rafthttp.cli import run
 from rafthttp.http import Administrator, dial_tcp, read_secrets
-from rafthttp.node.copies.judge import Sweep
-from rafthttp.node.copies.reports import Condition
+from rafthttp.node.copies.judge import Judge, Sweep
+from rafthttp.node.copies.reports import Condition, Question, StateReport
 from rafthttp.node.web.metrics import _metrics
 from rafthttp.raft import FileSnapshotStore, SqliteStore
 from rafthttp.raft.errors import SnapshotError
@@ -331,6 +332,47 @@ async def test_a_copy_that_differs_from_a_majority_is_withheld_until_an_operator
         await crash(nodes, number)
         assert await why_not_ready(await ready(nodes, number)) is None
     assert "large" not in await orders_in_backup(backup, tmp_path / "restored")
+
+
+async def test_a_snapshot_that_replaces_an_outvoted_copy_is_logged(tmp_path, caplog):
+    async with TypedNodes(tmp_path, release()) as nodes:
+        number, _ = await differing_canary(nodes)
+        await until(lambda: "as the backup" in caplog.text, "a backup")
+        await nodes.stop(number)
+        leader = nodes.running[nodes.leader]
+        leader.raft.reload_config(replace(leader.raft.reloadable_config(), trailing_logs=0))
+        for name in "abc":
+            await call(leader, "order", name, 1)
+        await leader.raft.snapshot()
+        canary = await nodes.start(number, release(9))
+        await until(lambda: "the leader's snapshot has replaced its state" in caplog.text, "a line")
+        assert await orders(canary) == ["small", "large", "a", "b", "c"]
+
+
+async def test_checksums_from_before_a_live_restore_outvote_nobody(tmp_path):
+    verdicts = []
+
+    async def ask(name, question):
+        verdicts.extend([name] if question.verdict else [])
+
+    async with TypedNodes(tmp_path, release()) as nodes:
+        await call(nodes.running[0], "order", "small", 3)
+        leader = nodes.running[nodes.leader]
+        fsm = leader._runner.parts().copy.guard._fsm
+        judge, before = Judge(leader.raft, fsm, ask), fsm.history.index
+        meta = await leader.raft.snapshot()
+        store = FileSnapshotStore(Path(leader._runner.settings.data_dir, "snapshots"))
+        meta, source = store.open(meta.id)
+        with source:
+            await leader.raft.restore(meta, source)
+        await call(leader, "order", "large", 20)
+        odd = nodes.running[(nodes.leader + 1) % 3].id
+        for index, expected in ((before, []), (fsm.history.index, [odd])):
+            reports = {
+                one.id: StateReport(b"", int(one.id == odd)) for one in nodes.running.values()
+            }
+            await judge.compare(Question(index), reports, Sweep())
+            assert verdicts == expected
 
 
 async def ready(nodes, number):

@@ -21,7 +21,14 @@ from functools import cached_property
 from typing import Any, ClassVar, Final, TypeVar
 
 from rafthttp.raft.types import Log, LogType
-from rafthttp.state.encoding.caches import Uncached, method_caches, remove_attributes, uncache
+from rafthttp.state.encoding.caches import (
+    Lent,
+    Uncached,
+    add_lent,
+    method_caches,
+    remove_attributes,
+    uncache,
+)
 from rafthttp.state.encoding.context import (
     CommandContext,
     DecimalSettings,
@@ -168,6 +175,7 @@ class StateMachine:
         "_field_count",
         "_is_copy",
         "_last_command",
+        "_lent",
         "_log",
         "_method_caches",
         "_removed",
@@ -223,6 +231,7 @@ class StateMachine:
         self._context = CommandContext(self._decimals.settings())
         self._removed: set[str] = set()
         """The attributes whose removal was logged."""
+        self._lent: list[Lent] = []
         self._definition = self._define()
         self._method_caches = method_caches(type(self))
         self._field_count = -1 if self._method_caches else len(self._definition.fields)
@@ -278,8 +287,25 @@ class StateMachine:
             return self._context.new().run(function, *args)
         finally:
             self._log = self._entry = None
+            if self._lent:
+                self._refuse_lost_writes()
             if len(values) != count:
                 self._refuse_attributes()
+
+    def _lend(self, name: str, container: Any) -> None:
+        """Note the value of a cache, if a command reads it."""
+        if self._log is not None and _query_entry.get() is None:
+            add_lent(self._lent, name, container)
+
+    def _refuse_lost_writes(self) -> None:
+        """Raise if the command has written into the value of a cache, which nothing keeps."""
+        lent, self._lent = self._lent, []
+        if name := next((one.name for one in lent if one.is_lost_write(self)), None):
+            self._drop_attributes(self._definition.fields)
+            raise AttributeError(
+                f"{name} of {type(self).__name__} is computed at each read, so what the command has"
+                " written into it is not kept: make it a field. To change a copy, use `property`"
+            )
 
     def _drop_attributes(self, kept: Collection[str]) -> None:
         """Remove what was set outside a command. Other copies lack it, so no command may see it."""

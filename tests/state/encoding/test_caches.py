@@ -60,34 +60,45 @@ def test_a_cached_property_is_always_current(cached, is_inherited):
     assert vars(state) == {"prices": []}
 
 
+WRITES = [
+    (Counter, lambda seen: seen.update(["ann"])),
+    (lambda: {"ann": 1}, lambda seen: seen.update(ann=2)),
+    (list, lambda seen: seen.append("ann")),
+    (lambda: {"ann"}, lambda seen: seen.clear()),
+]
+
+
+@pytest.mark.parametrize(("make", "write"), WRITES)
 @pytest.mark.parametrize("cached", CACHES)
-def test_a_command_that_could_write_into_a_cached_property_is_warned_of_once(cached, caplog):
+def test_a_write_into_a_cached_property_is_refused_by_name(cached, make, write):
     class Visits(StateMachine):
         names: list[str]
 
         @cached
         def seen(self):
-            return Counter()
+            return make()
 
         @cached
-        def count(self):
-            return len(self.names)
-
-        @property
         def visitors(self):
             return self.names
 
         @command
         def visit(self, name: str) -> int:
-            self.seen[name] += 1
             self.visitors.append(name)
-            return self.count
+            return len(self.seen)
+
+        @command
+        def count(self) -> None:
+            write(self.seen)
+            assert all(self.seen == make() for _ in range(100))
 
     members = Members(Visits)
-    assert members.first.state.seen == {}
-    assert "each read" not in caplog.text
-    assert [members.call(Visits.visit, "ann") for _ in range(2)] == [1, 2]
-    assert caplog.text.count("each read") == caplog.text.count("seen of Visits is computed") == 1
+    write(members.first.state.seen)
+    for _ in range(2):
+        assert members.call(Visits.visit, "ann") == len(make())
+        with pytest.raises(AttributeError, match="seen of Visits is computed at each read"):
+            members.call(Visits.count)
+    assert vars(members.first.state) == {"names": ["ann", "ann"]}
 
 
 def test_a_command_may_empty_a_cache_but_not_set_it_and_a_property_keeps_its_setter():

@@ -5,16 +5,14 @@ A cache there would be on one copy only, and out of date after the next command.
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Collection, MutableMapping, MutableSequence, MutableSet
 from functools import cache
 from types import FunctionType, GetSetDescriptorType, MemberDescriptorType
-from typing import Any, Final
-
-_logger: Final = logging.getLogger("rafthttp.node")
+from typing import Any, Final, NamedTuple
 
 _NEVER_STORE: Final = (classmethod, staticmethod, GetSetDescriptorType, MemberDescriptorType)
 _CACHED_FUNCTION: Final[Any] = type(cache(len))
+_LENT_MAX: Final = 32
 
 
 class Uncached:
@@ -27,7 +25,6 @@ class Uncached:
         # That of functools or of Django. Without a write, no other thread can find the value.
         self._is_cache = type(descriptor).__name__ == "cached_property"
         self._compute = getattr(descriptor, "func", None) if self._is_cache else None
-        self._has_warned = False
 
     def __get__(self, machine: Any, owner: type | None = None) -> Any:
         if machine is None:
@@ -44,20 +41,9 @@ class Uncached:
                 remove_attributes(machine, kept)
 
     def _checked(self, machine: Any, value: Any) -> Any:
-        """Return a value that is not kept. Warn once if a command could write into it."""
-        if (
-            machine._log is not None
-            and not self._has_warned
-            and isinstance(value, MutableMapping | MutableSequence | MutableSet)
-        ):
-            self._has_warned = True
-            _logger.warning(
-                "%s of %s is computed at each read, so what a command writes into this %s is lost."
-                " To keep that, make it a field. If commands only read it, make it a property",
-                self._name,
-                type(machine).__name__,
-                type(value).__name__,
-            )
+        """Return a value that is not kept. Note one that a command could write into."""
+        if isinstance(value, MutableMapping | MutableSequence | MutableSet):
+            machine._lend(self._name, value)
         return value
 
     def __set__(self, machine: Any, value: Any) -> None:
@@ -72,6 +58,37 @@ class Uncached:
     def __delete__(self, machine: Any) -> None:
         if hasattr(self.__wrapped__, "__delete__") and not self._is_cache:
             self.__wrapped__.__delete__(machine)
+
+
+class Lent(NamedTuple):
+    """A container that a command has got from an `Uncached`, and the contents that it had."""
+
+    name: str
+    value: Any
+    before: list[Any]
+
+    def is_changed(self) -> bool:
+        """Return whether the container has other contents now."""
+        return _contents(self.value) != self.before
+
+    def is_lost_write(self, machine: object) -> bool:
+        """Return whether the container was changed, and is no part of the state."""
+        return self.is_changed() and getattr(machine, self.name) is not self.value
+
+
+def add_lent(lent: list[Lent], name: str, container: Any) -> None:
+    """Note a container. Of a command that reads in a loop, only the changed ones stay for long."""
+    if any(one.value is container for one in lent):
+        return
+    if len(lent) >= _LENT_MAX:
+        lent[:] = [one for one in lent if one.is_changed()][: _LENT_MAX // 2]
+    lent.append(Lent(name, container, _contents(container)))
+
+
+def _contents(container: Any) -> list[Any]:
+    if isinstance(container, MutableMapping):
+        return [*container, *container.values()]
+    return list(container)
 
 
 def uncache(machine: type, base: type, annotated: Collection[str]) -> None:

@@ -96,7 +96,12 @@ def check_restore(data: bytes) -> None:
     except (ValueError, ReplicaFailedError, SessionFormatError):
         assert image(fsm) == before, "a refused snapshot has changed the state"
         return
-    after = image(fsm)
+    try:
+        after = image(fsm)
+    except TypeError as error:  # it has data of a field that its own schema lacks; none is dropped
+        if "can only be stored once all members run this release" not in str(error):
+            raise
+        return
     again: Any = activated() if head[0] & 1 else SessionFSM(activated())
     again.restore(io.BytesIO(after))
     assert image(again) == after, "writing and restoring changes the state"

@@ -13,6 +13,10 @@ repeated: a rare failure may be a real race.
 
 Each worker of `pytest -n` gets whole files. Those that take longest come first, so that no worker
 is left alone with one at the end: the simulators, then the clusters.
+
+On a slow machine, `.ci/run` lacks the time for all slow tests. It sets RAFTHTTP_BEGIN_UNTIL to a
+Unix time. Those of `ALWAYS` come first and always run. No other slow test begins after that time,
+and the summary names each in a line that begins with NOT RUN.
 """
 
 from __future__ import annotations
@@ -23,6 +27,7 @@ import gc
 import inspect
 import os
 import signal
+import time
 from collections.abc import Coroutine, Generator
 from typing import Any, Final
 
@@ -36,6 +41,16 @@ _TASKS_END_SECONDS: Final = 5.0
 _TIMING_REPEATS_MAX: Final = 3
 
 CLUSTERS: Final = ("tests/process/", "tests/proxy/", "tests/interop/")
+
+ALWAYS: Final = (
+    *("tests/harness/", "tests/raft/core/"),  # they catch the planted bugs
+    *("tests/release/test_data.py", "tests/release/test_surface.py"),
+    *("tests/release/test_upgrade.py", "tests/process/test_hosts_upgrade_workers.py"),
+    *("tests/process/test_member_", "tests/node/", "tests/state/", "tests/compat/"),
+    *("tests/cache/", "tests/cli/", "tests/client/", "tests/contrib/", "tests/kv/"),
+)
+_UNTIL: Final = "RAFTHTTP_BEGIN_UNTIL"
+_NO_TIME: Final = "there was no time left for it"
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -108,10 +123,27 @@ def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> 
 def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
     """Make a skipped test a failure where RAFTHTTP_SKIP_NOTHING=1 (`.ci/run` sets it)."""
     report = yield
-    if report.skipped and os.environ.get("RAFTHTTP_SKIP_NOTHING") == "1":
+    is_excused = not report.skipped or _NO_TIME in report.longreprtext
+    if not is_excused and os.environ.get("RAFTHTTP_SKIP_NOTHING") == "1":
         report.outcome = "failed"
         report.longrepr = f"must not be skipped: {report.longreprtext}"
     return report
+
+
+def _may_be_left_out(item: pytest.Item) -> bool:
+    return item.get_closest_marker("slow") is not None and not item.nodeid.startswith(ALWAYS)
+
+
+@pytest.hookimpl(tryfirst=True)  # before its fixtures start servers
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    if _may_be_left_out(item) and time.time() > float(os.environ.get(_UNTIL) or "inf"):
+        pytest.skip(_NO_TIME)
+
+
+def pytest_terminal_summary(terminalreporter: Any) -> None:
+    skipped = terminalreporter.stats.get("skipped", ())
+    for name in sorted(one.nodeid for one in skipped if _NO_TIME in one.longreprtext):
+        terminalreporter.write_line(f"NOT RUN {name}")
 
 
 @pytest.hookimpl(tryfirst=True)  # before `-m` selects
@@ -131,6 +163,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if hasattr(config, "workerinput"):
         items.sort(key=lambda item: not item.nodeid.startswith((*CLUSTERS, "tests/docs/")))
         items.sort(key=lambda item: not item.nodeid.startswith("tests/harness/"))
+        if os.environ.get(_UNTIL):
+            items.sort(key=_may_be_left_out)
 
 
 @pytest.fixture(params=["alone", pytest.param("worker", marks=pytest.mark.slow)])

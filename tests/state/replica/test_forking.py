@@ -15,6 +15,7 @@ import pytest
 
 from harness.waiting import until
 from rafthttp import Node, StateMachine, command
+from rafthttp.node.copies.snapshot_times import SnapshotTimes
 from rafthttp.raft import MemorySnapshotStore
 from rafthttp.raft.errors import ConfigError, ShutdownError, SnapshotError
 from rafthttp.raft.fsm import CaptureLostError
@@ -52,6 +53,8 @@ class Seats(StateMachine):
 def children(monkeypatch):
     """The ids of the forked processes. `COUNT` bookings are a large state."""
     monkeypatch.setattr(object_graphs, "_LARGE_SIZE_BYTES", 50_000)
+    # The snapshot after the first activation may come so late that it forks, too.
+    monkeypatch.setattr(SnapshotTimes, "_has_new_rules", lambda _: False)
     started, start = [], child_process._start
 
     def note(function):
@@ -129,7 +132,7 @@ async def test_a_large_table_of_sessions_alone_is_a_large_state(tmp_path, childr
     async with Node(Seats, data_dir=tmp_path) as node:
         await asyncio.gather(*(node.call_once(f"key-{n}", Seats.book, 0, 1) for n in range(400)))
         await node.raft.snapshot()
-    assert len(children) == 1
+        assert len(children) == 1
 
 
 async def test_a_field_that_cannot_be_kept_is_named_as_without_a_fork(
@@ -189,7 +192,7 @@ async def test_a_child_without_enough_memory_leaves_the_snapshot_to_this_process
     monkeypatch.setattr(memory, "_free_bytes", lambda: [1 << 20])
     async with large_node(tmp_path) as node:
         await node.raft.snapshot()
-    assert caplog.text.count("and 1 MiB are free") == 1
+        assert caplog.text.count("and 1 MiB are free") == 1
 
 
 async def test_the_copy_before_an_install_is_repeated_after_a_killed_child(

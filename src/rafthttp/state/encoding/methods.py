@@ -178,6 +178,9 @@ class Method:
         self._reported: set[str] = set()
         self._old: list[OldMethod | None] = []
 
+    def __deepcopy__(self, memo: object) -> Method:
+        return self  # it belongs to the class, and `copy` cannot create a compiled one
+
     def typed(self) -> dict[str, Typed]:
         """Return the arguments, and the result as `RETURN`."""
         return {**self.arguments, RETURN: Typed(self.result)}

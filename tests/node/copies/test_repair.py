@@ -37,11 +37,13 @@ from rafthttp import (
 )
 from rafthttp.cli import run
 from rafthttp.http import Administrator, dial_tcp, read_secrets
+from rafthttp.node.copies.guard import CopyGuard
 from rafthttp.node.copies.judge import Judge, Sweep
 from rafthttp.node.copies.reports import Condition, Question, StateReport
 from rafthttp.node.web.metrics import _metrics
 from rafthttp.raft import FileSnapshotStore, SqliteStore
 from rafthttp.raft.errors import SnapshotError
+from rafthttp.raft.runtime.snapshots.restore import StateRestorer
 from rafthttp.state.replica.replay import ACCEPT, Difference
 
 pytestmark = pytest.mark.slow
@@ -334,7 +336,24 @@ async def test_a_copy_that_differs_from_a_majority_is_withheld_until_an_operator
     assert "large" not in await orders_in_backup(backup, tmp_path / "restored")
 
 
-async def test_a_snapshot_that_replaces_an_outvoted_copy_is_logged(tmp_path, caplog):
+@pytest.mark.parametrize("is_disk_slow", [False, True])
+async def test_a_snapshot_that_replaces_an_outvoted_copy_is_logged(
+    tmp_path, caplog, monkeypatch, is_disk_slow
+):
+    publish, follow, cleared = StateRestorer.publish, CopyGuard._follow, []
+
+    async def publish_after_a_verdict(*arguments):
+        await until(lambda: cleared, "a verdict on the state that was only read")
+        return await publish(*arguments)
+
+    def note(guard, verdict):
+        follow(guard, verdict)
+        if guard._control.is_held and verdict.condition is Condition.USABLE:
+            cleared.append(guard.condition)
+
+    if is_disk_slow:
+        monkeypatch.setattr(StateRestorer, "publish", publish_after_a_verdict)
+        monkeypatch.setattr(CopyGuard, "_follow", note)
     async with TypedNodes(tmp_path, release()) as nodes:
         number, _ = await differing_canary(nodes)
         await until(lambda: "as the backup" in caplog.text, "a backup")
@@ -347,6 +366,7 @@ async def test_a_snapshot_that_replaces_an_outvoted_copy_is_logged(tmp_path, cap
         canary = await nodes.start(number, release(9))
         await until(lambda: "the leader's snapshot has replaced its state" in caplog.text, "a line")
         assert await orders(canary) == ["small", "large", "a", "b", "c"]
+        assert Condition.USABLE not in cleared
 
 
 async def test_checksums_from_before_a_live_restore_outvote_nobody(tmp_path):

@@ -198,6 +198,8 @@ class CopyGuard:
         name, condition = self._raft.id, self.condition
         self._is_confirmed = self._is_confirmed or verdict.is_confirmed
         if condition is Condition.DIFFERS and verdict.condition is Condition.USABLE:
+            if self._control.is_held:  # the checksum may be of a snapshot that is not stored yet
+                return
             _log.warning("%s has the state of a majority again, and answers reads", name)
             self._withhold(Condition.USABLE, None, 0)
         elif condition is Condition.USABLE and verdict.condition is Condition.DIFFERS:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import atexit
-import os
 import selectors
 import sys
 from collections.abc import Callable, Coroutine
@@ -19,6 +18,7 @@ from rafthttp.client.sender import Sender
 from rafthttp.client.settings import ClientSettings
 from rafthttp.raft.errors import ShutdownError
 from rafthttp.raft.support import green_threads
+from rafthttp.raft.support.generations import generation
 from rafthttp.raft.support.threads import run_on_thread
 from rafthttp.state.locks.hold import works_under_lock
 from rafthttp.state.locks.keeper import LockKeeper
@@ -42,7 +42,7 @@ class Background:
         self.own_host = self.sender.own_host
         if self.own_host is not None:
             self.own_host.on_state_lost = self.locks.lose_all
-        self._pid = os.getpid()
+        self._generation = generation()
         self._mutex = green_threads.thread_lock()  # a signal handler may use the client, too
         self._loop: asyncio.AbstractEventLoop | None = None
         self._join: Callable[[], object] | None = None
@@ -57,7 +57,7 @@ class Background:
     @property
     def is_open(self) -> bool:
         """Whether it can be used: it was neither closed nor inherited through a fork."""
-        return not self._is_closed and self._pid == os.getpid()
+        return not self._is_closed and self._generation == generation()
 
     def run(self, work: Callable[[Sender], Coroutine[Any, Any, _T]], *, cancels: bool = True) -> _T:
         """Run a coroutine on the thread, and block until it returns.
@@ -108,7 +108,7 @@ class Background:
             self._join()
 
     def _start(self, errand: Errand[Any]) -> None:
-        if self._pid != os.getpid():  # another thread of the parent may have held the mutex
+        if self._generation != generation():  # another thread of the parent may have held the mutex
             raise ShutdownError("this belongs to the process from which this one was forked")
         green_threads.call_locked(self._mutex, self._start_if_open, errand)
 

@@ -8,7 +8,6 @@ renews its locks while the application's code blocks.
 from __future__ import annotations
 
 import asyncio
-import os
 import weakref
 from collections.abc import AsyncGenerator, Callable, Generator, Mapping, Sequence
 from contextlib import _AsyncGeneratorContextManager, asynccontextmanager, contextmanager, suppress
@@ -26,6 +25,7 @@ from rafthttp.http.security.access import HeadersFactory
 from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.raft.errors import ConfigError, ShutdownError
 from rafthttp.raft.support.durations import Duration, seconds_of
+from rafthttp.raft.support.generations import generation
 from rafthttp.state.locks.block import Canceller
 from rafthttp.state.locks.hold import Hold, current_task
 from rafthttp.state.locks.keeper import LockKeeper
@@ -57,17 +57,17 @@ class _BaseClient:
             raise ConfigError(f"timeout is {timeout}; it must be above 0")
         self._settings = ClientSettings.of(members, key_file, tls, path, headers, timeout)
         self._backgrounds: dict[int, Background] = {}
-        """By process id. A forked child must use neither the session nor the connections of its
+        """By generation. A forked child must use neither the session nor the connections of its
         parent: its commands would be taken for repetitions of the parent's."""
         weakref.finalize(self, _stop, self._backgrounds).atexit = False
 
     def _background(self) -> Background:
-        pid = os.getpid()
-        found = self._backgrounds.get(pid)
+        own = generation()
+        found = self._backgrounds.get(own)
         if found is not None and found.is_exiting:
             found = None
-            self._backgrounds.pop(pid, None)
-        background = found or self._backgrounds.setdefault(pid, Background(self._settings))
+            self._backgrounds.pop(own, None)
+        background = found or self._backgrounds.setdefault(own, Background(self._settings))
         if background.own_host is not None:
             background.own_host.prepare(blocks=self._blocks)
         return background
@@ -78,7 +78,7 @@ class _BaseClient:
         return hold, background
 
     def _close(self) -> None:
-        if background := self._backgrounds.pop(os.getpid(), None):
+        if background := self._backgrounds.pop(generation(), None):
             background.close()
 
 

@@ -7,7 +7,6 @@ a web server that stops waits for that with TLS and with WebSocket.
 from __future__ import annotations
 
 import asyncio
-import os
 import time
 from typing import Final
 from weakref import WeakSet
@@ -17,6 +16,7 @@ from rafthttp.client.connection import Connection, Frame
 from rafthttp.http.outgoing.requests import CONNECTIONS_MAX, IDLE_CONNECTIONS_MAX
 from rafthttp.http.streams.call_frames import CLIENT_OPERATIONS, frame
 from rafthttp.raft.support import green_threads
+from rafthttp.raft.support.generations import generation
 from rafthttp.raft.support.supervisor import Supervisor
 
 IDLE_SECONDS_MAX: Final = 15.0
@@ -42,7 +42,7 @@ class Pool:
     def __init__(self, tasks: Supervisor) -> None:
         self.refused_at = float("-inf")
         self._tasks = tasks
-        self._pid = os.getpid()
+        self._generation = generation()
         self._idle: list[Connection] = []
         self._open: WeakSet[Connection] = WeakSet()
         self._mutex = green_threads.thread_lock()
@@ -137,7 +137,7 @@ class Pool:
         return answer
 
     def _discard(self, connection: Connection) -> None:
-        if self._pid != os.getpid():  # a thread of the parent may have held the mutex
+        if self._generation != generation():  # a thread of the parent may have held the mutex
             return
         green_threads.call_locked(self._mutex, self._remove, connection)
 

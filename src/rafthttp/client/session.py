@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import os
 from typing import TypeAlias
 
 from rafthttp.client.invocation import Sendable
 from rafthttp.raft.support import green_threads
+from rafthttp.raft.support.generations import generation
 from rafthttp.state.sessions.client import ClientSession
 from rafthttp.state.sessions.envelope import SessionRequest
 
@@ -20,7 +20,7 @@ class SharedSession:
     def __init__(self) -> None:
         self._current: ClientSession | None = None
         self._mutex = green_threads.thread_lock()
-        self._pid = os.getpid()
+        self._generation = generation()
 
     def begin_for(self, call: Sendable) -> Number | None:
         """Give a command the next number, for `end`; return None if a new session is needed."""
@@ -35,7 +35,7 @@ class SharedSession:
     def end(self, number: Number | None) -> None:
         """Mark a command as answered or given up. Members refuse an attempt that comes later."""
         # A greenlet survives a fork, and a thread of the parent may have held the mutex.
-        if number is not None and self._pid == os.getpid():
+        if number is not None and self._generation == generation():
             green_threads.call_locked(self._mutex, number[0].end, number[1])
 
     def open(self, key: bytes) -> None:

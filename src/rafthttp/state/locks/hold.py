@@ -18,6 +18,7 @@ from typing import Any, Final
 from rafthttp.raft.errors import LockLostError, one_line
 from rafthttp.raft.support import green_threads
 from rafthttp.raft.support.durations import Duration
+from rafthttp.raft.support.generations import generation
 from rafthttp.state.locks.claims import check_name, check_timeout, check_ttl, read_clock
 from rafthttp.state.locks.leases import RELIED_ON, Lease
 
@@ -69,7 +70,7 @@ class Hold:
         self.threads = 0
         self._is_in_block = False
         self._mutex = green_threads.thread_lock()
-        self._pid = os.getpid()
+        self._generation = generation()
         self._outer: Hold | None = None
         self._askers: tuple[object, ...] = ()
         """What asks, and then all that cannot go on until it does. That is a task, or else the
@@ -93,7 +94,7 @@ class Hold:
         lease = self.lease
         if lease is None or self.is_abandoned or not self.is_used:
             return True
-        return not lease.is_held(read_clock()) or os.getpid() != self._pid
+        return not lease.is_held(read_clock()) or generation() != self._generation
 
     def lost_error(self) -> LockLostError:
         """Return the error of a block whose lock could not be renewed."""
@@ -125,7 +126,7 @@ class Hold:
     def leave(self) -> bool:
         """Note the end of the block. Return whether to release the lock: no thread is left."""
         self.is_cancelled = True
-        if os.getpid() != self._pid:  # another thread of the parent may have held the mutex
+        if generation() != self._generation:  # another thread of the parent may have held the mutex
             return False
         is_last = green_threads.call_locked(self._mutex, self._end_block)
         self._askers = (None,)  # frames would keep their variables

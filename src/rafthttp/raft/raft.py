@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, BinaryIO, TypeVar
@@ -28,6 +27,7 @@ from rafthttp.raft.live_restore import restore_live
 from rafthttp.raft.observer import Observer
 from rafthttp.raft.reading import ForwardRead, Reads
 from rafthttp.raft.runtime import transfer
+from rafthttp.raft.runtime.clock import time_of_day_ns
 from rafthttp.raft.runtime.commands.fsm_calls import COMMAND
 from rafthttp.raft.runtime.commands.proposals import check_command
 from rafthttp.raft.runtime.driver import Driver
@@ -109,7 +109,7 @@ class Raft:
         forward_read: Callable[[Leader, float], Awaitable[Index]] | None = None,
         serving: bool = True,
         rng: random.Random | None = None,
-        wall_ns: Callable[[], int] = time.time_ns,
+        wall_ns: Callable[[], int] = time_of_day_ns,
     ) -> Raft:
         """Start a server on its stores. It serves the cluster from now on.
 

@@ -47,6 +47,10 @@ class LogClock:
     def __init__(self, machine: Expiring, calls: Calls) -> None:
         self._machine = machine
         self._calls = calls
+        self.reset()
+
+    def reset(self) -> None:
+        """Forget all times that were seen, because the machine begins again."""
         self._offset_ns = -_slow_ns()
         """The most that the machine's clock was ever seen to be ahead of `_slow_ns`."""
         self._ahead_ns = 0

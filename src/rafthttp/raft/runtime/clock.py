@@ -38,6 +38,11 @@ class LeaseTime(NamedTuple):
     was_suspended: bool
 
 
+def time_of_day_ns() -> int:
+    """Return `time.time_ns()`. That is looked up each time, because a test may replace it."""
+    return time.time_ns()
+
+
 def boot_ns() -> int:
     """Return a clock that goes on during a suspension; the monotonic clock if there is none."""
     if hasattr(time, "CLOCK_BOOTTIME"):

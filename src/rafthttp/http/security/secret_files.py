@@ -181,6 +181,18 @@ async def follow(
                 _log.error("still using the former content of %s: %s", path, error)
 
 
+def state_directory() -> Path:
+    """Return the directory for this user's files of raft-http, or raise `ConfigError`."""
+    try:
+        state = os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state"
+    except RuntimeError:
+        raise ConfigError(
+            "this user has no home directory for a shared secret; name a secret file of your own"
+            " (RAFTHTTP_SECRET_FILE)"
+        ) from None
+    return parse_file_path(Path(state) / "raft-http")
+
+
 def shared_secret_file() -> Path:
     """Return the file with the secret that this user's programs on this machine share.
 
@@ -189,14 +201,7 @@ def shared_secret_file() -> Path:
     Raises:
         ConfigError: It cannot be created.
     """
-    try:
-        state = os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state"
-    except RuntimeError:
-        raise ConfigError(
-            "this user has no home directory for a shared secret; name a secret file of your own"
-            " (RAFTHTTP_SECRET_FILE)"
-        ) from None
-    path = parse_file_path(Path(state) / "raft-http" / "secret")
+    path = state_directory() / "secret"
     if path.exists():
         return path
     try:

@@ -11,7 +11,7 @@ import asyncio
 import logging
 import socket
 import ssl as ssl_module
-from collections.abc import Container
+from collections.abc import Callable, Container
 from contextlib import ExitStack
 from dataclasses import replace
 from typing import Final, Self
@@ -99,20 +99,7 @@ class Listener:
         self._acceptors = await self._listen()
 
     async def _listen(self) -> list[SocketAcceptor]:
-        addresses = await asyncio.get_running_loop().getaddrinfo(
-            self._host, self._port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
-        )
-        with ExitStack() as on_failure:
-            listening: list[socket.socket] = []
-            for family, _, _, _, address in addresses:
-                bound = socket.create_server(address, family=family, backlog=_BACKLOG)
-                listening.append(on_failure.enter_context(bound))
-                bound.setblocking(False)
-            on_failure.pop_all()
-        return [
-            SocketAcceptor(bound, lambda: TransportStream(self._connected), lambda: self._ssl)
-            for bound in listening
-        ]
+        return await listen(self._host, self._port, self._connected, lambda: self._ssl)
 
     async def close(self) -> None:
         """Stop listening and close every connection, streams too. Idempotent."""
@@ -125,6 +112,26 @@ class Listener:
 
     def _connected(self, stream: TransportStream) -> None:
         self._connections.serve(stream, self._handler.handle)
+
+
+async def listen(
+    host: str,
+    port: int,
+    connected: Callable[[TransportStream], None],
+    context: Callable[[], ssl_module.SSLContext | None],
+) -> list[SocketAcceptor]:
+    """Listen at all addresses of a host, and pass each connection on; or raise `OSError`."""
+    addresses = await asyncio.get_running_loop().getaddrinfo(
+        host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
+    )
+    with ExitStack() as on_failure:
+        listening: list[socket.socket] = []
+        for family, _, _, _, address in addresses:
+            bound = socket.create_server(address, family=family, backlog=_BACKLOG)
+            listening.append(on_failure.enter_context(bound))
+            bound.setblocking(False)
+        on_failure.pop_all()
+    return [SocketAcceptor(one, lambda: TransportStream(connected), context) for one in listening]
 
 
 class ServedConnections:

@@ -27,7 +27,7 @@ if sys.platform == "win32":
         os.lseek(descriptor, offset, os.SEEK_SET)
         return os.write(descriptor, data)
 
-    def lock_file(descriptor: int) -> None:
+    def lock_file(descriptor: int, *, is_shared: bool = False) -> None:
         """Lock a file until it is closed; raise `BlockingIOError` if it is locked already."""
         import msvcrt
 
@@ -55,9 +55,9 @@ else:
         """Write at a position of a file, and return how many bytes were written."""
         return os.pwrite(descriptor, data, offset)
 
-    def lock_file(descriptor: int) -> None:
+    def lock_file(descriptor: int, *, is_shared: bool = False) -> None:
         """Lock a file until it is closed; raise `BlockingIOError` if it is locked already."""
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        fcntl.flock(descriptor, (fcntl.LOCK_SH if is_shared else fcntl.LOCK_EX) | fcntl.LOCK_NB)
 
     def allocated_bytes(descriptor: int) -> int:
         """Return how much of the disk a file takes."""

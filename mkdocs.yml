@@ -67,6 +67,7 @@ nav:
   - Operating:
       - how-to/operating/ten-questions.md
       - Set up:
+          - how-to/operating/run-the-member.md
           - how-to/operating/systemd.md
           - how-to/operating/kubernetes.md
           - how-to/operating/gunicorn.md
@@ -108,6 +109,8 @@ nav:
       - reference/metrics-and-logs.md
       - reference/tasks.md
       - reference/servers.md
+      - reference/roles.md
+      - reference/your-process.md
       - reference/values.md
       - Session format: reference/sessions.md
       - reference/formats.md

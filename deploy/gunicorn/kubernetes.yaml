@@ -52,7 +52,8 @@ spec:
       containers:
         - name: member
           image: registry.example.com/theatre:1
-          command: [gunicorn, theatre.wsgi, --workers, "4", --threads, "4", --bind, "unix:/run/rafthttp/gunicorn.sock"]
+          command: [rafthttp, member, "theatre.raft:node", --,
+            gunicorn, theatre.wsgi, --workers, "4", --threads, "4", --bind, "unix:/run/rafthttp/gunicorn.sock"]
           env:
             - name: RAFTHTTP_ID
               valueFrom:
@@ -65,7 +66,7 @@ spec:
             - {name: RAFTHTTP_SECRET_FILE, value: /secrets/secret}
             - {name: RAFTHTTP_TLS_CA, value: /authority/ca.crt}
             - {name: XDG_RUNTIME_DIR, value: /run/rafthttp}  # for gunicorn's control socket
-          # The first probe starts the member, which then reads its whole state. This allows ten minutes.
+          # gunicorn starts once the member has read its whole state. This allows ten minutes.
           startupProbe:
             httpGet: {path: /raft/healthz, port: 443, scheme: HTTPS}
             periodSeconds: 2

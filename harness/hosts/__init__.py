@@ -16,6 +16,7 @@
 
     Hosts(tmp_path, [uwsgi(), gunicorn(app=DJANGO), single()])
     Hosts(tmp_path, single(build(LAST_WITH_FORMAT_1)))  # a mixed cluster must begin like this
+    Hosts(tmp_path, supervised(granian(), listens=True))  # under `rafthttp member --listen`
     Hosts(tmp_path, runserver(), size=1, has_settings=False)  # no RAFTHTTP_ variable
     with Hosts(tmp_path, flask_run(), size=1, starts=False) as (host,):  # edit first, then start
 
@@ -42,9 +43,11 @@ from harness.hosts.servers import (
     FLASK,
     Server,
     flask_run,
+    granian,
     gunicorn,
     runserver,
     single,
+    supervised,
     uvicorn,
     uwsgi,
 )
@@ -58,12 +61,14 @@ __all__ = [
     "Reply",
     "Server",
     "flask_run",
+    "granian",
     "gunicorn",
     "is_running",
     "kill",
     "paused",
     "runserver",
     "single",
+    "supervised",
     "uvicorn",
     "uwsgi",
 ]

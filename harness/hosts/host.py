@@ -19,6 +19,7 @@ import psutil
 
 from harness.hosts.processes import kill_all_in, working_in
 from harness.hosts.servers import Server
+from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
 APPLICATIONS: Final = Path(__file__).with_name("applications")
@@ -29,6 +30,7 @@ NO_ANSWER: Final = -1
 """The status of a request that was sent, and whose outcome is unknown."""
 
 _MEMBER: Final = "rafthttp.node.member_process"
+_HELPERS: Final = (_MEMBER, "guard.py", "resource_tracker")
 
 
 class Reply(NamedTuple):
@@ -48,7 +50,7 @@ class Host:
 
     Attributes:
         id: `n1`, `n2` and so on, as its member is named.
-        address: `HOST:PORT` of its web server.
+        address: `HOST:PORT` of its web server, or of a member that has a port of its own.
         code: its copy of the applications, in which all its processes work.
         data_dir: its data directory, if it has settings.
         variables: its settings. A change holds from the next start on.
@@ -58,6 +60,7 @@ class Host:
     def __init__(self, directory: Path, name: str, port: int, server: Server) -> None:
         self.id = name
         self.port = port
+        self._second_port = 0
         self.address = f"127.0.0.1:{port}"
         self.server = server
         self.code = directory / f"{name}-code"
@@ -114,7 +117,7 @@ class Host:
         self.server = server or self.server
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(  # noqa: S603 - our own program
-                [word.replace("{port}", str(self.port)) for word in self.server.command],
+                self.command_line(),
                 cwd=self.code,
                 env=self.environment(),
                 stdin=subprocess.DEVNULL,
@@ -122,6 +125,19 @@ class Host:
                 stderr=log,
                 start_new_session=True,
             )
+
+    @property
+    def app_port(self) -> int:
+        """The port of its web server."""
+        if not (self.server.listens and "--" in self.server.command):
+            return self.port
+        self._second_port = self._second_port or free_ports(1)[0]
+        return self._second_port
+
+    def command_line(self) -> list[str]:
+        """Return the words that start its server."""
+        words = (word.replace("{port}", str(self.port)) for word in self.server.command)
+        return [word.replace("{app_port}", str(self.app_port)) for word in words]
 
     def wait_ready(self) -> None:
         """Wait until `/raft/readyz` has 200."""
@@ -185,13 +201,17 @@ class Host:
 
     def workers(self) -> list[int]:
         """Return the pids of the processes that serve requests, or are about to."""
+        masters = self._children(self.master) if self.server.is_supervised else [self.master]
         if not self.server.workers:
-            return [self.master]
+            return masters
+        return [pid for master in masters for pid in self._children(master)]
+
+    def _children(self, parent: int) -> list[int]:
         found: list[int] = []
         for pid, command in self.processes().items():
-            if command and _MEMBER not in command and "resource_tracker" not in command:
+            if command and not any(name in command for name in _HELPERS):
                 with suppress(psutil.Error):
-                    if psutil.Process(pid).ppid() == self.master:
+                    if psutil.Process(pid).ppid() == parent:
                         found.append(pid)
         return found
 
@@ -232,9 +252,12 @@ class Host:
         body: bytes | None = None,
         headers: Mapping[str, str] | None = None,
         timeout: float = TIMEOUT_SECONDS,
+        port: int | None = None,
     ) -> Reply:
         """Send one request on a new connection, which any worker may accept."""
-        with closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout)) as connection:
+        with closing(
+            http.client.HTTPConnection("127.0.0.1", port or self.app_port, timeout)
+        ) as connection:
             try:
                 connection.connect()
             except OSError as error:

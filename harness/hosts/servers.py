@@ -32,6 +32,7 @@ class Server:
         variables: further ones for its environment.
         library: the version of the package that it imports.
         stop_signal: ends it in good order. SIGINT goes to its process group, as Ctrl-C does.
+        is_supervised: whether its first process is `rafthttp member`.
     """
 
     command: tuple[str, ...]
@@ -39,6 +40,12 @@ class Server:
     variables: Mapping[str, str] = field(default_factory=dict[str, str])
     library: Library = TODAY
     stop_signal: signal.Signals = signal.SIGTERM
+    is_supervised: bool = False
+
+    @property
+    def listens(self) -> bool:
+        """Whether the member has the host's port, and the web server `{app_port}`."""
+        return self.is_supervised and "--listen" in self.command
 
 
 def gunicorn(*flags: str, app: str = FLASK, workers: int = 3) -> Server:
@@ -67,6 +74,23 @@ def uwsgi(*flags: str, app: str = FLASK, workers: int = 3, socket: str = "--http
     command = (program, socket, "127.0.0.1:{port}", "--master", "--processes", str(workers))
     usual = ("--enable-threads", "--die-on-term", "--need-app", "--disable-logging")
     return Server((*command, *usual, "--home", sys.prefix, "--module", app, *flags), workers)
+
+
+def granian(*flags: str, app: str = FASTAPI, workers: int = 2) -> Server:
+    """Return granian, which cannot pass connections on."""
+    interface = "asgi" if app == FASTAPI else "wsgi"
+    command = (*_MODULE, "granian", "--interface", interface, "--port", "{port}", "--no-ws")
+    return Server((*command, "--workers", str(workers), *flags, app), workers)
+
+
+def supervised(server: Server | None, *flags: str, listens: bool = False) -> Server:
+    """Return `rafthttp member` around a server, which then needs no variable for workers."""
+    words = () if server is None else ("--", *server.command)
+    if listens:
+        flags = ("--listen", "127.0.0.1:{port}", *flags)
+        words = tuple(word.replace("{port}", "{app_port}") for word in words)
+    command = (*_MODULE, "rafthttp", "member", "shared:node", *flags, *words)
+    return Server(command, 0 if server is None else server.workers, is_supervised=True)
 
 
 def runserver(*flags: str) -> Server:

@@ -1,7 +1,7 @@
 """Type the commands of a `console` block into a shell, as a reader of the page does.
 
-Only addresses are changed: the host 10.0.0.N becomes 127.0.0.N, and the ports 8000 to 8009 and 8100
-to 8109 become free ones. So nothing leaves the machine, and several tests can run at a time.
+The host 10.0.0.N becomes 127.0.0.N, the ports 8000 to 8009 and 8100 to 8109 become free ones, and
+`~/` the shell's directory. So nothing leaves the machine, and several tests can run at a time.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _PORTS: Final = (*range(8000, 8010), *range(8100, 8110))
 # These run until they are stopped. A reader opens another terminal for the next command.
 _SERVER: Final = re.compile(
     r"(\w+=\S+\s+)*"
-    r"(uvicorn|gunicorn|python manage.py runserver|make run|rafthttp (serve|dev|cluster))\b"
+    r"(uvicorn|gunicorn|python manage.py runserver|make run|rafthttp (serve|dev|cluster|member))\b"
 )
 # These change the shell itself, so they are repeated before every later command.
 _SETTING: Final = re.compile(r"(export|cd|source) ")
@@ -108,6 +108,7 @@ class Terminal:
         """Return a text of the page with the addresses that the test uses."""
         for old, new in self.replace.items():
             text = text.replace(old, new)
+        text = text.replace("~/", f"{self.directory}/")
         if "10.0.0." in text:
             _need_several_loopback_addresses()
         text = text.replace("10.0.0.", "127.0.0.")

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import gc
-import inspect
 import os
 import random
 import secrets
@@ -28,7 +27,6 @@ from rafthttp.http.security.secret_files import write_secret
 from rafthttp.http.servers.descriptors import accepting
 from rafthttp.node.membership import discovery as find_cluster
 from rafthttp.node.membership import member as membership
-from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime import threads
 from rafthttp.raft.runtime.commands import applier
 from rafthttp.raft.runtime.worker import Worker
@@ -52,8 +50,7 @@ def deterministic(loop: VirtualLoop, rng: random.Random) -> Generator[None]:
 
     Inside the block these are replaced:
 
-    1. The clocks of `time`, and the default of `Raft.start(wall_ns=)`, which Python evaluates at
-       import.
+    1. The clocks of `time`.
     2. The functions of `random`, `random.SystemRandom`, `os.urandom` (which `uuid4` uses), and
        `secrets.token_bytes`.
     3. `threads.JobThread`. The event loop itself replaces `asyncio.to_thread`.
@@ -68,7 +65,6 @@ def deterministic(loop: VirtualLoop, rng: random.Random) -> Generator[None]:
     8. The garbage collector, which is off: the moment of a collection would show in `__del__`.
     """
     state = random.getstate()
-    defaults: Any = inspect.unwrap(Raft.start).__kwdefaults__
     collects = gc.isenabled()
     numbers = count(1)
 
@@ -92,7 +88,6 @@ def deterministic(loop: VirtualLoop, rng: random.Random) -> Generator[None]:
         patch(mock.patch.object(find_cluster, "ANSWER_SECONDS", 0.2))
         for name, function in _clocks(loop).items():
             patch(mock.patch.object(time, name, function))
-        patch(mock.patch.dict(defaults, wall_ns=lambda: time.time_ns()))  # noqa: PLW0108 - looked up
         random.seed(rng.getrandbits(64))
         patch(mock.patch.object(random, "SystemRandom", seeded))
         patch(mock.patch.object(os, "urandom", rng.randbytes))

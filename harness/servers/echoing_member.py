@@ -14,6 +14,7 @@ from typing import Any
 from rafthttp.http.messages import Request, Response, text_response
 from rafthttp.node.member_process.local_server import LocalServer
 from rafthttp.node.member_process.passed import PassedSockets
+from rafthttp.node.role import Role
 from rafthttp.node.workers.messages import PASSED
 from rafthttp.node.workers.place import Place
 
@@ -38,8 +39,10 @@ def host_at(directory: Path) -> Any:
         failure=None,
         uses_workers=True,
         calls=calls,
-        keep_attached=lambda: calls.add("keep_attached"),
-        serve_test_client=lambda: calls.add("serve_test_client"),
+        role=Role.CLIENT,
+        serve=lambda _, caller: calls.add(caller.name),
+        settings=lambda: SimpleNamespace(members=["127.0.0.1:1"]),
+        mark=lambda: None,
     )
 
 

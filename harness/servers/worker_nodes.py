@@ -18,7 +18,7 @@ from rafthttp.node.member_process.calls import serve_question
 from rafthttp.node.member_process.feed import Feeds
 from rafthttp.node.member_process.local_server import LocalServer, Serve
 from rafthttp.node.member_process.passed import PassedSockets
-from rafthttp.node.web_server import Caller
+from rafthttp.node.role import Facts, Occasion, Role
 from rafthttp.node.workers import messages
 from rafthttp.node.workers.messages import Hello, Welcome, framed, receive_frame
 from rafthttp.node.workers.place import Place
@@ -47,7 +47,7 @@ class WorkerNode(Node[Any], Generic[_S]):
             await start_worker(stack, tasks)
 
         self._runner._start_worker = start_both  # type: ignore[method-assign]
-        self._runner._caller = Caller.WEB_SERVER
+        self._runner._facts = Facts(Occasion.START, given=Role.WORKER)
         self._runner.start = self._runner.lifetime.start  # type: ignore[method-assign]
 
     async def _start_member(self, stack: AsyncExitStack) -> None:

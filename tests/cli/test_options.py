@@ -15,7 +15,7 @@ NEEDED = {
     "restore": ["--data-dir", "d", "~/x"],
     "migrate": ["~/x", "~/x"],
     **{name: ["~/x"] for name in ("backup", "inspect", "secret")},
-    **{name: ["x"] for name in ("dev", "remove", "kv get", "kv put", "kv delete")},
+    **{name: ["x"] for name in ("dev", "member", "remove", "kv get", "kv put", "kv delete")},
 }
 
 

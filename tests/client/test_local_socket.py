@@ -12,10 +12,13 @@ from rafthttp.client.local_socket import LocalSocket
 from rafthttp.client.pool import Pool
 from rafthttp.http import ForwardResponse
 from rafthttp.node.member_process.clients import LocalClients
-from rafthttp.node.workers.client_frames import greeting
+from rafthttp.node.settings import NodeSettings
+from rafthttp.node.workers.client_frames import ClientHello, greeting
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ForwardError, Outcome
 from rafthttp.raft.support.supervisor import Supervisor
+
+HELLO = ClientHello("ann")
 
 
 @asynccontextmanager
@@ -45,12 +48,12 @@ async def connected():
         config=Config(entry_size_bytes_max=1 << 20),
         timeout=60,
         handler=SimpleNamespace(forward=forward),
-        _runner=SimpleNamespace(keeps_data=False),
+        _runner=SimpleNamespace(keeps_data=False, settings=NodeSettings()),
     )
     ends.member = LocalClients(node)
     tasks = Supervisor("ann")
     ends.pool = Pool(tasks)
-    ends.client = LocalSocket("ann", ends.pool, connect, ends.memories.append)
+    ends.client = LocalSocket(lambda: HELLO, ends.pool, connect, ends.memories.append)
     async with asyncio.TaskGroup() as serving:
         yield ends
     ends.released.set()
@@ -90,9 +93,11 @@ async def test_a_member_that_does_not_greet_gets_no_call():
     ours, theirs = socket.socketpair()
     with theirs:
         with pytest.raises(ForwardError, match="no answer") as caught:
-            await LocalSocket("ann", Pool(Supervisor("ann")), lambda: ours, print).call(b"a", 0.01)
+            await LocalSocket(lambda: HELLO, Pool(Supervisor("ann")), lambda: ours, print).call(
+                b"a", 0.01
+            )
         assert caught.value.outcome is Outcome.DEFINITE
-        assert theirs.recv(1000) == greeting("ann")
+        assert theirs.recv(1000) == greeting(HELLO)
         assert theirs.recv(1000) == b""
 
 

@@ -99,7 +99,7 @@ def test_without_a_member_the_error_is_definite_and_names_the_remedy(tmp_path, m
     addresses = [f"127.0.0.1:{port}" for port in free_ports(members)]
     node = Node(Counter, members=addresses, data_dir=tmp_path / "data")
     with Client(node, timeout=200) as client:
-        with pytest.raises(ShutdownError, match="Only a web server starts a member") as caught:
+        with pytest.raises(ShutdownError, match="Start it with `rafthttp member") as caught:
             client.call(Counter.add)
         assert caught.value.outcome is Outcome.DEFINITE
         assert all(address in str(caught.value) for address in addresses)

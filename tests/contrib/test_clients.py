@@ -13,7 +13,8 @@ from rafthttp import Client, Node
 from rafthttp.contrib import clients, members
 from rafthttp.contrib.clients import caches_for, expect_blocked_loop
 from rafthttp.contrib.members import find_members
-from rafthttp.node import web_server
+from rafthttp.node.guesses import callers
+from rafthttp.node.role import Caller, Occasion
 from rafthttp.node.workers import origin
 from rafthttp.raft.errors import ConfigError
 
@@ -26,7 +27,7 @@ def fresh_process(monkeypatch):
     monkeypatch.setattr(origin, "_all", [])
     monkeypatch.setattr(clients, "_shared", shared)
     monkeypatch.setattr(members, "_stand_ins", stand_ins)
-    monkeypatch.setattr(web_server, "blocks_loop", False)
+    monkeypatch.setattr(callers, "blocks_loop", False)
     for name in [name for name in os.environ if name.startswith("RAFTHTTP_")]:
         monkeypatch.delenv(name)
     yield
@@ -39,7 +40,7 @@ def fresh_process(monkeypatch):
 
 @pytest.fixture
 def no_test(monkeypatch):
-    monkeypatch.setattr(members, "is_under_test_runner", lambda: False)
+    monkeypatch.setattr(members, "is_test_process", lambda: False)
 
 
 def at_top(**arguments):
@@ -146,7 +147,7 @@ def test_a_test_without_a_node_has_a_member_of_its_own(monkeypatch, is_member_ho
     cache = caches_for(None).blocking
     assert cache.incr("logins") == 1
     node = at_top()
-    node._host.run_on_thread()  # as the first view with `Client(node)` does
+    node.process.run_on_thread()  # as the first view with `Client(node)` does
     assert cache.incr("logins") == 2
     with node:
         assert cache.incr("logins") == 1
@@ -157,7 +158,7 @@ def test_a_test_without_a_node_asks_the_members_in_the_variables(monkeypatch):
     monkeypatch.setenv("RAFTHTTP_MEMBERS", ",".join(THREE))
     assert find_members([], None) == THREE
     monkeypatch.setenv("RAFTHTTP_ADDRESS", THREE[1])
-    (host := find_members([], None)._host).serve_test_client()
+    (host := find_members([], None)._host).serve(Occasion.REQUEST, Caller.TEST)
     assert (host.settings().address, host.private_place) == (THREE[1], None)
     assert not host.is_wsgi_worker
 
@@ -171,8 +172,8 @@ def test_a_test_with_a_node_ignores_the_variables(monkeypatch, create):
 
 
 async def test_a_server_without_a_socket_is_no_test(no_test, monkeypatch):
-    monkeypatch.setattr(web_server, "_TESTS", ())
-    monkeypatch.setattr(web_server, "served_addresses", list)
+    monkeypatch.setattr(callers, "_TESTS", ())
+    monkeypatch.setattr(callers, "served_addresses", list)
     expect_blocked_loop()
     async with lifespan(at_top().mount(nothing)):
         with pytest.raises(RuntimeError, match="would block the event loop"):

@@ -28,7 +28,7 @@ from rafthttp import ConfigError, Node, RaftError
 from rafthttp.contrib import clients
 from rafthttp.contrib import limits as adapter
 from rafthttp.http import Role, TLSFiles, read_secrets, role_key, write_secret
-from rafthttp.node import web_server
+from rafthttp.node.guesses import callers
 from rafthttp.raft.transport.bounded_log import LINES_MAX
 
 SCHEMES = ["rafthttp", "async+rafthttp"]
@@ -63,7 +63,7 @@ def storage_at(scheme: str, address: str, query: str = "", **options: Any) -> Aw
 def own_clients(monkeypatch: pytest.MonkeyPatch) -> Any:
     """Let the clients of a test, and what a blocking storage notes, end with it."""
     monkeypatch.setattr(clients, "_shared", shared := list[Any]())
-    monkeypatch.setattr(web_server, "blocks_loop", False)
+    monkeypatch.setattr(callers, "blocks_loop", False)
     yield
     for caches in shared:
         caches._clients.blocking.close()
@@ -252,9 +252,9 @@ def test_tls_can_be_switched_on_by_text(monkeypatch: pytest.MonkeyPatch) -> None
 
 def test_only_the_blocking_storage_may_block_the_loop() -> None:
     storage_from_string("async+rafthttp://")
-    assert not web_server.blocks_loop
+    assert not callers.blocks_loop
     storage_from_string("rafthttp://")
-    assert web_server.blocks_loop
+    assert callers.blocks_loop
 
 
 @pytest.mark.parametrize("scheme", SCHEMES)

@@ -17,6 +17,7 @@ from harness.waiting import wait_until
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 PAGE = "docs/tutorial/django.md"
+MEMBER = "docs/how-to/operating/run-the-member.md"
 HOSTS = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
 PORT = {"runserver\n": "runserver 8000\n"}
 
@@ -47,7 +48,7 @@ def test_from_startproject_to_three_hosts(tmp_path: Path) -> None:
             terminal.run(start.replace(HOSTS[0], host, 1))
         for server in terminal.servers[1:]:
             server.wait_for("Listening at")
-        terminal.run(book)  # the other two hosts have had no request but those of the first
+        terminal.run(book)
         terminal.ready(*(f"{host}:8000" for host in HOSTS))
         terminal.servers[1].stop(signal.SIGINT)
         terminal.run(go_on)
@@ -57,6 +58,19 @@ def test_from_startproject_to_three_hosts(tmp_path: Path) -> None:
 def project(tmp_path: Path) -> Path:
     leftovers = shutil.ignore_patterns("db.sqlite3")
     return shutil.copytree(ROOT / "examples/django_project", tmp_path / "theatre", ignore=leftovers)
+
+
+def test_the_commands_of_the_page_about_the_member(project: Path) -> None:
+    plain, listening, pages = blocks(MEMBER)
+    with Terminal(project) as terminal:
+        terminal.run(plain)
+        terminal.ready("127.0.0.1:8000", path="/raft/healthz")
+        terminal.servers[0].stop()
+        shutil.rmtree(project / "raft-data")
+        terminal.run(listening)
+        terminal.ready("127.0.0.1:8000", "127.0.0.1:8101")
+        assert "raft_is_leader 1.0" in terminal.run(pages)
+        assert "Applying seats.0001" in terminal.servers[1].output()
 
 
 def test_the_project_passes_its_own_tests(project: Path) -> None:

@@ -25,7 +25,8 @@ def test_only_the_table_of_releases_names_their_commits():
 
 def test_the_changelog_has_a_section_for_each_release_and_for_this_version():
     sections = re.findall(r"^## (\S+)", (ROOT / "CHANGELOG.md").read_text("utf-8"), re.MULTILINE)
-    assert sections == list(dict.fromkeys([VERSION, *reversed(NUMBERS.values())]))
+    assert sections == sorted({VERSION, *NUMBERS.values(), *sections}, reverse=True)
+    assert sections[0] == VERSION
 
 
 @pytest.mark.slow

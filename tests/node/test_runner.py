@@ -1,6 +1,5 @@
 """With workers, a test or a script runs the member itself; wrong uses name their remedy."""
 
-import os
 import runpy
 import threading
 import warnings
@@ -13,6 +12,7 @@ from fastapi import FastAPI
 from harness.servers.typed_nodes import Empty, EmptyFSM
 from rafthttp import AsyncClient, Client, ConfigError, Node, ShutdownError, StateMachine, command
 from rafthttp.http.servers.aiohttp import setup
+from rafthttp.raft.support.generations import generation
 
 
 class Counter(StateMachine):
@@ -76,7 +76,7 @@ def test_a_wsgi_worker_without_a_member_has_no_status(tmp_path: Path, name: str)
     node = at_top_of_a_module(tmp_path, "node = Node(Counter)")
     node.wsgi(lambda environ, start_response: [])
     assert (node.leader, node.is_member, node.health()) == (None, False, None)
-    node._host._lifelines[os.getpid()] = threading.Event()
+    node._host._lifelines[generation()] = threading.Event()
     node._host.failure = "the import failed"
     for ask in (lambda: getattr(node, name), node.health):
         with pytest.raises(ShutdownError, match=r"no member process.*the import failed"):

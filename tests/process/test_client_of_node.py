@@ -40,7 +40,7 @@ def write(text):
 def test_celery_commands_and_scripts_use_the_member_of_their_host_and_start_none(tmp_path):
     server = gunicorn("-k", "gevent", app=DJANGO, workers=1)
     with Hosts(tmp_path, server, size=1, has_settings=False, starts=False) as (host,):
-        assert "Only a web server starts a member" in host.run("-c", SCRIPT).stderr
+        assert "Start it with `rafthttp member" in host.run("-c", SCRIPT).stderr
         assert not host.processes()
         host.start()
         wait_until(lambda: host.request("GET", "/process").status == 200)

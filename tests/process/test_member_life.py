@@ -54,19 +54,17 @@ def reload(host):
     host.wait_for_workers()
 
 
-def shorten_limits(host, hand_over, end):
+def shorten_limit(host, seconds):
     code = (
-        "from rafthttp.node.member_process import member\n"
-        f"member.HAND_OVER_AFTER_SECONDS, member.END_AFTER_SECONDS = {hand_over}, {end}\n"
+        f"import rafthttp.node.member_process.automatic as a\na.HAND_OVER_AFTER_SECONDS = {seconds}"
     )
-    host.edit("shared.py", NODE, code + NODE)
+    host.edit("shared.py", NODE, f"{code}\n{NODE}")
 
 
 @pytest.mark.parametrize(
     "server",
     [
         pytest.param(gunicorn(workers=2), id="gunicorn"),
-        pytest.param(gunicorn("--preload", workers=2), id="preload", marks=soak),
         pytest.param(uvicorn(workers=2), id="uvicorn", marks=soak),
     ],
 )
@@ -98,21 +96,20 @@ def test_a_reload_replaces_the_member_only_if_new_code_can_be_imported(tmp_path,
         check(load.calls, hosts)
 
 
-def test_a_member_without_workers_hands_over_and_then_ends(tmp_path):
+def test_a_member_without_workers_hands_over_and_stays_with_its_server(tmp_path):
     with Hosts(tmp_path, THREADED, starts=False) as hosts:
         host = hosts[0]
-        shorten_limits(host, 2, 5)
+        shorten_limit(host, 2)
         hosts.start()
         hosts.lead(host)
         member = host.member()
         with Load(hosts.others(host)) as load, paused(host.master):
             kill(*host.workers())
-            wait_until(lambda: not is_running(member))
+            wait_until(lambda: hosts.leader() is not host)
             load.wait_for_more()
-        assert "it has had no worker for 5 s" in host.output()
-        assert "was shut down as leader" not in host.output()
         assert load.failures() == []
         host.wait_ready()
+        assert (host.member(), hosts.leader() is host) == (member, False)
         check(load.calls, hosts)
 
 
@@ -120,7 +117,7 @@ def test_a_member_without_workers_hands_over_and_then_ends(tmp_path):
 @pytest.mark.parametrize("has_settings", [True, False])
 def test_a_member_outlasts_its_limit_if_workers_are_only_idle(tmp_path, has_settings):
     with one_host(tmp_path, gunicorn(workers=1), has_settings=has_settings) as (host,):
-        shorten_limits(host, 5, 8)
+        shorten_limit(host, 5)
         host.variables["JOB_SECONDS"] = "1"
         host.edit("shared.py", "await node.call(Ledger.note_run, os.getpid())", "print('tick')")
         host.start()

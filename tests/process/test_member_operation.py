@@ -100,15 +100,15 @@ def test_django_may_need_what_its_wsgi_module_does_first(tmp_path):
 
 
 @soak
-def test_a_member_that_cannot_wake_a_worker_ends_when_its_code_changes(tmp_path):
+def test_a_member_that_cannot_wake_a_worker_stays_until_one_has_new_code(tmp_path):
     with one_host(tmp_path, gunicorn(workers=1), has_settings=False) as (host,):
         host.start()
         wait_until(lambda: host.request("GET", "/raft/healthz").status == 200)
         member = host.member()
         host.edit("shared.py", 'return "one"', 'return "two"')
         kill(*host.workers())
-        wait_until(lambda: not is_running(member))
-        assert "jobs pause until the next request" in host.output()
+        wait_until(host.workers)
+        assert is_running(member)
         wait_until(lambda: host.try_call("release").text.strip() == '"two"')
 
 

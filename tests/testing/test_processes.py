@@ -17,6 +17,7 @@ from fastapi import FastAPI, HTTPException
 from harness.pages import blocks
 from rafthttp import Client, Node, StateMachine, command, query
 from rafthttp.testing import TestCluster
+from rafthttp.testing.fixtures import raft_in_memory
 
 ROOT = Path(__file__).parents[2]
 
@@ -176,9 +177,11 @@ async def test_the_examples_of_the_page_run(monkeypatch: pytest.MonkeyPatch) -> 
     names: dict[str, Any] = {}
     exec(alone + fixture + several + simulated, names)  # a page is run as it stands
     await asyncio.to_thread(names["test_a_booking"])
-    seats = names["Seats"]
+    seats, node = names["Seats"], sys.modules["seats"].node
+    assert names["pytest_plugins"] == [raft_in_memory.__wrapped__.__module__]
+    assert "raft_in_memory" in names["fresh_state"].__wrapped__.__annotations__
     for _ in range(2):  # the second booking would fail in the same state
-        with contextmanager(names["fresh_state"].__wrapped__)(), Client(names["node"]) as client:
+        with contextmanager(raft_in_memory.__wrapped__)(), Client(node) as client:
             await asyncio.to_thread(client.call, seats.book, "A1", "ann")
     await names["test_no_booking_is_lost"]()
     await asyncio.to_thread(names["test_all_copies_agree"])

@@ -80,7 +80,7 @@ async def _metrics(node: Node, request: Request) -> Response:
     from prometheus_client import generate_latest  # a server that nobody scrapes starts faster
 
     del request
-    if node._runner.worker is None:
+    if node.process.worker_loop is None:
         page = generate_latest(node.collector)
     else:  # it waits for the member process
         page = await asyncio.to_thread(generate_latest, node.collector)

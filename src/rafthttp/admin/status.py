@@ -32,6 +32,6 @@ def log_serving(raft: Raft, url: str) -> None:
 async def status(node: Node, request: Request, **further: object) -> Response:
     """Return the state of this node and its view of the cluster, with any further fields."""
     del request
-    page = await node._runner.for_call().status_page()
+    page = await node.process.serving().status_page()
     stats = page.pop("stats")  # the longest field comes last
     return JSONLine({**page, **further, "stats": stats})

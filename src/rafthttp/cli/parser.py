@@ -61,6 +61,7 @@ class Parser(argparse.ArgumentParser):
         )
         self._settings: dict[str, _Setting] = {}
         self._has_value: dict[str, bool] = {"--help": False}
+        self._has_command = False
 
     def argument(
         self,
@@ -74,6 +75,11 @@ class Parser(argparse.ArgumentParser):
         """Add a positional argument."""
         self.add_argument(name, metavar=metavar, help=text, nargs=None if required else "?")
         self._settings[name] = _Setting(metavar, reader)
+
+    def command(self, text: str) -> None:
+        """Take the words behind `--`, unchanged, as the value of `command`."""
+        self._has_command = True
+        self.add_argument_group("behind --", f"COMMAND: {text}")
 
     def option(
         self,
@@ -144,7 +150,10 @@ class Parser(argparse.ArgumentParser):
             CommandFailedError: the arguments or a variable cannot be understood.
             SystemExit: the help was asked for, and has been printed.
         """
-        flags, positional = self.split(arguments)
+        end = arguments.index("--") if self._has_command and "--" in arguments else len(arguments)
+        flags, positional = self.split(arguments[:end])
+        if self._has_command and len(positional) > 1:
+            self.error(f"write -- before the command {positional[1]}")
         words = [_VALUE + word for word in positional]
         for flag, value in flags:
             if flag.startswith("--") and flag not in self._has_value:
@@ -155,6 +164,8 @@ class Parser(argparse.ArgumentParser):
         options = self.parse_args(words)
         for name, setting in self._settings.items():
             setattr(options, name, self._value(setting, getattr(options, name)))
+        if self._has_command:
+            options.command = list(arguments[end + 1 :])
         return options
 
     def _value(self, setting: _Setting, given: list[str] | str | None) -> Any:

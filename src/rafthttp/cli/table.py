@@ -21,6 +21,7 @@ class Command(NamedTuple):
 
 
 COMMANDS: Final = {
+    "member": Command("commands.member", "Run your application's member, and its web server."),
     "dev": Command("commands.dev", "Run your application as several processes, to try failures."),
     "secret": Command("commands.secret", "Make a new random secret for the members of a cluster."),
     "status": Command("commands.status", "Show the leader, servers, jobs, locks and cache."),

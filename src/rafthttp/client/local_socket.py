@@ -9,6 +9,7 @@ from collections.abc import Callable
 import msgspec
 
 from rafthttp.client.connection import Connection, Frame
+from rafthttp.client.order import NoMemberError
 from rafthttp.client.pool import Pool
 from rafthttp.http.outgoing.requests import CONNECTIONS_MAX
 from rafthttp.node.workers import client_frames
@@ -19,7 +20,7 @@ class LocalSocket:
     """The connections of one client. All methods run on one event loop. End it with `close`.
 
     Args:
-        name: of the client.
+        hello: returns what the client says of itself.
         pool: keeps the connections.
         connect: returns a connected socket, or raises `NoMemberError`.
         note_memory: gets `ClientWelcome.memory` before the first call on each connection, and no
@@ -28,12 +29,12 @@ class LocalSocket:
 
     def __init__(
         self,
-        name: str,
+        hello: Callable[[], client_frames.ClientHello],
         pool: Pool,
         connect: Callable[[], socket.socket],
         note_memory: Callable[[bytes], None],
     ) -> None:
-        self._name = name
+        self._hello = hello
         self._pool = pool
         self._connect = connect
         self._note_memory = note_memory
@@ -45,7 +46,7 @@ class LocalSocket:
         """Send a request once, and return the answer.
 
         Raises:
-            NoMemberError: no member listens.
+            NoMemberError: no member listens, or it is that of another node.
             ForwardError: there is no answer; definite if the member has not got the request.
         """
         loop = asyncio.get_running_loop()
@@ -72,13 +73,16 @@ class LocalSocket:
         """Return a new connection, or None if that became the watched one."""
         connection = Connection(self._connect().detach())
         try:
-            _, body = await connection.call_on_loop(client_frames.greeting(self._name), seconds)
-            memory = msgspec.msgpack.decode(body, type=client_frames.ClientWelcome).memory
+            _, body = await connection.call_on_loop(client_frames.greeting(self._hello()), seconds)
+            welcome = msgspec.msgpack.decode(body, type=client_frames.ClientWelcome)
+            if welcome.refusal is not None:
+                raise NoMemberError(welcome.refusal, outcome=Outcome.DEFINITE)
+            memory = welcome.memory
             if not connection.is_usable:
                 raise ForwardError("it is stopping")
         except BaseException as error:
             connection.close()
-            if isinstance(error, ForwardError):
+            if isinstance(error, ForwardError) and not isinstance(error, NoMemberError):
                 raise ForwardError(str(error), outcome=Outcome.DEFINITE) from error.__cause__
             raise
         self._note_memory(memory)

@@ -1,14 +1,13 @@
 """`OwnHost`: how `Client(node)` reaches the member of its host, or says why it cannot.
 
-If the node runs in this process, a call goes to its event loop; otherwise to the local socket. Only
-a worker waits for a member, because only a worker starts one.
+If the node runs in this process, a call goes to its event loop; otherwise to the local socket. A
+call waits for a member only while a worker or `rafthttp member` is about to start one.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-import os
 import socket
 import sys
 import threading
@@ -25,18 +24,14 @@ from rafthttp.http.headers import Headers
 from rafthttp.http.messages import NOTHING_DONE, ForwardRequest, ForwardResponse
 from rafthttp.http.security.access import Principal
 from rafthttp.http.streams.call_frames import NOT_DONE
+from rafthttp.node.guesses.stacks import DURING_START_UP, is_django_starting
 from rafthttp.node.operations.client_format import CALL
 from rafthttp.node.parts import NodeParts
-from rafthttp.node.web_server import (
-    DURING_START_UP,
-    has_forking_server,
-    is_django_starting,
-    is_served_here,
-)
-from rafthttp.node.workers.host import Host
-from rafthttp.node.workers.under_test import is_in_django_test
+from rafthttp.node.role import START_IT, Role
+from rafthttp.node.web_server import has_forking_server, is_served_here
+from rafthttp.node.workers.client_frames import ClientHello
 from rafthttp.raft.errors import ConfigError, ForwardError, Outcome
-from rafthttp.raft.storage.system import IS_WINDOWS, lock_file
+from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.types import ServerAddress
 
@@ -52,8 +47,8 @@ _ABSENT_SECONDS: Final = 0.25
 """For so long, calls with a stream to another address do not look for the local socket again."""
 
 _REMEDY: Final = (
-    "Only a web server starts a member: start it with the same RAFTHTTP_ variables, and send it a"
-    " request. A node without workers needs RAFTHTTP_ADDRESS. In a test, write `with node:`"
+    f"{START_IT}. Or start the web server with the same RAFTHTTP_ variables, and send it a request;"
+    " a node without workers needs RAFTHTTP_ADDRESS. In a test, write `with node:`"
 )
 
 
@@ -77,10 +72,17 @@ class OwnHost:
     def __init__(self, node: Node[Any], name: str, pool: Pool) -> None:
         self.on_state_lost: Callable[[], None] = lambda: None
         self.states_lost = 0
-        self._node = node
+        self._process = node.process
         self._name = name
-        self.address = node._host.settings().address
-        self._socket = LocalSocket(name, pool, self._connect, self._note_memory)
+        settings = self._process.settings()
+        self.address = settings.address
+        hello = ClientHello(name, settings.id, settings.address)
+        self._socket = LocalSocket(
+            lambda: ClientHello(name) if self._process.is_on_thread else hello,
+            pool,
+            self._connect,
+            self._note_memory,
+        )
         self._has_member = False
         """Whether the last attempt has found one."""
         self._shares_port = bool(
@@ -100,12 +102,11 @@ class OwnHost:
         Raises:
             RuntimeError: the call `blocks` the event loop that must answer it.
         """
-        running = self._running_here()
+        running = self._process.running
         if running is None:
-            if is_in_django_test():
-                self._node._host.serve_test_client()
-            if blocks and (worker := self._node._runner.worker) is not None:
-                self._blocks_worker |= asyncio._get_running_loop() is worker.loop
+            self._process.prepare_call()
+            if blocks and (loop := self._process.worker_loop) is not None:
+                self._blocks_worker |= asyncio._get_running_loop() is loop
         elif blocks and asyncio._get_running_loop() is running.loop:
             if getattr(running.loop, "_thread_id", None) not in (None, threading.get_ident()):
                 return  # under gevent, the thread of a job is a greenlet beside the loop
@@ -120,9 +121,8 @@ class OwnHost:
     @property
     def shared_address(self) -> ServerAddress | None:
         """The member's address, if a call that waits may keep this process from accepting there."""
-        host = self._node._host
-        may_block = host.is_wsgi_worker or self._blocks_worker
-        if not (self.address and may_block) or host.private_place is not None:
+        may_block = self._process.role is Role.WORKER_WITHOUT_COPY or self._blocks_worker
+        if not (self.address and may_block) or self._process.is_on_thread:
             return None
         return ServerAddress(self.address)
 
@@ -134,7 +134,13 @@ class OwnHost:
     @property
     def runs_here(self) -> bool:
         """Whether the node runs in this process. A test's node then hides the real member."""
-        return self._running_here() is not None
+        return self._process.running is not None
+
+    @property
+    def is_real(self) -> bool:
+        """Whether the state outlasts this process."""
+        process = self._process
+        return process.keeps_data if self.runs_here else not process.is_on_thread
 
     @property
     def is_absent(self) -> bool:
@@ -143,17 +149,17 @@ class OwnHost:
 
     def admits(self, address: ServerAddress) -> bool:
         """Return whether to ask an address by HTTP. A worker would wait for itself at its own."""
-        if self._node._host.private_place is not None:  # a test reaches no real member
+        if self._process.is_on_thread:  # a test reaches no real member
             return False
         return address != self.address or not (
-            self._has_member or self._is_worker or self._shares_port
+            self._has_member or self._process.is_worker or self._shares_port
         )
 
     async def call(self, body: bytes, seconds: float) -> Frame:
         """Send a request once; see `LocalSocket.call`."""
         self._has_member = True
         try:
-            if (running := self._running_here()) is not None:
+            if (running := self._process.running) is not None:
                 return await self._call_here(running, body, seconds)
             return await self._socket.call(body, seconds)
         except NoMemberError:
@@ -162,23 +168,13 @@ class OwnHost:
 
     def is_in_vain(self, seconds: float) -> bool:
         """Return whether to give up, after no member has listened anywhere for so long."""
-        if self._is_worker and not self._blocks_worker:  # a blocked loop starts no member
-            return self._node._host.failure is not None
+        if self._process.is_worker and not self._blocks_worker:  # a blocked loop starts no member
+            return self._process.failure is not None
         return seconds >= GRACE_SECONDS and not self._is_starting()
 
     def close(self) -> None:
         """Stop watching the member."""
         self._socket.close()
-
-    @property
-    def _is_worker(self) -> bool:
-        runner, host = self._node._runner, self._node._host
-        is_asgi = runner.worker is not None and runner.pid == os.getpid() and not host.is_guest
-        return is_asgi or host.is_wsgi_worker
-
-    def _running_here(self) -> NodeParts | None:
-        runner = self._node._runner
-        return runner.running if runner.pid == os.getpid() else None
 
     def _note_memory(self, memory: object) -> None:
         """Notice a new state. It gives the same fences again, so no lock of the old one counts."""
@@ -188,19 +184,19 @@ class OwnHost:
             self.on_state_lost()
 
     def _connect(self) -> socket.socket:
-        host = self._node._host
+        process = self._process
         try:
             if IS_WINDOWS:
                 raise FileNotFoundError  # it has no local socket
-            place = host.place()
+            place = process.place()
             return place.connect(0)
         except BlockingIOError:
             raise ForwardError("it accepts no connection", outcome=Outcome.DEFINITE) from None
         except (FileNotFoundError, ConnectionRefusedError):
-            if self._is_worker:
-                text = host.failure or "the member process is still starting"
+            if self._process.is_worker:
+                text = process.failure or "the member process is still starting"
             else:
-                whose = f" of the node in {host.origin.module}" if host.origin.file else ""
+                whose = f" of the node in {process.origin.module}" if process.origin.file else ""
                 text = f"no member{whose} runs here. {self._remedy()}"
         except (OSError, ConfigError) as error:
             text = (
@@ -212,25 +208,22 @@ class OwnHost:
     def _remedy(self) -> str:
         if is_django_starting():
             return DURING_START_UP
-        runner = self._node._runner
-        if runner.has_wsgi and not runner.has_mount and "django.core.asgi" in sys.modules:
+        process = self._process
+        if (remedy := process.why_away()) is not None:
+            return remedy
+        if process.has_wsgi and not process.has_mount and "django.core.asgi" in sys.modules:
             return f"An ASGI server needs `node.mount(application)` in asgi.py. {_REMEDY}"
         return _REMEDY
 
     def _is_starting(self) -> bool:
-        if IS_WINDOWS or Host.is_member_process:
+        if IS_WINDOWS or self._process.role is Role.MEMBER_PROCESS:
             return False  # a member that calls during its imports would wait for itself
-        try:
-            with self._node._host.place().starting.open("rb") as file:
-                lock_file(file.fileno())
-        except BlockingIOError:
-            return True
-        except (OSError, ConfigError):
-            pass
+        with suppress(ConfigError):
+            return self._process.place().expects_member()
         return False
 
     async def _call_here(self, running: NodeParts, body: bytes, seconds: float) -> Frame:
-        self._note_memory(b"" if self._node._runner.keeps_data else running.tasks)
+        self._note_memory(b"" if self._process.keeps_data else running.tasks)
         loop, ended = asyncio.get_running_loop(), asyncio.Event()
         request = ForwardRequest(CALL, Headers(()), body, Principal(self._name), self._name)
         responses: list[ForwardResponse] = []

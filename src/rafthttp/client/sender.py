@@ -40,6 +40,7 @@ from rafthttp.http.outgoing.dial import dial_tcp, dial_tls
 from rafthttp.http.outgoing.requests import MemberClient
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.secret_files import follow, read_lines
+from rafthttp.node.guesses.runners import note_real_member
 from rafthttp.node.operations.client_format import (
     CALL,
     SECONDS_MAX,
@@ -324,6 +325,8 @@ class Sender:
                 note(address, error)
             else:
                 order.prefer(address)
+                if self.own_host is None or self.own_host.is_real:
+                    note_real_member()
                 return answer
         return failures.raise_error()
 

@@ -65,17 +65,17 @@ class ClientSettings:
             ConfigError: the path is malformed or not the node's, or the node has an `FSM`.
         """
         path = parse_path(path)
-        if not hasattr(members, "_runner"):  # importing `Node` would take time
+        if not hasattr(members, "process"):  # importing `Node` would take time
             return cls(members, key_file, tls, path, headers, timeout)
         node = cast("Node[Any]", members)
-        if node._typed is None:
+        if node.process.typed is None:
             raise ConfigError(
                 "a client needs a node with a StateMachine; use Node.apply for an FSM"
             )
         if path not in ("/raft", node.path):
             raise ConfigError(f"path is {path!r}, but the node's is {node.path!r}: leave it out")
-        node._note_client()
-        given = node._runner.arguments.connections
+        node.process.note_client()
+        given = node.process.connections
         dial = given.dial if tls is None else None
         return cls(None, key_file, tls, node.path, headers or given.headers, timeout, node, dial)
 
@@ -86,7 +86,7 @@ class ClientSettings:
             ConfigError: there is no member, or an address is malformed.
         """
         if self.node is not None:
-            known = self.node._host.settings()
+            known = self.node.process.settings()
             addresses = filter(None, dict.fromkeys((known.address, *(known.members or ()))))
             return list(addresses), self.tls or known.tls
         given = os.environ.get("RAFTHTTP_MEMBERS", "") if self.members is None else self.members
@@ -109,7 +109,7 @@ class ClientSettings:
         """
         if path := self.key_file or os.environ.get("RAFTHTTP_CLIENT_KEY_FILE"):
             return KeyFile(parse_file_path(path), has_secrets=False)
-        if self.node is not None and (path := self.node._host.settings().secret_file):
+        if self.node is not None and (path := self.node.process.settings().secret_file):
             return KeyFile(path, has_secrets=True)
         path = os.environ.get("RAFTHTTP_SECRET_FILE") or shared_secret_file()
         return KeyFile(parse_file_path(path), has_secrets=True)

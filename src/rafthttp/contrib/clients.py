@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import os
 from collections.abc import Awaitable, Sequence
+from functools import cache
 from typing import Any, Final, NamedTuple
 
 from rafthttp.cache.handles import AsyncCache, Cache
 from rafthttp.cache.requests import Request
 from rafthttp.client.client import AsyncClient, Client
 from rafthttp.contrib.members import find_members, situation
+from rafthttp.contrib.memory import member_in_memory
 from rafthttp.http.address_lists import split_list
-from rafthttp.node import web_server
+from rafthttp.node.guesses import callers
 
 
 class _Clients(NamedTuple):
@@ -64,6 +66,22 @@ class Caches:
         return clients
 
 
+class _CachesInMemory(Caches):
+    """Those of `memory.py`."""
+
+    def _current(self) -> _Clients:
+        node, clients = member_in_memory(), self._clients
+        if clients.made_from is not node:
+            self._clients = clients = _Clients(None, node, Client(node), AsyncClient(node))
+        return clients
+
+
+@cache
+def caches_in_memory() -> Caches:
+    """Return the caches of a member in memory, which are empty for each test."""
+    return _CachesInMemory((), {})
+
+
 _shared: Final[list[Caches]] = []
 """A list, because an option may have no hash."""
 
@@ -90,4 +108,4 @@ def expect_blocked_loop() -> None:
 
     A mounted node that starts later under uvicorn then has workers by default, if it can.
     """
-    web_server.blocks_loop = True
+    callers.blocks_loop = True

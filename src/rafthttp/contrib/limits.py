@@ -18,7 +18,7 @@ from typing import Any, Final, TypeVar
 from urllib.parse import parse_qsl
 
 from rafthttp.cache.requests import Request, Requests
-from rafthttp.contrib.clients import caches_for, expect_blocked_loop
+from rafthttp.contrib.clients import caches_for, caches_in_memory, expect_blocked_loop
 from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.raft.errors import ConfigError, RaftHttpError
 from rafthttp.raft.support.durations import seconds_of
@@ -66,6 +66,9 @@ class _Base:
         self.wrap_exceptions = bool(options.pop("wrap_exceptions", False))
         name, size_max = options.pop("namespace", "limits"), options.pop("size_max", None)
         self._requests = Requests.of(name, size_max)
+        if "+memory://" in (uri or "").lower():
+            self._caches = self._checks = caches_in_memory()
+            return
         self._caches = caches_for(members, **options)
         seconds = seconds_of(options.pop("timeout", _CHECK_SECONDS), "timeout")
         self._checks = caches_for(members, **options, timeout=min(seconds, _CHECK_SECONDS))
@@ -110,6 +113,7 @@ class Storage(_Base, storage.Storage, storage.MovingWindowSupport, SlidingSuppor
         uri: `rafthttp://` finds the members by itself, and `rafthttp://HOST:PORT,HOST:PORT` names
             them. Its query may have the options, as in `rafthttp://?namespace=shop&timeout=2`.
             `limits` may refuse a list with an IPv6 address; put that into RAFTHTTP_MEMBERS.
+            For tests, `rafthttp+memory://` has a member in memory that is empty for each test.
         options: they replace those of the query. `namespace` is `limits` by default, and `size_max`
             is its limit. `wrap_exceptions` is that of `limits`. `key_file`, `tls`, `path`,
             `headers` and `timeout` are those of `Client`; `tls=true` means `TLSFiles()`.
@@ -118,11 +122,12 @@ class Storage(_Base, storage.Storage, storage.MovingWindowSupport, SlidingSuppor
         ConfigError: the URI or an option is not valid.
     """
 
-    STORAGE_SCHEME = ["rafthttp"]  # noqa: RUF012
+    STORAGE_SCHEME = ["rafthttp", "rafthttp+memory"]  # noqa: RUF012
 
     def __init__(self, uri: str | None = None, **options: Any) -> None:
         super().__init__(uri, **options)
-        expect_blocked_loop()
+        if self._caches is not caches_in_memory():
+            expect_blocked_loop()
 
     def _run(self, request: Request[_T]) -> _T:
         try:
@@ -189,7 +194,7 @@ class AsyncStorage(
 ):
     """The storage for `async+rafthttp://`: `Storage` for `await`, with the same keys."""
 
-    STORAGE_SCHEME = ["async+rafthttp"]  # noqa: RUF012
+    STORAGE_SCHEME = ["async+rafthttp", "async+rafthttp+memory"]  # noqa: RUF012
 
     async def _run(self, request: Request[_T]) -> _T:
         try:

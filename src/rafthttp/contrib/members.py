@@ -18,9 +18,13 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from rafthttp.http.address_lists import parse_addresses, split_list
 from rafthttp.node import web_server
+from rafthttp.node.guesses import callers
+from rafthttp.node.guesses.runners import has_reached_member, is_test_process
+from rafthttp.node.guesses.stacks import DURING_START_UP, is_django_starting
+from rafthttp.node.role import Role, given_role
 from rafthttp.node.workers.origin import all_nodes
-from rafthttp.node.workers.under_test import is_under_test_runner
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.support.generations import generation
 
 if TYPE_CHECKING:
     from rafthttp.node.node import Node
@@ -36,14 +40,16 @@ _NO_MEMBERS: Final = (
 )
 
 _stand_ins: Final[dict[int, Node[Any]]] = {}
-"""By process id, once a test has needed one."""
+"""By generation, once a test has needed one."""
 
 
 def situation() -> object:
     """Return a value that changes whenever `find_members` may. In a test, it always changes."""
-    if is_under_test_runner():
+    if is_test_process():
         return object()
-    return os.getpid(), [(node._host.origin.born, _is_active(node)) for node in all_nodes()]
+    return generation(), [
+        (node.process.origin.born, node.process.is_active) for node in all_nodes()
+    ]
 
 
 def find_members(listed: Sequence[str], path: str | None) -> Members:
@@ -56,7 +62,9 @@ def find_members(listed: Sequence[str], path: str | None) -> Members:
     Raises:
         ConfigError: there is no member, or a setting is malformed.
     """
-    is_test, nodes = is_under_test_runner(), _candidates(path)
+    is_test, nodes = is_test_process(), _candidates(path)
+    if given_role() is Role.TEST:
+        return _for_test([node for node in nodes if not node.process.is_worker])
     if listed:
         return _for_list(listed, [node for node in nodes if not is_test or _is_real_here(node)])
     members = os.environ.get("RAFTHTTP_MEMBERS", "").strip()
@@ -73,9 +81,7 @@ def find_members(listed: Sequence[str], path: str | None) -> Members:
         return _node_of_environment(path or "/raft")
     if members:
         return _for_list(split_list(members, "RAFTHTTP_MEMBERS"), ())
-    raise ConfigError(
-        web_server.DURING_START_UP if web_server.is_django_starting() else _NO_MEMBERS
-    )
+    raise ConfigError(DURING_START_UP if is_django_starting() else _NO_MEMBERS)
 
 
 def _candidates(path: str | None) -> list[Node[Any]]:
@@ -83,36 +89,33 @@ def _candidates(path: str | None) -> list[Node[Any]]:
     nodes = [
         node
         for node in reversed(all_nodes())
-        if node._typed is not None
+        if node.process.typed is not None
         and node not in _stand_ins.values()
         and (path is None or node.path.strip("/") == path.strip("/"))
-        and (node._host.origin.function is None or _is_active(node))
+        and (node.process.origin.function is None or node.process.is_active)
     ]
     return sorted(
-        nodes, key=lambda node: (node.path != "/raft", not _is_active(node), not _is_served(node))
+        nodes,
+        key=lambda node: (node.path != "/raft", not node.process.is_active, not _is_served(node)),
     )
 
 
-def _is_active(node: Node[Any]) -> bool:
-    return node._runner.serving is not None or node._host.is_wsgi_worker
-
-
 def _is_real_here(node: Node[Any]) -> bool:
-    return _is_active(node) and node._host.private_place is None
+    return node.process.is_active and not node.process.is_on_thread
 
 
 def _is_served(node: Node[Any]) -> bool:
-    return node._runner.has_wsgi or node._runner.has_mount
+    return node.process.has_wsgi or node.process.has_mount
 
 
 def _for_list(listed: Sequence[str], nodes: Sequence[Node[Any]]) -> Members:
     """Return the node of the listed cluster, or else the addresses that can answer."""
     addresses = parse_addresses(listed, "members")
     for node in nodes:
-        settings = node._host.settings()
+        settings = node.process.settings()
         if not {settings.address, *(settings.members or ())}.isdisjoint(addresses):
             return node
-    served = [node for node in nodes if _is_served(node) and _is_active(node)]
+    served = [node for node in nodes if _is_served(node) and node.process.is_active]
     if not (served or web_server.has_forking_server()):
         return listed
     others = [
@@ -132,34 +135,39 @@ def _for_list(listed: Sequence[str], nodes: Sequence[Node[Any]]) -> Members:
 
 def _for_test(nodes: Sequence[Node[Any]]) -> Node[Any]:
     """Return a node that this process runs or serves."""
-    has_stand_in = os.getpid() in _stand_ins
+    stand_in = _stand_ins.get(generation())
+    has_stand_in = stand_in is not None and stand_in.process.is_active
     for node in nodes:
-        runner = node._runner
-        if runner.running is None and _is_real_here(node):  # a web server has made it a worker
+        process = node.process
+        if process.running is None and _is_real_here(node):  # a web server has made it a worker
             return node
-        if runner.has_wsgi and not (has_stand_in or _is_active(node)):
-            node._host.run_on_thread()
-        if runner.serves_test_client and (web_server.blocks_loop or runner.settings.members):
+        if process.has_wsgi and not (has_stand_in or process.is_active):
+            process.run_on_thread()
+        if process.serves_test_client and (callers.blocks_loop or _has_members(node)):
             break
         # A test client may start a node after a login has gone to the stand-in.
-        if runner.running is not None and not (has_stand_in and node._thread.runs_unasked):
+        if process.running is not None and not (has_stand_in and process.runs_unasked):
             return node
     return _stand_in()
 
 
+def _has_members(node: Node[Any]) -> bool:
+    return node.process.role is not Role.TEST and bool(node.process.settings().members)
+
+
 def _would_block(node: Node[Any]) -> bool:
     """Return whether a test client runs a member in memory on the loop that slowapi blocks."""
-    runner = node._runner
-    is_lasting = runner.keeps_data or runner.settings.members
-    return web_server.blocks_loop and runner.serves_test_client and not is_lasting
+    if not (callers.blocks_loop and node.process.serves_test_client):
+        return False
+    return not (node.process.keeps_data or _has_members(node) or has_reached_member())
 
 
 def _stand_in() -> Node[Any]:
     """Return a member in memory, which runs on a thread until this process of tests ends."""
     from rafthttp.node.node import Node
 
-    node = _stand_ins.get(os.getpid()) or _stand_ins.setdefault(os.getpid(), Node())
-    node._host.run_on_thread()
+    node = _stand_ins.get(generation()) or _stand_ins.setdefault(generation(), Node())
+    node.process.run_on_thread()
     return node
 
 
@@ -169,7 +177,7 @@ def _node_of_environment(path: str) -> Node[Any]:
     from rafthttp.node.node import Node
 
     node: Node[Any] = Node(path=path)
-    node._host.is_bystander = True
+    node.process.stay_client("it has no node, and the variables name the member of its host")
     return node
 
 

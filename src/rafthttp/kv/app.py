@@ -106,7 +106,7 @@ def _first_release_routes(node: Node[KeyValues]) -> list[Route]:
         return response
 
     methods = {"leave": "POST", "transfer": "POST"}
-    if node._runner.admission.is_first_release:
+    if node.process.is_first_release:
         methods["healthz"] = "GET"
     return [
         Route(f"/{name}", partial(hand_over, name), methods=[method])

@@ -16,7 +16,7 @@ _SKIPPED_MAX: Final = 1000
 
 def clock_of(node: Node[KeyValues]) -> LogClock:
     """Return the clock by which the keys of a node expire."""
-    clock = None if node._typed is None else node._typed.clock
+    clock = None if node.process.typed is None else node.process.typed.clock
     assert clock is not None, "`KeyValues` is an `Expiring`"
     return clock
 
@@ -67,5 +67,5 @@ async def _deciding_time(node: Node[KeyValues], query: bytes) -> int:
     clock = clock_of(node)
     if consistency_in(query) is Consistency.STALE:
         return clock.estimate_ns()
-    await clock.catch_up(node._call_timeout)
+    await clock.catch_up(node.process.call_timeout)
     return node.state.clock_ns

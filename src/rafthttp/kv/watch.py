@@ -69,9 +69,11 @@ async def _events(node: Node[KeyValues], prefix: str, after: int | None) -> Asyn
         key: str | None = arguments.get("key")
         return key is None or key.startswith(prefix)
 
-    assert node._typed is not None
+    assert node.process.typed is not None
     with suppress(RaftError):
-        changes = node._typed.changes.after(after, _CONFIRM_SECONDS, has_prefix, _shared_arguments)
+        changes = node.process.typed.changes.after(
+            after, _CONFIRM_SECONDS, has_prefix, _shared_arguments
+        )
         async with aclosing(changes):
             async for change in changes:
                 if change.command == _EXPIRE:

@@ -15,13 +15,16 @@ from typing import Final, NamedTuple, Protocol
 from rafthttp.http.incoming.handler import ForwardHandler, Handler
 from rafthttp.http.layer import Layer
 from rafthttp.http.security.identity import Identity
+from rafthttp.http.security.secret_files import new_secret
 from rafthttp.node.agreement import Agreement
 from rafthttp.node.connections import Connections
 from rafthttp.node.coordination import Coordination
 from rafthttp.node.copies.own_copy import OwnCopy
+from rafthttp.node.data_dirs import check_relative
 from rafthttp.node.forwarding.batches import BATCH_SIZE_BYTES_MAX
 from rafthttp.node.forwarding.requests import LeaderClient, Requests
 from rafthttp.node.given_state import GivenState, SavedInitialState, TypedState
+from rafthttp.node.hand_over import closes_silent_connections
 from rafthttp.node.membership.autopilot import Autopilot, AutopilotConfig
 from rafthttp.node.membership.formation import Introduction
 from rafthttp.node.membership.health import ClusterHealth
@@ -38,6 +41,7 @@ from rafthttp.raft.config import Config
 from rafthttp.raft.errors import StorageError
 from rafthttp.raft.raft import Raft, reads_of
 from rafthttp.raft.storage.memory import MemoryStore
+from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import ServerAddress, ServerID
@@ -100,6 +104,18 @@ class MemberSetup:
         return await open_identity(server_id, settings, tasks)
 
 
+class InMemory(MemberSetup):
+    """Uses no variable and no file."""
+
+    def complete(self, settings: NodeSettings, **_: bool) -> NodeSettings:
+        """Return the settings of a node that runs alone."""
+        return NodeSettings(settings.id, members=())
+
+    async def identity(self, server_id: ServerID, *_: NodeSettings | Supervisor) -> Identity:
+        """Return one with a secret that nobody else knows."""
+        return Identity(server_id, [new_secret()])
+
+
 class _Stored(NamedTuple):
     """What the start of a `StateMachine` reads before the server owns the stores."""
 
@@ -148,6 +164,7 @@ class Assembly:
         """Start the parts, each after those that it needs. `stack` stops them in reverse order."""
         owner = self._owner
         connections = owner.admission.connections(self._owner.arguments.connections)
+        closes_silent = closes_silent_connections()
         settings = owner.admission.complete(
             self._owner.arguments.settings,
             keeps_data=self._owner.arguments.stores is not None,
@@ -155,6 +172,8 @@ class Assembly:
         )
         if settings.data_dir is None:
             stack.enter_context(as_only_process())
+        elif self._owner.arguments.stores is None and not IS_WINDOWS:
+            check_relative(settings, connections.path)
         address = settings.address or NO_ADDRESS
         stack.push_async_callback(tasks.close)
         if settings.tls is not None:
@@ -215,6 +234,7 @@ class Assembly:
         parts = self._create_parts(
             raft, handler, layer, transport, leader_client, membership, tasks, copy
         )
+        parts = replace(parts, closes_silent=closes_silent)
         owner.publish(parts, stack)
         parts.start_tasks(stack)
         membership.start(raft, layer, transport, introduction, tasks, timeout=self._node.timeout)
@@ -336,7 +356,7 @@ class Assembly:
             if typed is None or copy is None
             else Agreement(raft, layer, transport.address_of, typed.fsm, copy.guard),
             copy=copy,
-            clocks=[] if typed is None else list(filter(None, (typed.cache.clock, typed.clock))),
+            clocks=[] if typed is None else typed.clocks,
             hands_over=self._owner.hands_over,
             snapshot_seconds=self._owner.snapshot_seconds,
         )
@@ -346,6 +366,8 @@ class Assembly:
         if self._typed is not None:
             self._typed.fsm.application._decimals.follow()
             self._typed.fsm.application._decimals.fix()
+            for clock in self._typed.clocks:
+                clock.reset()
         if self._node.config.no_snapshot_restore_on_start:
             # A state machine that keeps its state itself knows which entries it has applied.
             self._state.fsm.begin(replayed_to=stores.log.last_index())

@@ -114,6 +114,11 @@ class TypedState:
         self.withheld: Callable[[], Withheld | None] = lambda: None
         self.on_end_reads: Callable[[], object] = lambda: None
 
+    @property
+    def clocks(self) -> list[LogClock]:
+        """Those of the state machines whose keys expire."""
+        return list(filter(None, (self.cache.clock, self.clock)))
+
     def end_reads(self) -> None:
         """End all that reads the copy without asking first, because it is now withheld."""
         self.changes.end()

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 from collections.abc import Callable
 from contextlib import closing, suppress
 from typing import Final
@@ -20,6 +21,7 @@ from rafthttp.http.streams.call_frames import SETTLE_SECONDS
 from rafthttp.node.forwarding.requests import LeaderClient
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.support.backoff import backoff
+from rafthttp.raft.support.inputs import parse_switch
 from rafthttp.raft.types import ServerID, State
 
 _log = logging.getLogger("rafthttp.node")
@@ -40,6 +42,12 @@ _SEARCH_SECONDS_MAX: Final = 5.0
 socket: behind a Unix socket, or if another process serves the endpoint."""
 
 
+def closes_silent_connections() -> bool:
+    """Return the switch in the environment, which is on by default, or raise `ConfigError`."""
+    name = "RAFTHTTP_CLOSE_SILENT_CONNECTIONS"
+    return parse_switch(os.environ.get(name, "").strip() or "1", name)
+
+
 async def hand_over_when_web_server_stops(
     raft: Raft,
     leader_client: LeaderClient,
@@ -50,6 +58,7 @@ async def hand_over_when_web_server_stops(
     backlog: Backlog,
     *,
     hands_over: bool = True,
+    closes_silent: bool = True,
 ) -> None:
     """Watch the web server, and hand over leadership when it stops accepting connections.
 
@@ -70,6 +79,7 @@ async def hand_over_when_web_server_stops(
         end_streams: ends the responses that the web server would wait for.
         backlog: learns when connections arrive.
         hands_over: if false, a leader leads on until it is shut down.
+        closes_silent: see `DescriptorGuard`.
     """
     listening = Listening()
 
@@ -86,7 +96,7 @@ async def hand_over_when_web_server_stops(
     while True:
         # An OSError means that no descriptor is free, or that the socket has just been closed.
         with suppress(OSError):
-            await _guard_while_open(listening, port, backlog)
+            await _guard_while_open(listening, port, backlog, closes_silent=closes_silent)
         if is_listening(if_unknown=True):
             await asyncio.sleep(_CHECK_SECONDS)
             continue
@@ -119,13 +129,13 @@ async def settle_and_hand_over(raft: Raft, call_streams: CallServer, seconds: fl
 
 
 async def _guard_while_open(
-    listening: Listening, port: Callable[[], int | None], backlog: Backlog
+    listening: Listening, port: Callable[[], int | None], backlog: Backlog, *, closes_silent: bool
 ) -> None:
     """Keep descriptors free until the socket that was found last, if any, is closed."""
     descriptor = listening.descriptor
     if descriptor < 0:
         return
-    with closing(DescriptorGuard(descriptor, backlog)) as guard:
+    with closing(DescriptorGuard(descriptor, backlog, closes_silent=closes_silent)) as guard:
         while listening.find(port()) and listening.descriptor == descriptor:
             guard.check()
             await asyncio.sleep(_CHECK_SECONDS)

@@ -31,8 +31,8 @@ from rafthttp.node.membership.health import ClusterHealth
 from rafthttp.node.monitoring.overview import Overview
 from rafthttp.node.operations.table import has_usable_copy
 from rafthttp.node.parts import HAND_OVER_SECONDS
+from rafthttp.node.process import NodeProcess
 from rafthttp.node.runner import Runner
-from rafthttp.node.serving import Serving
 from rafthttp.node.settings import NodeSettings
 from rafthttp.node.stores import own_stores
 from rafthttp.node.web.asgi import Endpoint
@@ -40,7 +40,6 @@ from rafthttp.node.web.first_request import FirstRequest
 from rafthttp.node.web.lifespan import Lifespan
 from rafthttp.node.web.mount import Mount, mount
 from rafthttp.node.web.probes import answer_probe
-from rafthttp.node.web.start_up import StartUp
 from rafthttp.node.web.wsgi import wsgi
 from rafthttp.node.workers.host import Host
 from rafthttp.node.workers.origin import Origin, note_entry
@@ -221,7 +220,15 @@ class Node(Generic[M]):
         self._host.run_on_thread = self._thread.keep_running
         self._runner = Runner(self, arguments, given, self._typed, self.job, self._host)
         self._first_request = FirstRequest(self._runner, self.path, self.stop)
-        self._start_up: StartUp | None = None
+        self.process: Final = NodeProcess(
+            self._runner,
+            self._host,
+            self._typed,
+            partial(vars(self).pop, "state", None),
+            self._thread,
+        )
+        """This process as the node sees it: `node.process.role` is its role."""
+        self._for_call = self.process.for_cluster_call
         body_size_bytes_max = self.config.entry_size_bytes_max + FORWARD_EXTRA_BYTES
         self._passer = Passer(self._host, timeout, body_size_bytes_max)
         self.asgi: Final = Endpoint(self, self._runner, self._first_request, self._passer)
@@ -236,7 +243,8 @@ class Node(Generic[M]):
 
         With `workers`, a process of a web server starts the member process if there is none, and
         waits for its copy of the state. A script gets a copy from a member process that runs, or
-        else runs the member itself. A test always runs the member itself.
+        else runs the member itself. A test always runs the member itself. Once `rafthttp member`
+        has marked the data directory, servers and scripts only get a copy, and tests are refused.
 
         Raises:
             StorageError: the data directory cannot be used.
@@ -286,7 +294,7 @@ class Node(Generic[M]):
             app.wsgi_app = node.wsgi(app.wsgi_app)  # Flask
             application = node.wsgi(get_wsgi_application())  # Django
 
-        The first request starts the member process of this host. Views call it with
+        `rafthttp member`, or else the first request, starts the member process. Views call it with
         `Client(node)`. A `RaftError` is answered with 503, or with 504 if its outcome is unknown.
         In a worker, `leader`, `health` and the like ask the member, and raise `ShutdownError` if
         there is none.
@@ -295,7 +303,7 @@ class Node(Generic[M]):
             ConfigError: the node cannot have workers, or `app` is no WSGI application.
         """
         self._do_without_copy()
-        note_entry()
+        self._note_application(has_copy=False)
         served: WsgiApp = wsgi(app, self.path, self._passer)
         return served
 
@@ -332,14 +340,20 @@ class Node(Generic[M]):
         if not copy:
             self._do_without_copy()
             runner.mount_has_copy = False
-        note_entry()
+        self._note_application(has_copy=copy)
         mounted: App = mount(
             app,
             Mount(
                 path,
                 self.path,
                 self.asgi,
-                Lifespan(self, runner, self._first_request),
+                Lifespan(
+                    self,
+                    runner,
+                    self._first_request,
+                    self.process.begin_start_up,
+                    self.asgi.check_server,
+                ),
                 self._first_request,
                 has_trust=lambda: bool(runner.settings.trust),
                 backlog=lambda: None if runner.running is None else runner.running.backlog,
@@ -740,6 +754,11 @@ class Node(Generic[M]):
         self._host.workers = self._runner.has_wsgi = True
         vars(self).pop("state", None)
 
+    def _note_application(self, *, has_copy: bool) -> None:
+        note_entry()
+        self.job.on_new_module = announce = partial(self._host.announce, has_copy=has_copy)
+        announce()
+
     def _check_copy(self) -> None:
         if self._typed is not None and (withheld := self._typed.withheld()) is not None:
             raise ShutdownError(withheld.text)
@@ -748,34 +767,6 @@ class Node(Generic[M]):
         """Leave a job to the other members while it could not read the state here."""
         self._check_copy()
         return self.lock(name, ttl=ttl)
-
-    def _note_client(self) -> None:
-        """Let `state` check whether this process has a copy, as it may only have the client."""
-        self._runner.has_client = True
-        if self._runner.lacks_state:
-            vars(self).pop("state", None)
-
-    def _refuse_workers(self, server: str) -> None:
-        """Raise `ConfigError` if this node has workers, whose sockets a server cannot pass on."""
-        if self._host.uses_workers:
-            raise ConfigError(
-                f"a node in {server} cannot have workers. Run one process on each host, without"
-                " workers=True or RAFTHTTP_WORKERS, and use rafthttp.Client in all others"
-            )
-
-    def _begin_start_up(self, is_over: Callable[[], bool]) -> None:
-        """Note that the web server waits for the current task before it opens its port."""
-        self._start_up = StartUp(is_over)
-
-    def _for_call(self) -> Serving:
-        """Return the parts of the node, for a call that needs the cluster."""
-        serving = self._runner.for_call()
-        if self._start_up is not None:
-            if self._start_up.is_over():
-                self._start_up = None
-            else:
-                self._start_up.check(serving, self._runner.settings.id)
-        return serving
 
     def _replicate(
         self, entry: bytes, timeout: float, key: str | SessionRequest | None, payload: Payload

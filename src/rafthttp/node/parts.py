@@ -77,6 +77,8 @@ class NodeParts:
     """Whether a leader transfers leadership when its web server stops."""
     snapshot_seconds: float
     """How long the snapshot at a stop may take."""
+    closes_silent: bool = True
+    """Whether silent connections to the web server are closed when file descriptors run out."""
     backlog: Backlog = field(default_factory=Backlog)
 
     @property
@@ -206,6 +208,7 @@ class NodeParts:
             self._end_open_responses,
             self.backlog,
             hands_over=self.hands_over,
+            closes_silent=self.closes_silent,
         )
 
     def _end_open_responses(self) -> None:

@@ -1,31 +1,41 @@
 """`Runner`: starts and stops the parts of a `Node`, and says why they do not run.
 
-With workers, these are the parts of a worker; but a script or a test client starts no member
-process. `Runner` exists as long as its node. `Lifetime` (`lifetime.py`) is its task.
+The role of the process (`role.py`) says whether these are the parts of a member or of a worker.
+`Runner` exists as long as its node. `Lifetime` (`lifetime.py`) is its task.
 """
 
 from __future__ import annotations
 
 import asyncio
-import os
-from contextlib import AsyncExitStack
+import warnings
+from contextlib import AsyncExitStack, ExitStack
 from dataclasses import replace
 from typing import Final
 
-from rafthttp.node import web_server
-from rafthttp.node.assembly import Arguments, Assembly, MemberSetup, NodeOfParts
+from rafthttp.node.assembly import Arguments, Assembly, InMemory, MemberSetup, NodeOfParts
 from rafthttp.node.coordination import Coordination
 from rafthttp.node.copies.snapshot_times import STOP_SECONDS
 from rafthttp.node.given_state import GivenState, SavedInitialState, TypedState
+from rafthttp.node.guesses.runners import note_real_member
 from rafthttp.node.lifetime import Lifetime
 from rafthttp.node.parts import NodeParts
+from rafthttp.node.role import (
+    SPARES_LOOP,
+    WITH_LINK,
+    Caller,
+    Facts,
+    Occasion,
+    Role,
+    decide,
+    live_member_error,
+)
 from rafthttp.node.serving import Serving, Standing
-from rafthttp.node.web_server import Caller, find_caller
 from rafthttp.node.workers.host import Host
 from rafthttp.node.workers.link import Link
 from rafthttp.node.workers.questions import REPORT, MemberStatus, Question, ask_blocking
 from rafthttp.node.workers.worker_parts import WorkerParts
-from rafthttp.raft.errors import DirectoryInUseError, ShutdownError
+from rafthttp.raft.errors import ShutdownError
+from rafthttp.raft.support.generations import generation
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import State
 from rafthttp.state.jobs.jobs import Jobs
@@ -47,7 +57,7 @@ class Runner:
         has_mount: whether it was added to an ASGI application.
         mount_has_copy: the argument `copy` of `Node.mount`.
         has_client: whether it was given to a `Client`.
-        pid: of the process that has started it. A forked child has only a copy of its parts.
+        generation: of the process that has started it. A forked child has only a copy of its parts.
         is_mounted: whether an application starts the jobs, after its own start-up.
         start_error: why a request could not start the node, or None.
         admission: a `MemberSetup`, which may be replaced before the first start.
@@ -66,7 +76,8 @@ class Runner:
         self._node = node
         self._state = state
         self._host = host
-        self._caller = Caller.SCRIPT
+        self._facts = Facts(Occasion.START)
+        """Those of the latest start."""
         self.arguments = arguments
         self._typed = typed
         self._jobs = jobs
@@ -78,7 +89,7 @@ class Runner:
         self.worker: WorkerParts | None = None
         self.has_wsgi = self.has_mount = self.has_client = False
         self.mount_has_copy = True
-        self.pid = 0
+        self.generation = 0
         self.is_mounted = False
         self.start_error: str | None = None
         self.admission = MemberSetup()
@@ -109,13 +120,14 @@ class Runner:
     def serves_test_client(self) -> bool:
         """Whether the node is mounted, and a test or its client has started it on their loop."""
         is_on_loop = self.running is not None and self._host.private_place is None
-        return is_on_loop and self.has_mount and self._caller is Caller.TEST
+        is_tested = self._facts.guesses.caller is Caller.TEST or self._facts.given is Role.TEST
+        return is_on_loop and self.has_mount and is_tested
 
-    def should_spare_loop(self) -> bool:
-        """Return whether to have workers unasked, because calls may block this event loop."""
-        if not (self.has_mount and (web_server.blocks_loop or web_server.has_django_cache())):
-            return False
-        return self._host.may_choose_workers() and web_server.is_plain_uvicorn()
+    def use_memory(self, stack: ExitStack | AsyncExitStack) -> None:
+        """Let the node run alone and in memory, whatever its settings are, until `stack` ends."""
+        for name in ("admission", "arguments", "settings"):
+            stack.callback(setattr, self, name, getattr(self, name))
+        self.admission, self.arguments = InMemory(), replace(self.arguments, stores=None)
 
     def leave_to_parent(self) -> None:
         """In a forked child, forget the parent's run, so that the node can be started here."""
@@ -141,19 +153,22 @@ class Runner:
 
     async def start(self, caller: Caller | None = None) -> None:
         """Start the node for a caller, by default that of this task; see `Node.start`."""
-        self._caller = caller or find_caller()
+        if self._host.run_role is None:
+            is_served = self.is_mounted or caller is not None
+            facts = self._host.facts(Occasion.LIFESPAN if is_served else Occasion.START, caller)
+            if not self.has_mount:
+                facts = replace(facts, guesses=facts.guesses._replace(blocks_loop=False))
+            self._facts = facts
         await self.lifetime.start()
 
     def attach_without_copy(self) -> None:
-        """Make the process of an ASGI application a worker like those of WSGI. Idempotent."""
+        """Give the process of an ASGI application without a copy its role. Idempotent."""
         host = self._host
-        if host.is_wsgi_worker or host.runs_member:
-            return
-        if find_caller() is Caller.WEB_SERVER:
-            host.keep_attached()
-        else:
-            self._refuse_live_member()
-            host.serve_test_client()
+        if host.role is Role.CLIENT:
+            facts = host.facts(Occasion.REQUEST)
+            if facts.guesses.caller is Caller.TEST and facts.data_dir and host.finds_member():
+                raise live_member_error(facts.data_dir)
+            host.serve(Occasion.REQUEST)
 
     def refuse_in_worker(self, name: str) -> None:
         """Raise `RuntimeError` if the member's part of this name is in another process."""
@@ -234,37 +249,44 @@ class Runner:
     async def _start(self, stack: AsyncExitStack) -> None:
         """Start the parts, and the jobs. `stack` stops them in reverse order."""
         host, tasks = self._host, Supervisor(self._name, self._is_stopping)
-        if self._caller is Caller.WEB_SERVER and self.should_spare_loop():
-            _set(stack, host, "spares_loop")
-        if host.uses_workers:
-            host.check()
-            if self._caller is Caller.WEB_SERVER:
-                await self._start_worker(stack, tasks)
-            elif self._caller is Caller.SCRIPT and host.finds_member():
-                _set(stack, host, "is_guest")
-                await self._start_worker(stack, tasks)
-            else:
-                self._refuse_live_member()
-                _set(stack, host, "runs_member")
-        if self.worker is None:
+        if host.run_role is None:  # a member process and a member's thread have theirs
+            self._take_role(stack)
+        if host.run_role in WITH_LINK:
+            await self._start_worker(stack, tasks)
+        else:
             await self._assembly.start(stack, tasks)
         stack.push_async_callback(self._abandon_work, self.for_call().coordination)
-        if not self.is_mounted and not host.is_guest:
+        if not self.is_mounted:
             self._jobs.start()
 
-    def _refuse_live_member(self) -> None:
-        """Keep a test away from the state of a running web server."""
-        data_dir = self._host.settings().data_dir
-        if data_dir is not None and self._host.finds_member():
-            raise DirectoryInUseError(
-                f"the member process of a web server uses {data_dir}, and a test would change its"
-                " state. Run the test without data_dir= and RAFTHTTP_DATA_DIR, or with another one"
+    def _take_role(self, stack: AsyncExitStack) -> None:
+        decision, facts = decide(self._facts), self._facts
+        if decision is SPARES_LOOP:
+            warnings.warn(
+                "the node has workers only because uvicorn and an adapter were found."
+                " Pass workers=True, set RAFTHTTP_WORKERS=1, or use `rafthttp member`",
+                DeprecationWarning,
+                stacklevel=1,
             )
+        if decision.role in WITH_LINK or facts.workers:
+            self._host.check()
+        stack.enter_context(self._host.running_as(decision))
+        if decision.role is Role.TEST:
+            self.use_memory(stack)
+        elif decision.role in WITH_LINK or (facts.data_dir and not facts.guesses.is_test):
+            note_real_member()
+        self._jobs.are_idle = decision.role is Role.GUEST
+        stack.callback(setattr, self._jobs, "are_idle", False)
 
     async def _start_worker(self, stack: AsyncExitStack, tasks: Supervisor) -> None:
         typed, node = self._typed, self._node
         assert typed is not None, "`Host.check` refuses an FSM"
-        settings = self.admission.complete(self.arguments.settings, keeps_data=False, is_typed=True)
+        if self._host.mark() is None:
+            settings = self.admission.complete(
+                self.arguments.settings, keeps_data=False, is_typed=True
+            )
+        else:  # the member has checked its own
+            settings = self._host.settings()
         self._state.fsm.begin(replayed_to=0)
         await self.initial_state.enter()
         link = Link(self._host, self._state, typed, tasks, self.arguments.call_timeout, node.config)
@@ -276,7 +298,7 @@ class Runner:
         worker.start_tasks(stack, self.end_changes)
 
     def _serve(self, serving: Serving, stack: AsyncExitStack) -> None:
-        self.serving, self._was_started, self.pid = serving, True, os.getpid()
+        self.serving, self._was_started, self.generation = serving, True, generation()
         stack.callback(self._forget_running)
 
     async def _abandon_work(self, coordination: Coordination | None) -> None:
@@ -303,9 +325,3 @@ class Runner:
         await self._jobs.stop()
         if self.serving is not None:
             await self.serving.prepare_stop(seconds)
-
-
-def _set(stack: AsyncExitStack, host: Host, flag: str) -> None:
-    """Set a flag of the host until the node stops."""
-    setattr(host, flag, True)
-    stack.callback(setattr, host, flag, False)

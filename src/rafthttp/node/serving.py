@@ -16,6 +16,7 @@ from rafthttp.node.coordination import Coordination
 from rafthttp.node.given_state import Withheld
 from rafthttp.node.membership.health import ClusterHealth
 from rafthttp.node.monitoring.overview import Overview
+from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import Index, Leader
 from rafthttp.state.sessions.client import ClientSession
 from rafthttp.state.sessions.envelope import Payload, SessionRequest
@@ -76,6 +77,11 @@ class Serving(Protocol):
     @property
     def leader(self) -> Leader | None:
         """The leader that the member knows."""
+
+    @property
+    def tasks(self) -> Supervisor:
+        """Owns the background tasks."""
+        ...
 
     def standing(self) -> Standing:
         """Return how the member stands to its cluster."""

@@ -5,6 +5,7 @@ import time
 from types import ModuleType
 
 import pytest
+from msgspec.structs import replace
 
 from rafthttp.node.member_process.loaded_code import LoadedCode
 from rafthttp.node.workers.messages import Hello
@@ -31,6 +32,17 @@ def test_a_changed_file_counts_only_for_a_worker_that_is_newer_than_the_member(f
     change(file)
     assert code.welcome(hello(began + 1)).is_outdated
     assert not code.welcome(hello(began - 1)).is_outdated
+
+
+def test_a_file_counts_only_with_other_content_that_the_worker_has_read(file):
+    time.sleep(0.02)  # the clock of files is coarse
+    code = LoadedCode(hello(0.1), began := time.time(), [])
+    file.write_text("one")
+    assert not code.welcome(hello(began + 60)).is_outdated
+    time.sleep(0.02)
+    file.write_text("two")
+    assert not code.welcome(replace(hello(began + 60), loaded=began + 0.001)).is_outdated
+    assert code.welcome(hello(began + 60)).is_outdated
 
 
 def test_a_file_that_changes_during_the_imports_may_have_been_missed(file):

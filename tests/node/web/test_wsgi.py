@@ -17,6 +17,7 @@ from harness.servers.echoing_member import echoing_member
 from rafthttp import ConfigError, Node, StateMachine
 from rafthttp.node.web.wsgi import wsgi
 from rafthttp.node.workers.passing import Passer
+from rafthttp.node.workers.place import Mark
 
 LARGEST = 200_000
 
@@ -113,7 +114,7 @@ def test_a_flask_application_stays_one_and_its_test_client_reaches_the_member():
         assert client.get("/raft/readyz").text == "ok\n"
         assert client.head("/raft/readyz").status_code == 200
         assert client.put("/raft?op=a", data=b"body").text == "PUT /raft?op=a\nbody"
-        assert host.calls == {"serve_test_client"}
+        assert host.calls == {"TEST"}
 
 
 @pytest.mark.parametrize(
@@ -123,7 +124,9 @@ def test_a_flask_application_stays_one_and_its_test_client_reaches_the_member():
         ({"SERVER_PROTOCOL": "HTTP/2.0", "gunicorn.socket": socket.socket}, b"not HTTP/1"),
     ],
 )
-def test_a_server_without_a_plain_socket_answers_501_and_serves_the_application(more, cause):
+def test_a_server_without_a_plain_socket_answers_501_and_serves_the_application(
+    more, cause, caplog
+):
     def get(path):
         environ = EnvironBuilder(path).get_environ() | more
         body, status, _ = run_wsgi_app(app, environ, buffered=True)
@@ -134,4 +137,7 @@ def test_a_server_without_a_plain_socket_answers_501_and_serves_the_application(
         status, text = get("/raft/healthz")
         assert (status, cause in text) == ("501 Not Implemented", True)
         assert get("/rafting") == ("200 OK", b"hello")
-        assert host.calls == {"keep_attached"}
+        assert host.calls == {"WEB_SERVER"}
+        assert (b"--listen" in text, caplog.text.count("--listen")) == (True, 1)
+        host.mark = lambda: Mark(listen="127.0.0.1:1")
+        assert get("/raft/healthz") == ("200 OK", b"ok\n")

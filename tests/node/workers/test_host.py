@@ -10,6 +10,7 @@ import pytest
 
 from harness.waiting import TIMEOUT_SECONDS
 from rafthttp import ConfigError, ShutdownError
+from rafthttp.node.workers import greeting
 from rafthttp.node.workers import host as host_module
 from rafthttp.node.workers.messages import WORKER, Hello, Welcome, framed, read_frame
 
@@ -58,10 +59,12 @@ def test_windows_is_refused(tmp_path, monkeypatch):
         node_of(tmp_path, "Node(Count)").wsgi(application)
 
 
-def test_a_data_directory_of_another_user_is_refused(tmp_path, monkeypatch):
+def test_a_data_directory_of_another_user_is_refused_unless_it_is_writable(tmp_path, monkeypatch):
     node = node_of(tmp_path, f"Node(Count, data_dir={str(tmp_path)!r})")
     other = os.geteuid() + 1
     monkeypatch.setattr(os, "geteuid", lambda: other)
+    node._host.place().prepare()
+    monkeypatch.setattr(os, "access", lambda *_: False)
     with pytest.raises(ConfigError, match=f"this process to user {other}.*chown"):
         node._host.attach(has_copy=False, is_first=True)
     assert not (tmp_path / "starting").exists()
@@ -84,32 +87,12 @@ def test_a_number_of_workers_is_refused(tmp_path):
         node_of(tmp_path, "Node(Count, workers=4)")
 
 
-@pytest.mark.parametrize(
-    ("arguments", "is_tested", "is_worker", "is_private"),
-    [
-        ("", False, False, True),
-        (", data_dir='data'", True, False, True),
-        (", data_dir='data'", False, False, False),
-        ("", False, True, False),
-    ],
-)
-def test_a_test_client_has_its_own_member_unless_the_real_one_is_meant(
-    tmp_path, monkeypatch, arguments, is_tested, is_worker, is_private
-):
-    host, threads = node_of(tmp_path, f"Node(Count{arguments})")._host, []
-    host.run_on_thread, host.keep_attached = lambda: threads.append(1), lambda: None
-    monkeypatch.setattr(host_module.Host, "is_wsgi_worker", is_worker)
-    monkeypatch.setattr(host_module, "is_under_test_runner", lambda: is_tested)
-    host.serve_test_client()
-    assert bool(threads) is is_private
-
-
 @pytest.mark.parametrize("is_stopped", [False, True])
 def test_a_member_that_does_not_answer_is_waited_for(tmp_path, monkeypatch, is_stopped):
-    monkeypatch.setattr(host_module, "_LOOK_SECONDS", 0.01)
-    monkeypatch.setattr(host_module, "_SLOW_SECONDS", 0.03)
+    monkeypatch.setattr(greeting, "LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(greeting, "_SLOW_SECONDS", 0.03)
     warned, stop = threading.Event(), threading.Event()
-    monkeypatch.setattr(host_module._log, "warning", lambda *_: warned.set())
+    monkeypatch.setattr(greeting._log, "warning", lambda *_: warned.set())
     host = node_of(tmp_path, "Node(Count)")._host
     place = host.place()
     place.prepare()

@@ -8,6 +8,7 @@ import pytest
 
 from rafthttp import ConfigError
 from rafthttp.node.settings import NodeSettings
+from rafthttp.node.workers import place as place_module
 from rafthttp.node.workers.origin import Origin
 from rafthttp.node.workers.place import Place
 from rafthttp.node.workers.starting import Starting
@@ -29,6 +30,7 @@ def test_every_spelling_of_a_data_directory_has_the_same_place(tmp_path, monkeyp
 def test_a_temporary_place_is_private_and_does_not_depend_on_tmpdir(
     tmp_path, monkeypatch, data_dir
 ):
+    monkeypatch.setattr(place_module, "_HAS_SHORT_NAMES", False)  # as on macOS
     data_dir = data_dir and tmp_path / data_dir
     place = place_of(tmp_path, data_dir)
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))

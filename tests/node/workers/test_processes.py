@@ -7,6 +7,7 @@ import sys
 from harness.waiting import wait_until
 from rafthttp.node.workers import processes
 from rafthttp.node.workers.processes import Process, master
+from rafthttp.raft.support.generations import generation
 
 HAS_PROC = sys.platform == "linux"
 
@@ -31,5 +32,5 @@ def test_only_a_parent_that_replaces_workers_is_a_master(monkeypatch):
     assert master(is_forked=True) == Process.of(os.getppid())
     monkeypatch.setenv("RUN_MAIN", "true")
     assert master(is_forked=False) == Process.of(os.getppid())
-    monkeypatch.setitem(processes._births, os.getpid(), (0.0, os.getppid() + 1))
+    monkeypatch.setitem(processes._births, generation(), (0.0, os.getppid() + 1))
     assert master(is_forked=True) is None  # an orphan's new parent

@@ -148,8 +148,9 @@ async def _serve(options: ServeOptions) -> None:
                 min_quorum=options.min_quorum,
             ),
         )
-        node._runner.hands_over = options.hand_over > 0
-        node._runner.snapshot_seconds = _SNAPSHOT_SECONDS
+        node.process.limit_stop(
+            hands_over=options.hand_over > 0, snapshot_seconds=_SNAPSHOT_SECONDS
+        )
         if options.before_start is not None:
             options.before_start(node)
         await node.start()
@@ -207,7 +208,7 @@ async def _serve_node(
     _stop_on_signals(server)
     if options.stop_with_stdin:
         _stop_with_stdin(server)
-    tasks = node._runner.check_running().tasks
+    tasks = node.process.serving().tasks
     watches = [
         tasks.depend_on("stops the process with the node", _stop_with_node(node, server)),
         tasks.depend_on("stops the process", _stop_in_order(node, server, options.hand_over)),

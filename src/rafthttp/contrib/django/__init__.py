@@ -1,7 +1,7 @@
 """A cache back end for Django: `"BACKEND": "rafthttp.contrib.django.Cache"`."""
 
 try:
-    from rafthttp.contrib.django.backend import Cache
+    from rafthttp.contrib.django.backend import Cache, MemoryCache
 except ModuleNotFoundError as error:
     if (error.name or "").partition(".")[0] != "django":
         raise
@@ -9,4 +9,4 @@ except ModuleNotFoundError as error:
         "rafthttp.contrib.django needs Django: pip install 'raft-http[django]'", name="django"
     ) from error
 
-__all__ = ["Cache"]
+__all__ = ["Cache", "MemoryCache"]

@@ -13,7 +13,7 @@ from django.conf import settings
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 from django.core.exceptions import ImproperlyConfigured
 
-from rafthttp.contrib.clients import caches_for
+from rafthttp.contrib.clients import Caches, caches_for, caches_in_memory
 from rafthttp.contrib.django import plans
 from rafthttp.contrib.django.layout import Layout, Place
 from rafthttp.contrib.django.plans import Plan
@@ -73,11 +73,14 @@ class Cache(BaseCache):
             )
         try:
             self._layout = Layout(self.key_prefix, **_arguments(options, _LAYOUT_OPTIONS))
-            self._caches = caches_for(location, **_arguments(options, _CLIENT_OPTIONS))
+            self._caches = self._open(location, _arguments(options, _CLIENT_OPTIONS))
         except (ConfigError, TypeError, OverflowError) as error:
             raise ImproperlyConfigured(f"CACHES: {error}") from error
         self._sessions = SessionReads()
         _warn_of_shared_keys()
+
+    def _open(self, location: str | list[str] | None, options: dict[str, Any]) -> Caches:
+        return caches_for(location, **options)
 
     def _run(self, plan: Plan[_T]) -> _T:
         return plans.run(self._caches.blocking, plan)
@@ -243,6 +246,20 @@ class Cache(BaseCache):
     async def aclear(self) -> None:
         """Do the same as `clear`."""
         await self._run_on_loop(plans.clear(self._layout.spaces))
+
+
+class MemoryCache(Cache):
+    """The same cache for tests: it is in memory, and empty at the start of each test.
+
+        CACHES = {"default": {"BACKEND": "rafthttp.contrib.django.MemoryCache"}}
+
+    It never asks a real member. It takes the `OPTIONS` of `Cache`, and ignores `LOCATION` and the
+    arguments of `Client`.
+    """
+
+    def _open(self, location: str | list[str] | None, options: dict[str, Any]) -> Caches:
+        del location, options
+        return caches_in_memory()
 
 
 def _arguments(options: Mapping[str, Any], names: Iterable[str]) -> dict[str, Any]:

@@ -43,6 +43,17 @@ HELD_SIZE_BYTES_MAX: Final = 64 << 10
 _UPGRADES: Final = (RAFT_PROTOCOL, WEBSOCKET)
 
 
+class _Process(Protocol):
+    """The part of `NodeProcess` that `setup` uses."""
+
+    @property
+    def running(self) -> object: ...
+
+    def refuse_workers(self, server: str) -> None: ...
+
+    def begin_start_up(self, is_over: Callable[[], bool]) -> None: ...
+
+
 class _AiohttpNode(Protocol):
     """The part of `Node` that `setup` uses."""
 
@@ -57,9 +68,8 @@ class _AiohttpNode(Protocol):
 
     async def stop(self) -> None: ...
 
-    def _refuse_workers(self, server: str) -> None: ...
-
-    def _begin_start_up(self, is_over: Callable[[], bool]) -> None: ...
+    @property
+    def process(self) -> _Process: ...
 
 
 def setup(app: web.Application, node: _AiohttpNode, path: str | None = None) -> None:
@@ -79,9 +89,9 @@ def setup(app: web.Application, node: _AiohttpNode, path: str | None = None) -> 
         raise ConfigError(f"cannot mount at {path!r}: the node's path is {node.path!r}")
 
     async def run_node(app: web.Application) -> AsyncIterator[None]:
-        node._refuse_workers("aiohttp")
+        node.process.refuse_workers("aiohttp")
         await node.start()
-        node._begin_start_up(lambda: app.frozen)  # aiohttp freezes it after the start-up
+        node.process.begin_start_up(lambda: app.frozen)  # aiohttp freezes it after the start-up
         try:
             yield
         finally:
@@ -93,7 +103,7 @@ def setup(app: web.Application, node: _AiohttpNode, path: str | None = None) -> 
     app.cleanup_ctx.append(run_node)
     for probe in probe_paths(path):
         app.router.add_get(probe, answer_probe)
-    AiohttpEndpoint(lambda: node.handler).mount(app, path)
+    AiohttpEndpoint(lambda: node.handler if node.process.running else None).mount(app, path)
 
 
 class AiohttpEndpoint:

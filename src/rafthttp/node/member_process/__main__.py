@@ -1,6 +1,6 @@
 """The program of the member process: import the application's node, and run it.
 
-`workers/launch.py` starts it.
+`workers/launch.py` starts it for a worker, and `node/supervision` for `rafthttp member`.
 """
 
 from __future__ import annotations
@@ -10,12 +10,16 @@ import atexit
 import faulthandler
 import importlib
 import json
+import logging
 import os
 import signal
+import socket
 import sys
 import tempfile
 import traceback
+from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from types import FrameType
 from typing import Final, NoReturn
 
@@ -27,11 +31,17 @@ from rafthttp.node.member_process.application import (
     import_node,
     where,
 )
+from rafthttp.node.member_process.automatic import AutomaticMember
 from rafthttp.node.member_process.log_relay import LogRelay
 from rafthttp.node.member_process.member import STOP_SECONDS_MAX, Member
 from rafthttp.node.member_process.served import ServedNode
+from rafthttp.node.member_process.supervised import SupervisedMember
+from rafthttp.node.role import Decision, Role
+from rafthttp.node.workers.forks import keep_from_children
 from rafthttp.node.workers.host import Host
 from rafthttp.node.workers.launch import Order
+from rafthttp.node.workers.log_lines import LOG_FORMAT
+from rafthttp.node.workers.messages import Report, framed
 from rafthttp.node.workers.starting import Starting
 from rafthttp.raft.errors import RaftHttpError
 
@@ -52,6 +62,7 @@ _SERVER_SIGNALS: Final = (
 """These are meant for the web server, but `systemctl kill` sends them to all."""
 
 _FAILED: Final = "the member process did not start"
+_REASON_LENGTH_MAX: Final = 4000
 
 
 def main() -> NoReturn:
@@ -66,24 +77,81 @@ def main() -> NoReturn:
     if not line.endswith(b"\n"):  # the worker was killed
         _exit(1)
     order = msgspec.convert(json.loads(line), Order)
-    os.set_inheritable(order.starting, False)
-    starting = Starting(order.starting)
-    Host.is_member_process = True
+    Host.is_member_process, Host.server_of_member = True, order.hello.master
+    starter = (
+        _Worker(order) if order.supervision is None else _Supervisor(order.supervision.control)
+    )
     try:
-        node = _import_in_time(order, starting)
-        node._host.runs_member = True
+        node = _import_in_time(order, starter.fail)
         factory = None
         with suppress(ImportError):
             factory = importlib.import_module("uvloop").new_event_loop
         # The runner is not closed: it would wait for threads and tasks of the application.
-        asyncio.Runner(loop_factory=factory).run(_run(node, order, starting))
-    except BaseException as error:  # noqa: BLE001 - the workers report it
+        asyncio.Runner(loop_factory=factory).run(starter.run(node, order))
+    except BaseException as error:  # noqa: BLE001 - the starter reports it
         if not isinstance(error, RaftHttpError | SystemExit):
             with suppress(OSError):
                 traceback.print_exception(error)
-        starting.end(f"{_FAILED}: {describe_failure(error, order)}")
+        starter.fail(f"{_FAILED}: {describe_failure(error, order)}")
         _exit(1)
     _exit(0)
+
+
+class _Worker:
+    """The starter of an `AutomaticMember`."""
+
+    def __init__(self, order: Order) -> None:
+        os.set_inheritable(order.starting, False)
+        self._starting = Starting(order.starting)
+
+    def fail(self, reason: str) -> None:
+        self._starting.end(reason)
+
+    async def run(self, node: ServedNode, order: Order) -> None:
+        starting = self._starting
+        async with LogRelay(order.levels) as log:
+            with node._host.running_as(Decision(Role.MEMBER_PROCESS, "a worker has started it")):
+                member = AutomaticMember(node, order, starting.read().began, log.serve)
+                _handle_signals(member)
+                member.check()
+                await member.run(partial(starting.end, is_serving=True), _end_soon)
+        starting.end()  # if this member was not needed
+
+
+class _Supervisor:
+    """The starter of a `SupervisedMember`."""
+
+    def __init__(self, descriptor: int) -> None:
+        os.set_inheritable(descriptor, False)
+        self._control = keep_from_children(socket.socket(fileno=descriptor))
+
+    def fail(self, reason: str) -> None:
+        with suppress(OSError):
+            text = reason.encode(errors="backslashreplace").decode()
+            self._control.send(framed(Report(failure=text[:_REASON_LENGTH_MAX])))
+
+    async def run(self, node: ServedNode, order: Order) -> None:
+        _log_without_configuration()
+        with node._host.running_as(Decision(Role.MEMBER_PROCESS, "`rafthttp member` runs it")):
+            member = SupervisedMember(node, order, self._control)
+            _handle_signals(member)
+            member.check()
+            await member.supervise(_end_soon)
+
+
+def _log_without_configuration() -> None:
+    """Show what the member does, if the application has no handler for its lines."""
+    logger = logging.getLogger("rafthttp")
+    if not logger.hasHandlers():
+        logging.lastResort = handler = logging.StreamHandler()  # a later configuration comes first
+        handler.setFormatter(logging.Formatter(LOG_FORMAT))
+        logger.setLevel(logger.level or logging.INFO)
+
+
+def _handle_signals(member: Member) -> None:
+    for number in _STOP_SIGNALS:
+        asyncio.get_running_loop().add_signal_handler(number, member.terminate)
+    _ignore_server_signals()  # the imports may have set handlers that are meant for a worker
 
 
 def _ignore(_: int, __: FrameType | None) -> None:
@@ -104,9 +172,9 @@ def _restore_signals() -> None:
             signal.signal(number, signal.SIG_DFL)
 
 
-def _import_in_time(order: Order, starting: Starting) -> ServedNode:
+def _import_in_time(order: Order, fail: Callable[[str], None]) -> ServedNode:
     def give_up(_: int, frame: FrameType | None) -> None:
-        starting.end(
+        fail(
             f"{_FAILED}: its imports took more than {_IMPORT_SECONDS_MAX} s"
             f"{where(traceback.extract_stack(frame))}. Move slow work out of the import"
         )
@@ -136,15 +204,8 @@ def _begin_again(order: Order, environment: dict[str, str]) -> NoReturn:
     os.execve(sys.executable, sys.orig_argv, environment)  # noqa: S606 - this interpreter
 
 
-async def _run(node: ServedNode, order: Order, starting: Starting) -> None:
-    loop = asyncio.get_running_loop()
-    async with LogRelay(order.levels) as log:
-        member = Member(node, order, starting.read().began, log.serve)
-        for number in _STOP_SIGNALS:
-            loop.add_signal_handler(number, member.terminate)
-        _ignore_server_signals()  # the imports may have set handlers that are meant for a worker
-        await member.run(on_serving=starting.end, on_stopping=lambda: _end_within(STOP_SECONDS_MAX))
-    starting.end()  # if this member was not needed
+def _end_soon() -> None:
+    _end_within(STOP_SECONDS_MAX)
 
 
 def _end_within(seconds: float) -> None:

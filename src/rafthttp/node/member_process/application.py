@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import logging
 import os
 import pkgutil
 import sys
@@ -12,11 +13,15 @@ from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from types import ModuleType
 from typing import Any, Final
 
+from rafthttp.node.member_process.django_project import SETTINGS, find_entry, find_settings
 from rafthttp.node.member_process.served import ServedNode
-from rafthttp.node.workers.launch import Order, has_django
-from rafthttp.node.workers.origin import MAIN_NAMES
-from rafthttp.raft.errors import RaftHttpError, describe_error
+from rafthttp.node.workers.launch import Order, has_django, import_django_urls
+from rafthttp.node.workers.messages import Supervision
+from rafthttp.node.workers.origin import MAIN_NAMES, all_nodes
+from rafthttp.raft.errors import ConfigError, RaftHttpError, describe_error
 from rafthttp.state.jobs.job import Job
+
+_log: Final = logging.getLogger("rafthttp.workers")
 
 _PATCHERS: Final = {"gevent.monkey": "patch_", "eventlet.patcher": "monkey_patch"}
 """Modules that replace threads and sockets, and how the names of those functions begin."""
@@ -41,11 +46,7 @@ def import_node(order: Order) -> ServedNode:
     if order.test_hook is not None:
         pkgutil.resolve_name(order.test_hook)()
     sys.meta_path.insert(0, _WithoutPatches())
-    # Without the variable, the application configures Django itself.
-    if order.has_django and os.environ.get("DJANGO_SETTINGS_MODULE"):
-        _set_up_django(order)
-    _import(order.origin.module, order)
-    node: ServedNode = order.origin.find()
+    node = _import_origin(order) if order.supervision is None else _import_target(order.supervision)
     for name in order.hello.modules:
         try:
             _import(name, order)
@@ -57,12 +58,67 @@ def import_node(order: Order) -> ServedNode:
     return node
 
 
+def _import_origin(order: Order) -> ServedNode:
+    # Without the variable, the application configures Django itself.
+    if order.has_django and os.environ.get(SETTINGS):
+        _set_up_django(order)
+    _import(order.origin.module, order)
+    node: ServedNode = order.origin.find()
+    return node
+
+
+def _import_target(supervision: Supervision) -> ServedNode:
+    """Import `MODULE:NODE`. In a Django project, also import what a server and a request would."""
+    name, _, attribute = supervision.target.partition(":")
+    settings = find_settings()
+    if (entry := find_entry(name, settings)) is not None:
+        importlib.import_module(entry)
+    if settings is not None and not has_django():
+        os.environ.setdefault(SETTINGS, settings)
+        importlib.import_module("django").setup()
+    try:
+        module = importlib.import_module(name)
+    except ModuleNotFoundError as error:
+        if not f"{name}.".startswith(f"{error.name}."):
+            raise
+        raise ConfigError(
+            f"there is no module {name} in {os.getcwd()} or on Python's path. Run the command in"
+            " the directory of your project, or give --chdir"
+        ) from None
+    node: Any = module
+    for part in attribute.split("."):
+        node = getattr(node, part, None)
+    if not any(node is one for one in all_nodes()):
+        names = [key for key, value in vars(module).items() if any(value is n for n in all_nodes())]
+        raise ConfigError(
+            f"{supervision.target} is no Node. "
+            + (
+                f"Write {name}:{names[0]}"
+                if names
+                else "Name the module that has `node = Node(...)`"
+            )
+        )
+    if (failure := import_django_urls()) is not None:
+        _log.warning(
+            "the member could not import Django's URLs, so jobs in views begin only after a"
+            " request: %s",
+            describe_error(failure),
+        )
+    found: ServedNode = node
+    return found
+
+
 def describe_failure(error: BaseException, order: Order) -> str:
     """Return why a member did not start, with the application's file and line."""
     at = where(traceback.extract_tb(error.__traceback__))
     if isinstance(error, SyntaxError):
         return f"{type(error).__name__}: {error.msg} ({error.filename}, line {error.lineno})"
     text = str(error) if isinstance(error, RaftHttpError) else describe_error(error)
+    if any(frame.name == "ready" for frame in traceback.extract_tb(error.__traceback__)):
+        return (
+            f"{text}{at}. The member process runs each AppConfig.ready() of Django, too. Turn off"
+            " what must not happen twice, such as a port for metrics, if `node.in_member_process`"
+        )
     if at and (order.origin.module in MAIN_NAMES or isinstance(error, SystemExit)):
         return (
             f"{text}{at}. The member process imports this file: put what runs the server under"

@@ -16,7 +16,7 @@ from rafthttp.http.incoming.handler import ForwardHandler
 from rafthttp.http.security.access import Principal
 from rafthttp.http.streams.call_frames import CLIENT_OPERATIONS
 from rafthttp.node.assembly import FORWARD_EXTRA_BYTES
-from rafthttp.node.member_process.served import ServedNode
+from rafthttp.node.member_process.served import ServedNode, refusal_of_other
 from rafthttp.node.workers.client_frames import ClientHello, welcome
 from rafthttp.node.workers.messages import receive_frame
 from rafthttp.raft.transport.socket_stream import TransportStream
@@ -37,6 +37,9 @@ class LocalClients:
             os.close(descriptor)
         hello = await receive_frame(sock, ClientHello)
         if self._calls.is_full:
+            return
+        if refusal := refusal_of_other(self._node, hello.server_id, hello.address):
+            await asyncio.get_running_loop().sock_sendall(sock, welcome(b"", refusal))
             return
         _, stream = await asyncio.get_running_loop().connect_accepted_socket(
             TransportStream, socket.socket(fileno=sock.detach())

@@ -8,47 +8,44 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 import shutil
+import sys
 import tempfile
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import AsyncExitStack, ExitStack
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final
+from weakref import WeakSet
 
-from rafthttp.http.security.identity import Identity
-from rafthttp.http.security.secret_files import new_secret
-from rafthttp.node.assembly import MemberSetup
+from rafthttp.node.data_dirs import temporary_parent
+from rafthttp.node.guesses.runners import has_django_test_environment
 from rafthttp.node.member_process.calls import serve_question
 from rafthttp.node.member_process.clients import LocalClients
 from rafthttp.node.member_process.local_server import LocalServer, Serve
 from rafthttp.node.member_process.passed import PassedSockets
 from rafthttp.node.member_process.served import ServedNode
-from rafthttp.node.settings import NodeSettings
+from rafthttp.node.role import Decision, Role, given_role
 from rafthttp.node.workers import messages
-from rafthttp.node.workers.place import Place, temporary_parent
-from rafthttp.node.workers.under_test import has_django_test_environment
+from rafthttp.node.workers.place import Place
 from rafthttp.raft.storage.system import IS_WINDOWS
+from rafthttp.raft.support.generations import generation
 from rafthttp.raft.support.green_threads import GreenFuture, uses_gevent
-from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.support.threads import run_on_thread
-from rafthttp.raft.types import ServerID
 
 _log: Final = logging.getLogger("rafthttp.node")
 
 
-class _Alone(MemberSetup):
-    """Uses no variable and no file."""
+_unasked: Final[WeakSet[MemberThread]] = WeakSet()
 
-    def complete(self, settings: NodeSettings, **_: bool) -> NodeSettings:
-        return NodeSettings(settings.id, members=())
 
-    async def identity(self, server_id: ServerID, *_: NodeSettings | Supervisor) -> Identity:
-        return Identity(server_id, [new_secret()])
+def end_unasked_members() -> None:
+    """Stop the members that `keep_running` has started. The next use gets a fresh state."""
+    for thread in list(_unasked):
+        if thread.runs_unasked:
+            thread.exit()
 
 
 class MemberThread:
@@ -57,10 +54,10 @@ class MemberThread:
     def __init__(self, node: ServedNode) -> None:
         self._node = node
         self._mutexes: dict[int, threading.Lock] = {}
-        """By process id: a forked child may have inherited a locked one."""
+        """By generation: a forked child may have inherited a locked one."""
         self._run: ExitStack | None = None
         """Stops the member, and gives the node its settings back."""
-        self._pid = 0
+        self._generation = 0
         self._is_in_block = False
 
     @property
@@ -68,12 +65,17 @@ class MemberThread:
         """Whether `keep_running` has started the member."""
         return self._run is not None and not self._is_in_block
 
-    def keep_running(self) -> None:
-        """Start the member for the rest of this process, unless it runs."""
+    def keep_running(self, reason: str | None = None) -> None:
+        """Start the member until `end_unasked_members`, unless it runs. Warn without a reason."""
         with self._mutex():
+            if reason is None and given_role() is Role.TEST:
+                reason = "it was given the role test"
+            is_asked = reason is not None
             if self._run is None and self._node._runner.serving is None:
-                self._start()
-                _log.warning("a test or a test client runs here, and gets a member in memory")
+                self._start(reason or "a test or a test client uses the node", is_asked=is_asked)
+                _unasked.add(self)
+                if not is_asked:
+                    _log.warning("a test or a test client runs here, and gets a member in memory")
 
     def enter(self) -> None:
         """Begin the block of `with node:`.
@@ -88,7 +90,7 @@ class MemberThread:
                     " time, and none beside `async with node:` or the lifespan of an application"
                 )
             self._stop()
-            self._start()
+            self._start("it has entered `with node:`", is_asked=given_role() is not None)
             self._is_in_block = True
 
     def exit(self) -> None:
@@ -99,38 +101,35 @@ class MemberThread:
 
     def _mutex(self) -> threading.Lock:
         """Return the lock of this process. In a forked child, first forget the parent's member."""
-        pid, new = os.getpid(), threading.Lock()
+        own, new = generation(), threading.Lock()
         with new:
-            mutex = self._mutexes.setdefault(pid, new)
+            mutex = self._mutexes.setdefault(own, new)
             if mutex is new and self._run is not None:
                 self._is_in_block = False
                 self._node._runner.leave_to_parent()
                 self._stop()
         return mutex
 
-    def _start(self) -> None:
+    def _start(self, reason: str, *, is_asked: bool) -> None:
         runner, host = self._node._runner, self._node._host
         place = Place(Path(tempfile.mkdtemp(prefix="rafthttp-test-", dir=temporary_parent())))
         with ExitStack() as stack:
-            stack.callback(_remove, os.getpid(), place)
-            for owner, name, value in (
-                (host, "runs_member", True),
-                (host, "private_place", place),
-                (runner, "admission", _Alone()),
-                (runner, "arguments", replace(runner.arguments, stores=None)),
-                (runner, "settings", runner.settings),
-                # A job would use the test database outside of the test's transaction.
-                (runner, "is_mounted", has_django_test_environment()),
-            ):
-                stack.callback(setattr, owner, name, getattr(owner, name))
-                setattr(owner, name, value)
+            stack.callback(_remove, generation(), place)
+            stack.enter_context(host.running_as(Decision(Role.TEST, reason)))
+            runner.use_memory(stack)
+            host.private_place = place
+            stack.callback(setattr, host, "private_place", None)
+            # A job would use Django's test database outside of the test's transaction.
+            is_django = "django.test" in sys.modules and (is_asked or has_django_test_environment())
+            stack.callback(setattr, runner, "is_mounted", runner.is_mounted)
+            runner.is_mounted = is_django
             started: Future[Callable[[], object]] = GreenFuture() if uses_gevent() else Future()
             join = run_on_thread(lambda: asyncio.run(self._serve(started)), "rafthttp-member")
-            stack.callback(_end, os.getpid(), join, started)
+            stack.callback(_end, generation(), join, started)
             started.result()
             self._run = stack.pop_all()
-        if self._pid != os.getpid():
-            self._pid = os.getpid()
+        if self._generation != generation():
+            self._generation = generation()
             # `atexit` is too late: Python has closed the executors, and waited for the jobs.
             threading._register_atexit(self.exit)  # type: ignore[attr-defined]
 
@@ -168,13 +167,13 @@ class MemberThread:
             stack.push_async_callback(part.close)
 
 
-def _remove(pid: int, place: Place) -> None:
-    if pid == os.getpid():
+def _remove(own: int, place: Place) -> None:
+    if own == generation():
         shutil.rmtree(place.directory, ignore_errors=True)
 
 
-def _end(pid: int, join: Callable[[], object], started: Future[Callable[[], object]]) -> None:
-    if pid == os.getpid():
+def _end(own: int, join: Callable[[], object], started: Future[Callable[[], object]]) -> None:
+    if own == generation():
         if started.exception() is None:
             started.result()()
         join()

@@ -33,12 +33,21 @@ class LocalServer:
     """
 
     def __init__(self, place: Place, services: Mapping[bytes, Serve], owner: str) -> None:
-        self._path = place.socket
+        self._place, self._path = place, place.socket
         self._services = services
         self._tasks = Supervisor(owner)
+        self._listen()
+
+    async def listen_again(self) -> None:
+        """Make the socket again, after another program has removed it."""
+        await self._tasks.stop("accepts local connections")
+        self._listening.close()
+        self._listen()
+
+    def _listen(self) -> None:
         self._path.unlink(missing_ok=True)
         self._listening = keep_from_children(socket.socket(socket.AF_UNIX))
-        self._listening.bind(os.fspath(self._path))
+        self._place.bind(self._listening)
         self._path.chmod(FILE_MODE)  # nobody can connect before `listen`
         self._listening.listen(_BACKLOG)
         self._listening.setblocking(False)

@@ -1,7 +1,8 @@
-"""`LogRelay`: gives each log line of the member process to one worker, which logs it.
+"""`LogRelay`: lets a worker log the lines for which the member process lacks its configuration.
 
-A line that no worker takes goes to the handlers that the member's imports have set up, or else to
-standard error. `workers/log_lines.py` is the other end, and describes the messages.
+These are the lines that no handler takes here, and those of `rafthttp` if a worker has other
+handlers for them. A line that no worker takes goes to the handlers that the member's imports have
+set up, or else to standard error. `workers/log_lines.py` is the other end, and has the messages.
 """
 
 from __future__ import annotations
@@ -11,11 +12,13 @@ import json
 import logging
 import os
 import socket
+import sys
 from collections import deque
+from collections.abc import Callable
 from contextlib import suppress
-from typing import Final, Self
+from typing import Any, Final, Self
 
-from rafthttp.node.workers.log_lines import Levels
+from rafthttp.node.workers.log_lines import IS_REPORTED, Levels, handlers_now, record_of
 from rafthttp.node.workers.messages import framed, receive_frame
 from rafthttp.raft.support.supervisor import Supervisor
 
@@ -27,6 +30,8 @@ _WAITING_MAX: Final = 10_000
 _BATCH_BYTES: Final = 4096
 """Fits into the buffer of a local socket on every system."""
 
+_OWN: Final = logging.getLogger("rafthttp")
+
 
 class _Reader:
     """A worker's connection. `is_awake` is clear from a question until its answer."""
@@ -36,35 +41,43 @@ class _Reader:
         self.is_awake = asyncio.Event()
 
 
+class _ToRelay(logging.Handler):
+    def __init__(self, take: Callable[[logging.LogRecord], None]) -> None:
+        super().__init__()
+        self._take = take
+
+    def emit(self, record: logging.LogRecord) -> None:
+        self._take(record)
+
+
 class LogRelay:
-    """Takes the lines of all loggers of this process, during an `async with`."""
+    """Takes such lines during an `async with`."""
 
     def __init__(self, levels: Levels) -> None:
         self._loop = asyncio.get_running_loop()
         self._pid = os.getpid()
-        self._log_here = logging.Logger.handle
+        self._handler: logging.Handler = _ToRelay(self._take)
+        self._last_resort = logging.lastResort
+        self._imported = (_OWN.handlers, _OWN.propagate)
+        self._imported_names = handlers_now()
         self._waiting: deque[tuple[logging.LogRecord, bytes]] = deque()
         self._has_lines = asyncio.Event()
         self._has_answer = asyncio.Event()
         self._readers: list[_Reader] = []
         self._tasks = Supervisor("the member process")
         self._levels = Levels()
-        self._set_levels(levels)
+        self._first_levels = levels
 
     async def __aenter__(self) -> Self:
-        def handle(logger: logging.Logger, record: logging.LogRecord) -> None:
-            self._take(logger, record)
-
-        # A handler would not do: those that the imports have set up would log each line again.
-        logging.Logger.handle = handle  # type: ignore[method-assign, assignment]
-        if logging.lastResort is not None:
-            logging.lastResort.setLevel(logging.NOTSET)
+        logging.lastResort = self._handler
+        self._set_levels(self._first_levels)
         self._tasks.keep("passes on log lines", self._pass_on, is_needed=False)
         return self
 
     async def __aexit__(self, *_: object) -> None:
         await self._tasks.close()
-        logging.Logger.handle = self._log_here  # type: ignore[method-assign]
+        logging.lastResort = self._last_resort
+        _OWN.handlers, _OWN.propagate = self._imported
         self._log_waiting_here()
 
     async def serve(self, sock: socket.socket, _: list[int]) -> None:
@@ -100,15 +113,17 @@ class LogRelay:
             logging.getLogger(name).setLevel(level)
         logging.disable(levels.disabled)
         self._levels = levels
+        is_same = levels.handlers == self._imported_names
+        _OWN.handlers, _OWN.propagate = self._imported if is_same else ([self._handler], False)
 
-    def _take(self, logger: logging.Logger, record: logging.LogRecord) -> None:
+    def _take(self, record: logging.LogRecord) -> None:
         """Queue a line. Any thread calls this."""
         if os.getpid() == self._pid and len(self._waiting) < _WAITING_MAX:
             with suppress(Exception):  # a handler then reports what is wrong with the line
-                self._waiting.append((record, _encode(record)))
+                self._waiting.append((record, _encode(record, self._levels.handlers is not None)))
                 self._loop.call_soon_threadsafe(self._has_lines.set)
                 return
-        self._log_here(logger, record)
+        self._log_here(record)
 
     async def _pass_on(self) -> None:
         while True:
@@ -152,11 +167,36 @@ class LogRelay:
     def _log_waiting_here(self) -> None:
         while self._waiting:
             record, _ = self._waiting.popleft()
-            self._log_here(logging.getLogger(record.name), record)
+            self._log_here(record)
+
+    def _log_here(self, record: logging.LogRecord) -> None:
+        handlers, propagates = self._imported
+        if not f"{record.name}.".startswith("rafthttp."):
+            handlers = []
+        elif propagates:
+            handlers = [*handlers, *logging.root.handlers]
+        for handler in handlers:
+            if record.levelno >= handler.level:
+                handler.handle(record)
+        if not handlers and self._last_resort is not None:
+            self._last_resort.handle(record)
 
 
-def _encode(record: logging.LogRecord) -> bytes:
-    fields = {**vars(record), "msg": record.getMessage(), "args": None, "exc_info": None}
-    if record.exc_info and not record.exc_text:
-        fields["exc_text"] = logging.Formatter().formatException(record.exc_info)
+def _encode(record: logging.LogRecord, reads_arguments: bool) -> bytes:
+    """Keep the message and its arguments apart if that is possible, as a filter may need them."""
+    fields: dict[str, Any] = {**vars(record), "exc_info": None, IS_REPORTED: _has_sentry()}
+    if record.exc_info:
+        fields["exc_text"] = record.exc_text or logging.Formatter().formatException(record.exc_info)
+        fields["traceback"] = fields["exc_text"]  # error trackers show further attributes
+    encoded = json.dumps(fields, default=str, skipkeys=True)
+    with suppress(Exception):
+        if reads_arguments and record_of(encoded.encode()).getMessage() == record.getMessage():
+            return encoded.encode()
+    fields |= {"msg": record.getMessage(), "args": None}
     return json.dumps(fields, default=str, skipkeys=True).encode()
+
+
+def _has_sentry() -> bool:
+    """Return whether Sentry sees the lines in this process, where they have their exceptions."""
+    is_initialized = getattr(sys.modules.get("sentry_sdk"), "is_initialized", None)
+    return is_initialized is not None and bool(is_initialized())

@@ -1,117 +1,136 @@
-"""`Member`: when the member process takes over, is replaced, and ends."""
+"""`Member`: how a member process takes over, serves its host, and stops.
+
+`automatic.py` and `supervised.py` decide when it is replaced, and when it ends.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import logging
-import math
 import os
 import socket
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
-import msgspec
-
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.secret_files import read_lines, shared_secret_file
+from rafthttp.node.data_dirs import write_link
+from rafthttp.node.hand_over import settle_and_hand_over
 from rafthttp.node.member_process.calls import serve_question
 from rafthttp.node.member_process.clients import LocalClients
 from rafthttp.node.member_process.feed import Feeds
+from rafthttp.node.member_process.guard import END_SECONDS
+from rafthttp.node.member_process.guarding import Guard
 from rafthttp.node.member_process.loaded_code import LoadedCode
 from rafthttp.node.member_process.local_server import LocalServer, Serve
 from rafthttp.node.member_process.passed import PassedSockets
 from rafthttp.node.member_process.served import ServedNode
 from rafthttp.node.member_process.spare_streams import keep_spare_streams
-from rafthttp.node.monitoring.poll import REPORT
 from rafthttp.node.parts import HAND_OVER_SECONDS
 from rafthttp.node.workers import messages
 from rafthttp.node.workers.launch import Order
 from rafthttp.node.workers.messages import Hello, Welcome, framed, receive_frame
-from rafthttp.node.workers.place import Occupation
+from rafthttp.node.workers.place import Occupation, Place
 from rafthttp.node.workers.processes import Process
 from rafthttp.raft.errors import ConfigError, DirectoryInUseError, RaftError
 from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.types import ServerID
 
 _log: Final = logging.getLogger("rafthttp.workers")
 
-HAND_OVER_AFTER_SECONDS = 30.0
-END_AFTER_SECONDS = 60.0
-"""These two count from the last worker's end, while its master lives."""
 STOP_SECONDS_MAX = 60.0
-"""A stop waits for the threads of jobs, but a successor must not wait for ever."""
+"""A stop for a successor waits for the threads of jobs, but not for ever."""
 
-_TICK_SECONDS: Final = 0.05
-"""Between two looks at the master, while there is no worker."""
-_KNOCK_SECONDS: Final = 1.0
-_RETURN_SECONDS: Final = 1.0
-"""How long a worker that still runs may take to attach again."""
+JOB_SECONDS: Final = 2.0
+"""How long cancelled jobs may go on once the server has gone. The snapshot needs the other time."""
+
+TICK_SECONDS: Final = 0.05
+_LOOK_SECONDS: Final = 1.0
+"""Between two looks whether a cleaner of temporary files has removed the socket or a pin."""
 _OTHER_PROCESS_SECONDS: Final = 2.0
 """How long a process that is no member process may take to leave the data directory."""
 
 
-class Member:
-    """Runs a node for the workers of its host.
+class Member(ABC):
+    """Runs a node for the processes of its host.
 
     Args:
         node: the node, whose modules were imported.
-        order: of the worker that has started this process.
+        order: of the process that has started this one.
         began: when it did so, in seconds since 1970.
-        serve_log: serves the connections for log lines.
     """
 
-    def __init__(self, node: ServedNode, order: Order, began: float, serve_log: Serve) -> None:
+    def __init__(self, node: ServedNode, order: Order, began: float) -> None:
         self._node = node
         self._order = order
         self._first = first = order.hello
-        self._serve_log = serve_log
         self._settings = node._host.settings()
         self._place = node._host.place()
         self._code = LoadedCode(first, began, node.job.modules())
         self._feeds = Feeds(node)
         self._tasks = Supervisor("the member process")
         self._workers: dict[socket.socket, Hello] = {}
-        self._masters = {first.master} if first.master else set()
-        self._expected = (Process.of(first.pid), math.inf)
-        """A worker that is about to attach, and until when."""
+        self._masters = {first.master} if first.master else set[Process]()
+        self._pinned = set[Process]()
+        self._guard: Guard | None = None
+        self._occupation = Occupation(-1)
         self._changed = asyncio.Event()
         self._is_terminated = False
+        self._is_replaced = False
         self._is_stopping = False
+        self._job_seconds = JOB_SECONDS
+        self._has_cut_jobs = False
+
+    def check(self) -> None:
+        """Raise what can be known before a predecessor has stopped."""
+        self._node._host.check()
+        self._settings.check_complete(keeps_data=False, is_typed=True)
+        if self._settings.secret_file is not None or self._settings.members:
+            lines = read_lines(self._settings.secret_file or shared_secret_file())
+            Identity(ServerID("unused"), lines)
 
     async def run(self, on_serving: Callable[[], None], on_stopping: Callable[[], None]) -> None:
-        """Replace an outdated member, and serve until no worker needs this one."""
+        """Replace an outdated member, and serve until this one is no longer needed."""
         node = self._node
-        self._check()
         predecessor = await self._greet_predecessor()
         if predecessor is not None and predecessor.refusal is not None:
             raise ConfigError(predecessor.refusal)
         if predecessor is not None and not predecessor.is_outdated:
             return
-        node._runner.is_mounted = self._first.has_copy  # such workers run the jobs
+        if os.getpgrp() == os.getpid():  # `TestCluster` guards the group of a whole host
+            self._guard = Guard(os.getpid())
+            self._guard.watch(self._server_pids())
         self._feeds.begin(is_successor=predecessor is not None)
         async with AsyncExitStack() as stack:
             stack.callback(self._place.tidy)
-            stack.callback((await self._occupy()).close)
+            self._occupation = await self._occupy()
+            stack.callback(lambda: self._occupation.close())  # noqa: PLW0108 - it may be replaced
             passed, clients = PassedSockets(node), LocalClients(node)
             for service in (passed, clients, self._feeds):
                 stack.push_async_callback(service.close)
-            await self._start_node()
-            stack.push_async_callback(node.stop)
             services: dict[bytes, Serve] = {
                 messages.PASSED: passed.serve,
                 messages.CLIENT: clients.serve,
                 messages.QUESTION: partial(serve_question, node),
                 messages.WORKER: self._serve_worker,
                 messages.SUCCESSOR: self._serve_successor,
-                messages.LOG: self._serve_log,
+                **await self._open_services(stack),
             }
+            await self._start_node(has_predecessor=predecessor is not None)
+            stack.push_async_callback(self._stop_node)
             server = LocalServer(self._place, services, self._name)
             stack.push_async_callback(server.close)
-            stack.push_async_callback(node.stop)  # a hand-over may need new connections
+            stack.callback(self._note_servers)
+            stack.push_async_callback(self._stop_node)  # a hand-over may need new connections
             stack.push_async_callback(self._tasks.close)
+            self._note_servers()
+            self._tasks.keep("keeps its files", partial(self._keep_files, server), is_needed=False)
             self._tasks.keep(
                 "keeps spare streams",
                 lambda: keep_spare_streams(node._runner, self._tasks),
@@ -123,9 +142,11 @@ class Member:
             _log.info("%s: the member process %d ends: %s", self._name, os.getpid(), reason)
             self._is_stopping = True
             on_stopping()
+            if not self._is_replaced:
+                await self._end_jobs()
 
     def terminate(self) -> None:
-        """Hand over now, and end behind the last worker."""
+        """Hand over now, because the server is about to end."""
         self._is_terminated = True
         self._changed.set()
         self._tasks.start("hands over", self._hand_over())
@@ -134,24 +155,38 @@ class Member:
     def _name(self) -> str:
         return str(self._node._runner.settings.id)
 
+    # -- what the two kinds of members decide
+
+    @abstractmethod
+    async def _greet_predecessor(self) -> Welcome | None:
+        """Ask the member that runs, if any, to stop for this one."""
+
+    @abstractmethod
+    async def _open_services(self, stack: AsyncExitStack) -> dict[bytes, Serve]:
+        """Prepare the start of the node, and return the further services of the local socket."""
+
+    @abstractmethod
+    async def _live(self) -> str:
+        """Return why this member should end, once it should."""
+
+    @abstractmethod
+    def _welcome(self, hello: Hello) -> Welcome:
+        """Return the answer to a worker, a guest or a successor."""
+
+    @abstractmethod
+    def _server_pids(self) -> set[int]:
+        """Return the processes behind the last of which this member must end."""
+
+    def _on_worker(self, hello: Hello, *, is_attached: bool) -> None:
+        """Note that a worker has come or gone."""
+        del hello, is_attached
+        self._changed.set()
+
     # -- the start
 
-    def _check(self) -> None:
-        """Raise what can be known before a predecessor has stopped."""
-        if os.fspath(self._place.directory) != self._order.directory:
-            raise ConfigError(
-                f"the node has other settings at each import of {self._order.origin.module}."
-                " Give it the same id, address and absolute data_dir in every process"
-            )
-        self._node._host.check()
-        self._settings.check_complete(keeps_data=False, is_typed=True)
-        if self._settings.secret_file is not None or self._settings.members:
-            lines = read_lines(self._settings.secret_file or shared_secret_file())
-            Identity(ServerID("unused"), lines)
-
-    async def _greet_predecessor(self) -> Welcome | None:
+    async def _greet(self, hello: Hello) -> Welcome | None:
+        """Return the answer of the running member to a successor, or None if none listens."""
         with suppress(OSError), self._place.connect(STOP_SECONDS_MAX) as sock:
-            hello = msgspec.structs.replace(self._first, server_id=self._settings.id)
             sock.sendall(messages.SUCCESSOR + framed(hello))
             sock.setblocking(False)
             return await receive_frame(sock, Welcome)
@@ -160,17 +195,23 @@ class Member:
     async def _occupy(self) -> Occupation:
         """Wait until the member before this one has closed its stores."""
         deadline = time.monotonic() + STOP_SECONDS_MAX + _OTHER_PROCESS_SECONDS
-        while (occupation := self._place.occupy()) is None:
+        while True:
+            self._place.prepare()  # that member removes a temporary directory
+            with suppress(FileNotFoundError):
+                if (occupation := self._place.occupy()) is not None:
+                    return occupation
             if time.monotonic() > deadline:
                 raise DirectoryInUseError(
-                    f"another member process has {self._place.directory}, and neither answers nor"
-                    " ends. Kill that process"
+                    f"{self._place.name_occupant()} has {self._place.directory}, and neither"
+                    " answers nor ends. Kill that process"
                 )
             await asyncio.sleep(0.005)
-        return occupation
 
-    async def _start_node(self) -> None:
-        deadline = time.monotonic() + _OTHER_PROCESS_SECONDS
+    async def _start_node(self, *, has_predecessor: bool) -> None:
+        self._keep_data_dir()
+        deadline = time.monotonic() + (
+            STOP_SECONDS_MAX if has_predecessor else _OTHER_PROCESS_SECONDS
+        )
         while True:
             try:
                 return await self._node.start()
@@ -180,7 +221,22 @@ class Member:
                         f"{str(error).partition('. A node')[0]}, which runs a node without workers."
                         " Stop that process, or give this node a directory of its own"
                     ) from None
-            await asyncio.sleep(_TICK_SECONDS)
+            await asyncio.sleep(TICK_SECONDS)
+
+    def _keep_data_dir(self) -> None:
+        """Let the node use the directory that is pinned for its server."""
+        runner, kept = self._node._runner, self._place.data_dir
+        named = Place.of(self._settings, self._order.origin).data_dir
+        if kept != named:
+            settings = replace(runner.arguments.settings, data_dir=kept)
+            runner.arguments = replace(runner.arguments, settings=settings)
+            _log.warning(
+                "the member keeps its data directory %s, although its settings now lead to %s."
+                " Before the next restart, set RAFTHTTP_DATA_DIR or data_dir= to the absolute path"
+                " of the one that you mean",
+                kept,
+                named,
+            )
 
     def _report_start(self, predecessor: Welcome | None) -> None:
         name, pid = self._name, os.getpid()
@@ -192,67 +248,71 @@ class Member:
                 " RAFTHTTP_DATA_DIR or pass data_dir=",
                 name,
             )
-        missing = sorted({*self._order.jobs} - {*self._node.job.names})
-        if missing and not self._first.has_copy:
-            _log.error(
-                "%s: these jobs do not run, because no import declares them in the member process:"
-                " %s. Declare them at the top of a module, not in a function that the server calls",
-                name,
-                ", ".join(missing),
-            )
+
+    # -- its files
+
+    async def _keep_files(self, server: LocalServer) -> None:
+        while True:
+            await asyncio.sleep(_LOOK_SECONDS)
+            self._note_servers()
+            if self._place.directory != self._place.data_dir and not self._place.socket.exists():
+                _log.warning(
+                    "%s: %s was removed, and is made again", self._name, self._place.socket
+                )
+                self._occupation.close()
+                self._occupation = await self._occupy()
+                await server.listen_again()
+
+    def _note_servers(self) -> None:
+        """Pin the directory for each server that runs, and let the guard know of them."""
+        self._masters = {one for one in self._masters if one.is_running()}
+        pin_of, directory = self._node._host.pin_of, self._place.data_dir or self._place.directory
+        with suppress(OSError):  # there is no place for temporary files
+            for master in self._pinned - self._masters:
+                pin_of(master).unlink(missing_ok=True)
+            for master in self._masters:
+                write_link(pin_of(master), directory)
+        self._pinned = set(self._masters)
+        if self._guard is not None:
+            self._guard.watch(self._server_pids())
 
     # -- the end
 
-    async def _live(self) -> str:
-        """Return why this member should end, once it should."""
-        alone_since = knocked_at = time.monotonic()
-        while not self._is_stopping:
-            if self._workers:
-                self._changed.clear()
-                await self._changed.wait()
-                alone_since = knocked_at = time.monotonic()
-                continue
-            now = time.monotonic()
-            if not self._may_get_worker(now):
-                return "its web server has ended"
-            if now > alone_since + END_AFTER_SECONDS:
-                # Nothing can wake the idle workers of a node without an address.
-                if self._settings.data_dir or self._settings.address:
-                    return f"it has had no worker for {END_AFTER_SECONDS:g} s"
-                alone_since = now
-            if now > knocked_at + _KNOCK_SECONDS:
-                knocked_at = now
-                if self._settings.address:
-                    self._tasks.start("looks for a worker", self._knock())
-                elif self._code.has_changed():
-                    _log.warning(
-                        "%s: the code has changed, so jobs pause until the next request", self._name
-                    )
-                    return "its code has changed, and it has no worker"
-                if now > alone_since + HAND_OVER_AFTER_SECONDS and self._settings.address:
-                    self._tasks.start("hands over", self._hand_over())
-            self._changed.clear()
-            await asyncio.sleep(_TICK_SECONDS)
-            if self._changed.is_set():  # a worker has come and gone
-                alone_since = time.monotonic()
-        return "a successor has newer code or settings"
-
-    def _may_get_worker(self, now: float) -> bool:
-        worker, until = self._expected
-        self._masters = {master for master in self._masters if master.is_running()}
-        if self._is_terminated:
-            return False
-        return bool(self._masters) or (now < until and worker.is_running())
-
-    async def _knock(self) -> None:
-        """Send a request to the own address. An idle worker takes it, and is then attached."""
-        with suppress(RaftError):
-            layer = self._node._runner.parts().layer
-            await layer.forward(layer.address, REPORT, b"", _KNOCK_SECONDS)
-
     async def _hand_over(self) -> None:
         with suppress(RaftError):
-            await self._node._runner.parts().raft.hand_over(timeout=HAND_OVER_SECONDS)
+            parts = self._node._runner.parts()
+            await settle_and_hand_over(parts.raft, parts.handler.call_streams, HAND_OVER_SECONDS)
+
+    async def _end_jobs(self) -> None:
+        """Wait a short time for the jobs. If one goes on, shut the server down without it."""
+        parts, deadline = self._node._runner.parts(), time.monotonic() + END_SECONDS
+        coordination, copy = parts.coordination, parts.copy
+        assert coordination is not None, "a node with an FSM has no member process"
+        assert copy is not None, "as above"
+
+        async def end() -> None:
+            await coordination.jobs.stop()
+            await coordination.close(HAND_OVER_SECONDS)
+
+        ending = start_task(end())
+        if (await asyncio.wait([ending], timeout=self._job_seconds))[0]:
+            return ending.result()
+        if not self._node.job.names:
+            return await ending
+        self._has_cut_jobs = True
+        _log.warning(
+            "%s: a job has not ended %g s after its server, and ends with this process. Another"
+            " process may begin it again. Let a long job check lock.cancelled",
+            self._name,
+            self._job_seconds,
+        )
+        await self._hand_over()
+        copy.snapshots.take_at_shutdown(max(deadline - time.monotonic() - 0.5, 0.1))
+        return await parts.raft.shutdown()
+
+    async def _stop_node(self) -> None:
+        if not self._has_cut_jobs:  # else the stop would wait for their threads
+            await self._node.stop()
 
     # -- workers and successors
 
@@ -265,10 +325,9 @@ class Member:
         if welcome.refusal is not None:
             await loop.sock_sendall(sock, framed(welcome))
             return
-        worker = Process.of(hello.pid)
-        self._workers[sock] = hello
-        if hello.master is not None:
-            self._masters.add(hello.master)
+        if not hello.is_guest:
+            self._workers[sock] = hello
+            self._on_worker(hello, is_attached=True)
         try:
             await loop.sock_sendall(sock, framed(welcome))
             if hello.has_copy:
@@ -277,9 +336,8 @@ class Member:
                 while await loop.sock_recv(sock, 64):
                     pass
         finally:
-            del self._workers[sock]
-            self._expected = (worker, time.monotonic() + _RETURN_SECONDS)
-            self._changed.set()
+            if self._workers.pop(sock, None) is not None:
+                self._on_worker(hello, is_attached=False)
 
     async def _serve_successor(self, sock: socket.socket, _: list[int]) -> None:
         hello = await receive_frame(sock, Hello)
@@ -291,19 +349,6 @@ class Member:
             )
             welcome = Welcome(os.getpid(), is_outdated=False, refusal=refusal)
         await asyncio.get_running_loop().sock_sendall(sock, framed(welcome))
-        if welcome.is_outdated:
-            self._is_stopping = True
+        if welcome.is_outdated and not self._is_stopping:
+            self._is_stopping = self._is_replaced = True
             self._changed.set()
-
-    def _welcome(self, hello: Hello) -> Welcome:
-        """Refuse another server's node while this member has workers. A reload may change it."""
-        own = [one for one in self._workers.values() if one.identity == self._first.identity]
-        is_reload = hello.master is not None and any(one.master == hello.master for one in own)
-        if hello.identity != self._first.identity and own and not is_reload:
-            refusal = (
-                f"{self._place.data_dir or self._place.directory} is in use by process"
-                f" {os.getpid()}, the member of {self._first.identity}. This node is"
-                f" {hello.identity}: give it a data directory of its own, or stop the other server"
-            )
-            return Welcome(os.getpid(), is_outdated=False, refusal=refusal)
-        return self._code.welcome(hello)

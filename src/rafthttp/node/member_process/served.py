@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from typing import Protocol
 
 from rafthttp.http.incoming.handler import Handler
@@ -45,3 +46,15 @@ class ServedNode(Protocol):
     async def stop(self) -> None:
         """See `Node.stop`."""
         ...
+
+
+def refusal_of_other(node: ServedNode, server_id: str | None, address: str | None) -> str | None:
+    """Return why a local connection must not use this member, if it names another one."""
+    own = node._runner.settings
+    if server_id in (None, own.id) and address in (None, own.address):
+        return None
+    return (
+        f"{node._host.place().data_dir or 'the local socket'} is in use by process {os.getpid()},"
+        f" the member {own.id} at {own.address}. This node has the id {server_id} and the address"
+        f" {address}: correct these, or give it a data directory of its own"
+    )

@@ -14,6 +14,7 @@ from rafthttp.http.incoming.asgi_uvicorn import find_config
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import NOTHING_DONE, Request, Response, text_response
 from rafthttp.http.probes import HEALTH, is_probe, probe_paths
+from rafthttp.node.role import Role
 from rafthttp.node.runner import Runner
 from rafthttp.node.web.asgi_passing import AsgiPasser
 from rafthttp.node.web.first_request import FirstRequest
@@ -98,6 +99,11 @@ class Endpoint:
         else:
             self._is_silent = True
             await serve(handler.handle, scope, receive, send)
+
+    def check_server(self, config: Any) -> None:
+        """In a worker that has just started, do `AsgiPasser.check_server`."""
+        if self._host.role in (Role.WORKER, Role.WORKER_WITHOUT_COPY):
+            self._passer.check_server(config)
 
     async def _pass_on(self, scope: Scope, receive: Receive, send: Send) -> None:
         endpoint, health, readiness = self._own_paths

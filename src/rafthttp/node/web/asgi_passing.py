@@ -7,8 +7,10 @@ request or WebSocket, and only what that has had since 0.30.
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import socket
+import sys
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -25,11 +27,23 @@ from rafthttp.http.messages import (
     Response,
     text_response,
 )
+from rafthttp.http.probes import is_probe
+from rafthttp.node.settings import NO_ADDRESS
 from rafthttp.node.web.access_log import drop_upgrade_warnings
-from rafthttp.node.workers.passing import PassedRequest, Passer, head_of, no_plain_socket, refuse
-from rafthttp.raft.errors import RequestRefusedError
+from rafthttp.node.web_server import is_served_here
+from rafthttp.node.workers.passing import (
+    PassedRequest,
+    Passer,
+    cannot_pass,
+    head_of,
+    no_plain_socket,
+    refuse,
+)
+from rafthttp.raft.errors import ConfigError, RequestRefusedError
 
 _T = TypeVar("_T")
+
+_log: Final = logging.getLogger("rafthttp.workers")
 
 _THREADS_MAX: Final = 8
 """Connections that are being passed at a time. The application may fill the loop's own threads."""
@@ -41,6 +55,12 @@ _PASSED: Final = 202
 """The status for middleware, which expects one. The client gets the member's response instead."""
 
 _TEST_CLIENTS: Final = ("starlette.testclient", "httpx")
+
+_USED_OF_CYCLE: Final = ("body", "disconnected", "message_event")
+
+_NO_SOCKET: Final = "its server shows no socket"
+_TLS: Final = "TLS ends in the worker"
+_OTHER_UVICORN: Final = "this version of uvicorn has other internals"
 
 
 class AsgiPasser:
@@ -55,10 +75,10 @@ class AsgiPasser:
     async def serve(self, path: str, scope: Scope, receive: Receive, send: Send) -> None:
         """Pass on the connection of a request for the member's `path`, or refuse the request."""
         owner = find_cycle(scope, receive)
-        if owner is None and scope["type"] == "http" and _is_test_client(scope, receive):
+        cause, is_http = _why_not_taken(owner, scope), scope["type"] == "http"
+        if cause is not None and is_http and self._may_relay(path, scope, receive):
             await self.relay(path, scope, receive, send)
-        elif owner is None or owner.transport.get_extra_info("sslcontext") is not None:
-            cause = "its server shows no socket" if owner is None else "TLS ends in the worker"
+        elif cause is not None:
             await serve(partial(_refuse, no_plain_socket(cause)), scope, receive, send)
         elif scope["type"] == "websocket":
             await self._pass_websocket(owner, path, scope)
@@ -66,6 +86,25 @@ class AsgiPasser:
             is_direct = getattr(receive, "__self__", None) is owner
             handle = partial(self._pass_request, owner, path, is_direct=is_direct)
             await serve(handle, scope, receive, send)
+
+    def _may_relay(self, path: str, scope: Scope, receive: Receive) -> bool:
+        if _is_test_client(scope, receive):
+            return True
+        is_beside_http_1 = not _is_http_1(scope) and scope["scheme"] == "http"
+        return is_probe(path) and (is_beside_http_1 or not self._passer.needs_connections())
+
+    def check_server(self, config: Any) -> None:
+        """Check at a worker's start that other members can connect. `config` is uvicorn's, or None.
+
+        Raises:
+            ConfigError: they cannot, and this server listens at the member's address.
+        """
+        cause = _why_never_taken(config)
+        if cause is not None and self._passer.needs_connections():
+            settings = self._passer.host.settings()
+            if len(settings.members or ()) > 1 and is_served_here(settings.address or NO_ADDRESS):
+                raise ConfigError(cannot_pass(cause))
+            _log.error("%s", cannot_pass(cause))
 
     async def relay(self, path: str, scope: Scope, receive: Receive, send: Send) -> None:
         """Send the member's response to a request, and leave the connection to the web server."""
@@ -150,6 +189,37 @@ class AsgiPasser:
     async def _on_thread(self, function: Callable[..., _T], *args: object) -> _T:
         """Call a function, also if the request is cancelled meanwhile: it may own a connection."""
         return await asyncio.shield(asyncio.wrap_future(self._threads.submit(function, *args)))
+
+
+def _why_not_taken(owner: Any, scope: Scope) -> str | None:
+    """Return why the connection of a request cannot be passed on, or None."""
+    if owner is None:
+        return _NO_SOCKET
+    if owner.transport.get_extra_info("sslcontext") is not None:
+        return _TLS
+    if not _is_http_1(scope):
+        return "the request is not HTTP/1"  # other requests use the same connection
+    if scope["type"] == "http" and not all(hasattr(owner, name) for name in _USED_OF_CYCLE):
+        return _OTHER_UVICORN
+    return None
+
+
+def _why_never_taken(config: Any) -> str | None:
+    """Return why no connection of this process's server can be passed on, if that is known."""
+    if config is None:
+        return None if "uvicorn.server" in sys.modules else _NO_SOCKET
+    if getattr(config, "is_ssl", False):
+        return _TLS
+    for protocol in getattr(getattr(config, "http_protocol_class", None), "__mro__", ()):
+        if cycle := getattr(sys.modules.get(protocol.__module__), "RequestResponseCycle", None):
+            names = cycle.__init__.__code__.co_names
+            is_known = hasattr(cycle, "run_asgi") and {"transport", *_USED_OF_CYCLE} <= {*names}
+            return None if is_known else _OTHER_UVICORN
+    return None
+
+
+def _is_http_1(scope: Scope) -> bool:
+    return str(scope.get("http_version", "1.1")).startswith("1")
 
 
 def _is_test_client(scope: Scope, receive: Receive) -> bool:

@@ -16,9 +16,10 @@ from contextvars import Context
 from time import monotonic
 from typing import Final
 
+from rafthttp.node.guesses.callers import find_caller
+from rafthttp.node.role import Caller
 from rafthttp.node.runner import Runner
 from rafthttp.node.web.access_log import without_routine_requests
-from rafthttp.node.web_server import Caller, find_caller
 from rafthttp.raft.errors import RaftHttpError
 from rafthttp.raft.support.tasks import start_task
 
@@ -94,7 +95,7 @@ class FirstRequest:
         if task is not None and not task.done() and task.get_loop() is asyncio.get_running_loop():
             await asyncio.wait({task})
 
-    async def _start(self, caller: Caller) -> None:
+    async def _start(self, caller: Caller | None) -> None:
         runner = self._runner
         if not self._is_in_charge:
             return

@@ -13,6 +13,7 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontext
 from typing import Any, Protocol, TypeAlias
 
 from rafthttp.http.incoming.asgi import Application, Receive, Scope, Send
+from rafthttp.http.incoming.asgi_uvicorn import find_config
 from rafthttp.node.runner import Runner
 from rafthttp.node.web.access_log import without_routine_requests
 from rafthttp.node.web.first_request import FirstRequest
@@ -35,13 +36,20 @@ class _LifespanNode(Protocol):
 
     async def stop(self) -> None: ...
 
-    def _begin_start_up(self, is_over: Callable[[], bool]) -> None: ...
-
 
 class Lifespan:
     """Runs one node. Of nested lifespans, the outermost one does that."""
 
-    def __init__(self, node: _LifespanNode, runner: Runner, first_request: FirstRequest) -> None:
+    def __init__(
+        self,
+        node: _LifespanNode,
+        runner: Runner,
+        first_request: FirstRequest,
+        begin_start_up: Callable[[Callable[[], bool]], None],
+        check_server: Callable[[Any], None],
+    ) -> None:
+        self._begin_start_up = begin_start_up
+        self._check_server = check_server
         self._first_request = first_request
         self._node = node
         self._runner = runner
@@ -49,7 +57,7 @@ class Lifespan:
     @asynccontextmanager
     async def around(self, inner: Callable[[Any], _Context], app: Any) -> AsyncGenerator[Any]:
         """Enter the lifespan function of a Starlette router, and yield its state."""
-        async with self._running() as jobs, inner(app) as state, jobs:
+        async with self._running(None) as jobs, inner(app) as state, jobs:
             yield state
 
     async def serve(self, app: Application, scope: Scope, receive: Receive, send: Send) -> None:
@@ -80,7 +88,7 @@ class Lifespan:
 
         try:
             async with AsyncExitStack() as running:
-                jobs = await running.enter_async_context(self._running())
+                jobs = await running.enter_async_context(self._running(find_config(receive)))
                 await running.enter_async_context(serving)
                 try:
                     await app(scope, receive_next, send_next)
@@ -104,11 +112,12 @@ class Lifespan:
             raise
 
     @asynccontextmanager
-    async def _running(self) -> AsyncGenerator[_Context]:
+    async def _running(self, config: Any) -> AsyncGenerator[_Context]:
         """Run the node, and yield what the caller enters once the application has started."""
         node, runner = self._node, self._runner
         if not runner.mount_has_copy:
             runner.attach_without_copy()
+            self._check_server(config)
             with without_routine_requests(node.path):
                 yield nullcontext()
             return
@@ -131,7 +140,8 @@ class Lifespan:
             await node.start()
             stack.callback(self._first_request.resume_on_other_loops)
             stack.push_async_callback(node.stop)
-            node._begin_start_up(lambda: is_over)
+            self._check_server(config)
+            self._begin_start_up(lambda: is_over)
             try:
                 yield jobs()
             finally:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import logging
 import os
 import socket
 import sys
@@ -14,25 +15,30 @@ from typing import Any, Final
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
 from rafthttp.http.messages import Response, text_response
-from rafthttp.http.probes import probe_paths
+from rafthttp.http.probes import is_probe, probe_paths
+from rafthttp.node.role import Caller, Occasion, Role
 from rafthttp.node.web.access_log import without_this_request
 from rafthttp.node.web.wsgi_errors import WsgiErrorAnswers
 from rafthttp.node.web.wsgi_servers import (
     DeadEnd,
     NoPlainSocketError,
     descriptor_of,
+    has_http_socket,
     is_test_client,
     read_ahead_of,
 )
 from rafthttp.node.workers.passing import (
     PassedRequest,
     Passer,
+    cannot_pass,
     head_of,
     no_plain_socket,
     refuse,
     status_line,
 )
 from rafthttp.raft.errors import ConfigError, RequestRefusedError
+
+_log: Final = logging.getLogger("rafthttp.workers")
 
 _PIECE_SIZE_BYTES: Final = 64 << 10
 _PASSED_STATUS: Final = "202 Passed to the member"
@@ -80,14 +86,15 @@ class WsgiFront:
         self._host = passer.host
         self._paths = frozenset((path, *probe_paths(path)))
         self._passer = passer
+        self._is_checked = False
 
     def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
         """Serve one request."""
         is_test = is_test_client(environ)
-        if is_test:
-            self._host.serve_test_client()
-        else:
-            self._host.keep_attached()
+        if self._host.role is Role.CLIENT:
+            self._host.serve(Occasion.REQUEST, Caller.TEST if is_test else Caller.WEB_SERVER)
+        if not (is_test or self._is_checked):
+            self._check_server(environ)
         path = environ.get("PATH_INFO", "")
         if path not in self._paths:
             path = environ.get("SCRIPT_NAME", "").rstrip("/") + path
@@ -99,6 +106,8 @@ class WsgiFront:
         try:
             descriptor = descriptor_of(environ)
         except NoPlainSocketError as error:
+            if is_probe(path) and not self._passer.needs_connections():
+                return _respond(self._passer.ask(_whole(environ, path, b"")), start_response)
             return _respond(no_plain_socket(str(error)), start_response)
         with ExitStack() as ending:
             with socket.socket(fileno=os.dup(descriptor)) as connection:
@@ -109,6 +118,16 @@ class WsgiFront:
                 ending.enter_context(without_this_request())
             start_response(_PASSED_STATUS if refusal is None else status_line(refusal.status), [])
             return _Nothing(ending.pop_all().close)
+
+    def _check_server(self, environ: WSGIEnvironment) -> None:
+        """Log at the first request if other members cannot connect. uWSGI may have more sockets."""
+        self._is_checked = True
+        try:
+            descriptor_of(environ)
+        except NoPlainSocketError as error:
+            has_more = "uwsgi.version" in environ and has_http_socket()
+            if not has_more and self._passer.needs_connections():
+                _log.error("%s", cannot_pass(str(error)))
 
     def _pass_on(
         self,

@@ -47,6 +47,12 @@ def descriptor_of(environ: WSGIEnvironment) -> int:
     return int(sock.fileno())
 
 
+def has_http_socket() -> bool:
+    """Return whether the uWSGI of this process has a socket for plain HTTP."""
+    options = sys.modules["uwsgi"].opt
+    return options.get("protocol") in (b"http", b"http11") or any(map(options.get, _UWSGI_HTTP))
+
+
 def _uwsgi_descriptor(uwsgi: Any) -> int:
     """Return the descriptor, unless its peer speaks uWSGI's own protocol, FastCGI or TLS."""
     descriptor: int = uwsgi.connection_fd()

@@ -19,9 +19,13 @@ class ClientHello(msgspec.Struct, frozen=True):
 
     Attributes:
         name: the owner of its locks.
+        server_id: the id that its node was given, if any.
+        address: the address that its node was given, if any.
     """
 
     name: str
+    server_id: str | None = None
+    address: str | None = None
 
 
 class ClientWelcome(msgspec.Struct, frozen=True):
@@ -29,16 +33,18 @@ class ClientWelcome(msgspec.Struct, frozen=True):
 
     Attributes:
         memory: if the state ends with this member, a random name of that state; otherwise empty.
+        refusal: why the member serves no call of this client.
     """
 
     memory: bytes
+    refusal: str | None = None
 
 
-def greeting(name: str) -> bytes:
+def greeting(hello: ClientHello) -> bytes:
     """Return the first bytes of a client."""
-    return CLIENT + framed(ClientHello(name))
+    return CLIENT + framed(hello)
 
 
-def welcome(memory: bytes) -> bytes:
+def welcome(memory: bytes, refusal: str | None = None) -> bytes:
     """Return the first bytes of the member."""
-    return frame(200, msgspec.msgpack.encode(ClientWelcome(memory)))
+    return frame(200, msgspec.msgpack.encode(ClientWelcome(memory, refusal)))

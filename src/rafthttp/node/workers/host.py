@@ -1,53 +1,69 @@
-"""`Host`: one process's way to the member process of its host."""
+"""`Host`: one process's role for a node, and its way to the member process of its host."""
 
 from __future__ import annotations
 
 import atexit
 import hashlib
-import importlib
 import logging
-import math
 import os
 import socket
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterable
-from contextlib import ExitStack, suppress
+from collections.abc import Callable, Generator, Iterable
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import ClassVar, Final
 
 import msgspec
 
+from rafthttp.node.data_dirs import read_link, temporary_path
+from rafthttp.node.guesses.callers import guess
+from rafthttp.node.guesses.runners import has_reached_member
+from rafthttp.node.role import (
+    START_IT,
+    WITH_LINK,
+    WITH_MEMBER,
+    Caller,
+    Decision,
+    Facts,
+    Guesses,
+    Occasion,
+    Role,
+    decide,
+    given_role,
+)
 from rafthttp.node.settings import NodeSettings
-from rafthttp.node.workers.launch import POLL_SECONDS, Order, has_django, launch
+from rafthttp.node.workers.greeting import LOOK_SECONDS, greet
+from rafthttp.node.workers.launch import POLL_SECONDS, Order, import_django_urls, launch
 from rafthttp.node.workers.log_lines import follow_log, log_to_server
-from rafthttp.node.workers.messages import WORKER, Hello, Welcome, framed, read_frame
+from rafthttp.node.workers.messages import NOTICE, Hello, framed
 from rafthttp.node.workers.origin import Origin
-from rafthttp.node.workers.place import Place
-from rafthttp.node.workers.processes import birth, master
-from rafthttp.node.workers.under_test import is_under_test_runner
+from rafthttp.node.workers.place import Mark, Place
+from rafthttp.node.workers.processes import Process, birth, master, supervisor
 from rafthttp.raft.errors import ConfigError, ShutdownError
 from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.support.backoff import backoff
+from rafthttp.raft.support.generations import generation
 from rafthttp.raft.support.inputs import parse_switch
 from rafthttp.raft.support.threads import start_thread
 
 _log: Final = logging.getLogger("rafthttp.workers")
 
-_LOOK_SECONDS: Final = 0.2
-"""How soon a worker that waits for a slow member sees that it should stop."""
-_SLOW_SECONDS: Final = 5.0
 _RETRY_SECONDS: Final = 1.0
 _RETRY_SECONDS_MAX: Final = 5.0
 """After a member that did not start. The pause doubles."""
+_AWAY_SECONDS: Final = 10.0
+"""How long a worker that starts waits for `rafthttp member`, which may start beside its server."""
 _URLS_SECONDS: Final = 3.0
 _LATE_JOBS_SECONDS: Final = 5.0
 """Between two looks whether a module that was imported late has declared a job."""
 
 
 class Host:
-    """Finds the member process of one node, and starts it for a worker.
+    """Gives this process its role, finds the member process, and starts it for a worker.
 
     Args:
         origin: where the node was created.
@@ -60,17 +76,16 @@ class Host:
 
     Attributes:
         workers: see above; `Node.wsgi` sets it.
-        spares_loop: whether the node has workers because calls may block its event loop.
-        is_guest: whether this is a script, which attaches but neither starts nor replaces a member.
-        is_bystander: whether a test client leaves this process a client of a web server's member.
-        runs_member: whether the member itself runs in this process.
-        private_place: where it listens, if it runs on a thread.
-        run_on_thread: starts it there, unless it runs.
+        fixed_role: the role for requests and calls, if the node exists only to have that one.
+        private_place: where the member listens, if it runs on a thread.
+        run_on_thread: starts it there, unless it runs; see `MemberThread.keep_running`.
         failure: why the last member did not start; None once this process is attached.
     """
 
     is_member_process: ClassVar[bool] = False
     """Whether this process is the member of some node. It then never becomes a worker."""
+    server_of_member: ClassVar[Process | None] = None
+    """In a member process, the master of the worker that has started it, or its supervisor."""
 
     def __init__(
         self,
@@ -94,17 +109,37 @@ class Host:
         self._refusal: str | None = None
         self._tidied: set[Place] = set()
         self._follows_log: tuple[int, int] | None = None
-        """The process ids of the worker and of the member whose lines it logs."""
-        self.runs_member = False
-        self.spares_loop = False
-        self.is_guest = False
-        self.is_bystander = False
+        """The generation of the worker, and the process id of the member whose lines it logs."""
+        self.fixed_role: Decision | None = None
         self.private_place: Place | None = None
-        self.run_on_thread: Callable[[], None] = lambda: None
+        self.run_on_thread: Callable[[str | None], None] = lambda _: None
         self.failure: str | None = None
-        self._created_in = os.getpid()
+        self._created_in = generation()
+        self._pinned: Path | None = None
+        self._run_roles: dict[int, Role] = {}
+        """By generation: the role of a node that runs or starts."""
+        self._logged: tuple[int, Role] | None = None
         self._lifelines: dict[int, threading.Event] = {}
-        """By process id. An event is set while that WSGI worker is attached."""
+        """By generation. An event is set while that worker without a copy is attached."""
+
+    # -- the role
+
+    @property
+    def run_role(self) -> Role | None:
+        """The role of this process while the node runs in it, and else None."""
+        return self._run_roles.get(generation())
+
+    @property
+    def role(self) -> Role:
+        """What this process is now."""
+        if (role := self.run_role) is not None:
+            return role
+        return Role.WORKER_WITHOUT_COPY if self.is_wsgi_worker else Role.CLIENT
+
+    @property
+    def is_wsgi_worker(self) -> bool:
+        """Whether this process has become a worker without a copy, which it then stays."""
+        return generation() in self._lifelines
 
     @property
     def uses_workers(self) -> bool:
@@ -113,54 +148,78 @@ class Host:
         Raises:
             ConfigError: RAFTHTTP_WORKERS is malformed.
         """
-        if self.runs_member:
-            return False
+        role = self.run_role
+        return role not in WITH_MEMBER and (role in WITH_LINK or bool(self._workers_setting()))
+
+    def facts(self, occasion: Occasion, caller: Caller | None = None) -> Facts:
+        """Collect what `decide` needs, in the task of the occasion. Arguments as for `guess`."""
+        given = None if Host.is_member_process else given_role()
+        if given is not None:
+            return Facts(occasion, given)
+        guesses = Guesses() if Host.is_member_process else guess(occasion, caller)
+        if guesses.blocks_loop and not self.may_choose_workers():
+            guesses = guesses._replace(blocks_loop=False)
+        facts = Facts(
+            occasion,
+            guesses=guesses,
+            has_reached_member=has_reached_member(),
+            is_member_process=Host.is_member_process,
+        )
+        has_copy = occasion in (Occasion.START, Occasion.LIFESPAN)
+        if has_copy:
+            facts = replace(facts, workers=self._workers_setting())
+        elif guesses.caller in (Caller.SCRIPT, Caller.WEB_SERVER):
+            return facts  # each call of a client may come here
+        with suppress(ConfigError):  # the start or the call reports it
+            settings = self._meeting_settings()
+            facts = replace(
+                facts,
+                data_dir="" if self._has_own_stores else os.fspath(settings.data_dir or ""),
+                has_members=bool(settings.members),
+                is_marked=has_copy and self.mark() is not None,
+                finds_member=bool(facts.workers) and not IS_WINDOWS and self.finds_member(),
+            )
+        return facts
+
+    @contextmanager
+    def running_as(self, decision: Decision) -> Generator[None]:
+        """Give this process a role for one run of the node."""
+        key = generation()
+        self._run_roles[key] = decision.role
+        self._log_role(decision)
+        try:
+            yield
+        finally:
+            del self._run_roles[key]
+
+    def serve(self, occasion: Occasion, caller: Caller | None = None) -> None:
+        """Take the role for a request or a call, unless this process has more than a client's."""
+        if self.role is not Role.CLIENT:
+            return
+        decision = self.fixed_role or decide(self.facts(occasion, caller))
+        if decision.role is Role.TEST:
+            self.run_on_thread(None)
+        elif self.private_place is None:  # else the parent of this fork runs the member
+            self._log_role(decision)
+            if decision.role is Role.WORKER_WITHOUT_COPY:
+                self._keep_attached()
+
+    def _log_role(self, decision: Decision) -> None:
+        if self._logged != (now := (generation(), decision.role)):
+            self._logged = now
+            _log.info("process %d has the role %s, because %s", os.getpid(), *decision)
+
+    def _workers_setting(self) -> bool | None:
         if self.workers is not None:
             return self.workers
-        return self.spares_loop or _is_on(_workers_variable(), "RAFTHTTP_WORKERS")
+        text = os.environ.get("RAFTHTTP_WORKERS", "").strip()
+        return _is_on(text, "RAFTHTTP_WORKERS") if text else None
 
     def may_choose_workers(self) -> bool:
         """Return whether the node could have workers, and no setting decides that."""
-        if self.workers is not None or _workers_variable():
-            return False
-        try:
+        with suppress(ConfigError):
             self.check()
-        except ConfigError:
-            return False
-        return True
-
-    @property
-    def is_wsgi_worker(self) -> bool:
-        """Whether this process has served a request of `Node.wsgi`."""
-        return os.getpid() in self._lifelines
-
-    def wait_attached(self, seconds: float) -> bool:
-        """Return whether this process is a WSGI worker that has a member within this time."""
-        attached = self._lifelines.get(os.getpid())
-        return attached is not None and attached.wait(seconds)
-
-    def settings(self) -> NodeSettings:
-        """Return the node's arguments with the environment, or raise `ConfigError`."""
-        return self._settings.with_environment()
-
-    def place(self) -> Place:
-        """Return where the member listens, or raise `ConfigError`."""
-        if self._refusal is not None:  # neither calls nor requests may reach that member
-            raise ConfigError(self._refusal)
-        return self._own_place()
-
-    def _own_place(self) -> Place:
-        return self.private_place or Place.of(self._meeting_settings(), self.origin)
-
-    def _meeting_settings(self) -> NodeSettings:
-        """Leave out the files for TLS: a wrong one must not take the workers from their member."""
-        variables = {k: v for k, v in os.environ.items() if not k.startswith("RAFTHTTP_TLS_")}
-        return self._settings.with_environment(variables)
-
-    def finds_member(self) -> bool:
-        """Return whether a member process of this node runs on this host."""
-        with suppress(OSError), self.place().connect(_LOOK_SECONDS):
-            return True
+            return self._workers_setting() is None
         return False
 
     def check(self) -> None:
@@ -185,30 +244,96 @@ class Host:
                 "this uWSGI lets no thread run between requests, and a worker needs one to replace"
                 " its member. Add `enable-threads = true`, or use uWSGI 2.0.27 or newer"
             )
-        self.origin.check()
+        try:
+            self.origin.check()
+        except ConfigError:
+            if Host.is_member_process or self.mark() is None:  # else nobody imports this node
+                raise
 
-    def serve_test_client(self) -> None:
-        """Make this process a worker. In tests, or without settings, the member runs on a thread.
+    # -- where the member is
 
-        A view that uses a test client leaves its worker with the member that it has.
-        """
-        if self.is_bystander:
-            return
-        if self.private_place is not None or not self.is_wsgi_worker:
-            settings = None if is_under_test_runner() else self.settings()
-            if settings is None or not (settings.data_dir or settings.members):
-                self.run_on_thread()
-        self.keep_attached()
+    def settings(self) -> NodeSettings:
+        """Return the node's arguments with the environment, or raise `ConfigError`."""
+        return self._settings.with_environment()
 
-    def keep_attached(self) -> None:
-        """Make this process a WSGI worker, which starts a member whenever there is none."""
-        pid = os.getpid()
-        if pid in self._lifelines or self.runs_member or Host.is_member_process:
-            return
-        attached = threading.Event()
-        if self._lifelines.setdefault(pid, attached) is attached:
-            stay = partial(self._stay_attached, attached)
+    def place(self) -> Place:
+        """Return where the member listens, or raise `ConfigError`."""
+        if self._refusal is not None:  # neither calls nor requests may reach that member
+            raise ConfigError(self._refusal)
+        return self._own_place()
+
+    def _own_place(self) -> Place:
+        if self.private_place is not None:
+            return self.private_place
+        settings = self._meeting_settings()
+        for server in () if self._pinned else filter(None, self._servers()):
+            self._pinned = self._pinned or read_link(self.pin_of(server))
+        if self._pinned is None:
+            return Place.of(settings, self.origin)
+        if settings.data_dir is None:
+            return Place(self._pinned)
+        return Place.of(replace(settings, data_dir=self._pinned), self.origin)
+
+    def pin_of(self, server: Process) -> Path:
+        """Return the link that names the directory of this node's member while a server runs."""
+        is_in_memory = self._meeting_settings().data_dir is None
+        return temporary_path(server, *self.origin.key, is_in_memory)
+
+    def _servers(self) -> tuple[Process | None, ...]:
+        if Host.is_member_process:
+            return (Host.server_of_member,)
+        return supervisor(), master(is_forked=generation() != self._created_in)
+
+    def _meeting_settings(self) -> NodeSettings:
+        """Leave out the files for TLS: a wrong one must not take the workers from their member."""
+        variables = {k: v for k, v in os.environ.items() if not k.startswith("RAFTHTTP_TLS_")}
+        return self._settings.with_environment(variables)
+
+    def mark(self) -> Mark | None:
+        """Return the mark of `rafthttp member` for this node, or None."""
+        if not IS_WINDOWS and self._is_typed and not self._has_own_stores:
+            with suppress(ConfigError):
+                return self._own_place().mark()
+        return None
+
+    def why_away(self) -> str | None:
+        """Return how to get the member back if only `rafthttp member` starts it, and else None."""
+        if (mark := self.mark()) is None:
+            return None
+        return (
+            f"Start it with `rafthttp member {mark.target}`, which has marked its directory. To let"
+            f" a web server start it again, remove {self._own_place().mark_file}"
+        )
+
+    def finds_member(self) -> bool:
+        """Return whether a member process of this node runs on this host."""
+        with suppress(OSError), self.place().connect(LOOK_SECONDS):
+            return True
+        return False
+
+    # -- attaching
+
+    def wait_attached(self, seconds: float) -> bool:
+        """Return whether this process is a WSGI worker that has a member within this time."""
+        attached = self._lifelines.get(generation())
+        return attached is not None and attached.wait(seconds)
+
+    def announce(self, *, has_copy: bool) -> None:
+        """Let the member of `rafthttp member` know of the application before its first request."""
+        if not Host.is_member_process and self.mark() is not None:
+            with suppress(OSError, ConfigError), self.place().connect(LOOK_SECONDS) as sock:
+                sock.sendall(NOTICE + framed(self.hello(has_copy=has_copy)))
+
+    def _keep_attached(self) -> None:
+        """Start the thread that attaches again whenever the member has ended."""
+        attached, has_jobs = threading.Event(), threading.Event()
+        if self._lifelines.setdefault(generation(), attached) is attached:
+            stay = partial(self._stay_attached, attached, has_jobs)
             start_thread(threading.Thread(target=stay, name="rafthttp-worker", daemon=True))
+            try:
+                import_django_urls()
+            finally:
+                has_jobs.set()
 
     def attach(
         self, *, has_copy: bool, is_first: bool, stop: threading.Event | None = None
@@ -226,35 +351,40 @@ class Host:
         """
         stop = stop or threading.Event()
         log_to_server()
-        failures = 0
+        failures, is_guest = 0, has_copy and self.run_role is Role.GUEST
+        patient_until = time.monotonic() + (0 if is_guest or not is_first else _AWAY_SECONDS)
         while not stop.is_set():
             try:
-                sock = self._attach(has_copy, stop)
+                sock = self._attach(self.hello(has_copy=has_copy, is_guest=is_guest), stop)
             except (ConfigError, OSError) as error:
+                is_away = isinstance(error, _AwayError)
+                if is_away and time.monotonic() < patient_until:
+                    stop.wait(LOOK_SECONDS)
+                    continue
                 if is_first:
                     raise ConfigError(str(error)) from None
                 if str(error) != self.failure:
                     _log.error("this worker has no member, and tries again: %s", error)
                 self.failure = str(error)
-                stop.wait(backoff(_RETRY_SECONDS, _RETRY_SECONDS_MAX, failures))
-                failures += 1
+                pause = backoff(_RETRY_SECONDS, _RETRY_SECONDS_MAX, failures)
+                stop.wait(LOOK_SECONDS if is_away else pause)
+                failures += not is_away
             else:
                 self.failure = None
                 return sock
         raise ShutdownError("this worker is stopping")
 
-    def _attach(self, has_copy: bool, stop: threading.Event) -> socket.socket:
+    def _attach(self, hello: Hello, stop: threading.Event) -> socket.socket:
         self.check()
-        if Host.is_member_process:
-            raise ConfigError("the application runs its web server or its node when it is imported")
-        if self.is_guest:
-            return self._attach_guest(has_copy, stop)
-        place, since = self._own_place(), time.time()
+        since = time.time()
         with ExitStack() as held:  # an outdated member has a worker until its successor serves
             while not stop.is_set():
+                place = self._own_place()
+                if hello.is_guest or place.mark() is not None:
+                    return self._attach_only(place, hello, stop)
                 place.prepare()
-                hello, greeted = self._hello(has_copy), time.time()
-                sock, welcome = _greet(place, hello, stop)
+                greeted = time.time()
+                sock, welcome = greet(place, hello, stop, hello.master or Process.of(hello.pid))
                 held.close()
                 if sock is not None:
                     held.enter_context(sock)
@@ -263,9 +393,9 @@ class Host:
                     raise ConfigError(welcome.refusal)
                 if sock is None or welcome.is_outdated:
                     self._tidy_at_exit(place)
-                    modules = tuple(dict.fromkeys(hello.modules + welcome.modules))
-                    hello = msgspec.structs.replace(hello, modules=modules)
-                    order = Order(self.origin, hello, tuple(self._job_names()))
+                    modules = tuple(dict.fromkeys((*self._job_modules(), *welcome.modules)))
+                    first = msgspec.structs.replace(hello, modules=modules)
+                    order = Order(self.origin, first, tuple(self._job_names()))
                     failure = launch(place, order, since=since, greeted=greeted, stop=stop)
                     if failure is None:
                         continue
@@ -278,21 +408,29 @@ class Host:
                 return sock
         raise ShutdownError("this worker is stopping")
 
-    def _attach_guest(self, has_copy: bool, stop: threading.Event) -> socket.socket:
-        hello = msgspec.structs.replace(self._hello(has_copy), born=0.0, master=None, modules=())
-        sock, welcome = _greet(self.place(), hello, stop)
-        if sock is None:
-            raise ConfigError("the member process has ended, and only a web server starts another")
+    def _attach_only(self, place: Place, hello: Hello, stop: threading.Event) -> socket.socket:
+        """Wait for a member as long as another process is about to start one."""
+        sock, welcome = greet(place, hello, stop)
+        while sock is None:
+            if not place.expects_member():
+                remedy = self.why_away() or f"{START_IT}, or start the web server"
+                raise _AwayError(f"no member runs here. {remedy}")
+            self.failure = None
+            stop.wait(POLL_SECONDS)
+            sock, welcome = greet(place, hello, stop)
+        self._refusal = welcome.refusal
         if welcome.refusal is not None:
             sock.close()
             raise ConfigError(welcome.refusal)
+        self._told_modules = len(hello.modules)
         return sock
 
-    def _hello(self, has_copy: bool) -> Hello:
+    def hello(self, *, has_copy: bool, is_guest: bool = False) -> Hello:
+        """Return what this process says of itself to a member."""
         variables = sorted(item for item in os.environ.items() if item[0].startswith("RAFTHTTP_"))
         origin = hashlib.sha256(repr((self.origin.file, sys.prefix, variables)).encode()).digest()
-        is_forked, settings = os.getpid() != self._created_in, self._meeting_settings()
-        return Hello(
+        is_forked, settings = generation() != self._created_in, self._meeting_settings()
+        hello = Hello(
             os.getpid(),
             birth()[0] if is_forked else self.origin.born,
             origin,
@@ -300,7 +438,14 @@ class Host:
             has_copy,
             f"{self.origin.state} (id {settings.id}, address {settings.address})",
             tuple(self._job_modules()),
+            settings.id,
+            settings.address,
+            self.origin.born,
+            self.origin.file.encode(errors="backslashreplace").decode(),
         )
+        if is_guest:
+            return msgspec.structs.replace(hello, born=0.0, master=None, modules=(), loaded=0.0)
+        return hello
 
     def _tidy_at_exit(self, place: Place) -> None:
         """A member that did not start, or was killed, leaves its temporary directory."""
@@ -309,15 +454,15 @@ class Host:
             atexit.register(place.tidy)
 
     def _follow_log(self, place: Place, member: int) -> None:
-        pair = (os.getpid(), member)
+        pair = (generation(), member)
         if member != os.getpid() and pair != self._follows_log:
             self._follows_log = pair
             follow_log(place)
 
-    def _stay_attached(self, attached: threading.Event) -> None:
-        pid = os.getpid()
-        _import_django_urls()
-        while os.getpid() == pid:  # a greenlet lives on in a forked child
+    def _stay_attached(self, attached: threading.Event, has_jobs: threading.Event) -> None:
+        own = generation()
+        has_jobs.wait(_URLS_SECONDS)  # that import may itself be waiting for the member
+        while generation() == own:  # a greenlet lives on in a forked child
             with self.attach(has_copy=False, is_first=False) as sock, suppress(OSError):
                 attached.set()
                 sock.settimeout(_LATE_JOBS_SECONDS)
@@ -328,8 +473,8 @@ class Host:
             attached.clear()
 
 
-def _workers_variable() -> str:
-    return os.environ.get("RAFTHTTP_WORKERS", "").strip()
+class _AwayError(ConfigError):
+    """There is no member, and this process must not start one."""
 
 
 def _is_on(text: str, name: str) -> bool:
@@ -337,56 +482,3 @@ def _is_on(text: str, name: str) -> bool:
         return bool(text.strip()) and parse_switch(text, name)
     except ConfigError as error:
         raise ConfigError(f"{error}. It is a switch: the web server sets their number") from None
-
-
-def _import_django_urls() -> None:
-    """Import Django's views, which may declare jobs. A probe would never make Django do that."""
-
-    def load() -> None:
-        with suppress(Exception):  # Django reports it at the next request
-            importlib.import_module(sys.modules["django.conf"].settings.ROOT_URLCONF)
-
-    if has_django():
-        loading = threading.Thread(target=load, name="rafthttp-urls", daemon=True)
-        loading.start()
-        loading.join(_URLS_SECONDS)  # that import may itself be waiting for the member
-
-
-def _greet(
-    place: Place, hello: Hello, stop: threading.Event
-) -> tuple[socket.socket | None, Welcome]:
-    """Return no socket if nobody listens. A member that is slow or stopped is waited for."""
-    warn_at = time.monotonic() + _SLOW_SECONDS
-    while not stop.is_set():
-        try:
-            with ExitStack() as stack:
-                sock = stack.enter_context(place.connect(_LOOK_SECONDS))
-                sock.sendall(WORKER + framed(hello))
-                while not _is_readable(sock):
-                    if stop.is_set():
-                        raise ShutdownError("this worker is stopping")
-                    if time.monotonic() > warn_at:
-                        warn_at = math.inf
-                        _log.warning(
-                            "the member process at %s has not answered for %g s, and this worker"
-                            " waits for it. It is stopped, or a command, query or job blocks it",
-                            place.socket,
-                            _SLOW_SECONDS,
-                        )
-                sock.settimeout(None)
-                welcome = read_frame(sock, Welcome)
-                stack.pop_all()
-                return sock, welcome
-        except (FileNotFoundError, ConnectionRefusedError):
-            return None, Welcome(0, is_outdated=False)
-        except (ConnectionError, BlockingIOError, TimeoutError):  # it ends, or its queue is full
-            stop.wait(POLL_SECONDS)
-    raise ShutdownError("this worker is stopping")
-
-
-def _is_readable(sock: socket.socket) -> bool:
-    try:
-        sock.recv(1, socket.MSG_PEEK)
-    except TimeoutError:
-        return False
-    return True

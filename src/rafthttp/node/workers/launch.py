@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib
 import json
 import os
 import subprocess
@@ -16,7 +17,7 @@ import msgspec
 
 from rafthttp.node.workers.forks import spawning
 from rafthttp.node.workers.log_lines import Levels, levels_now
-from rafthttp.node.workers.messages import Hello
+from rafthttp.node.workers.messages import Hello, Supervision
 from rafthttp.node.workers.origin import Origin, entry_module
 from rafthttp.node.workers.place import Place
 from rafthttp.node.workers.starting import Attempt, Starting
@@ -51,6 +52,7 @@ class Order(msgspec.Struct, frozen=True):
         test_hook: see above.
         entry: the module that has called `Node.wsgi` or `Node.mount`.
         imports_entry: whether that module sets up Django, because `django.setup()` has failed.
+        supervision: set by `rafthttp member`. `origin` and `hello` then only stand in.
     """
 
     origin: Origin
@@ -68,6 +70,7 @@ class Order(msgspec.Struct, frozen=True):
     test_hook: str | None = None
     entry: str | None = None
     imports_entry: bool = False
+    supervision: Supervision | None = None
 
     def line(self) -> bytes:
         """Return that line."""
@@ -78,6 +81,18 @@ def has_django() -> bool:
     """Return whether `django.setup()` was called in this process."""
     registry = getattr(sys.modules.get("django.apps"), "apps", None)
     return registry is not None and bool(registry.apps_ready)
+
+
+def import_django_urls() -> Exception | None:
+    """Import Django's views, which may declare jobs. Return the error, which a request repeats."""
+    try:
+        if has_django() and (
+            name := getattr(sys.modules["django.conf"].settings, "ROOT_URLCONF", "")
+        ):
+            importlib.import_module(name)
+    except Exception as error:  # noqa: BLE001 - of the application
+        return error
+    return None
 
 
 def launch(
@@ -112,7 +127,7 @@ def launch(
             elif counts and last.ended >= since:
                 return last.reason
             if last.reason is None or not 0 <= now - (last.ended or 0) < _PAUSE_SECONDS:
-                starting.write(Attempt(now, number))
+                starting.write(Attempt(now, number, pid=last.pid))
                 _spawn(_completed(order, place, starting))
     while not stop.wait(POLL_SECONDS) and place.directory.exists():
         if (starting := Starting.lock(place.starting)) is not None:
@@ -146,12 +161,17 @@ def _completed(order: Order, place: Place, starting: Starting) -> Order:
     )
 
 
-def _spawn(order: Order) -> None:
+def member_command(module: str) -> list[str]:
+    """Return the command line of a member process. It names a module for those who look at it."""
     # With -O, the `assert` of a command must be off in every copy of the state.
     flags = ["-P", *["-O"] * sys.flags.optimize, *["-B"] * bool(sys.dont_write_bytecode)]
+    return [python(), *flags, "-m", "rafthttp.node.member_process", module]
+
+
+def _spawn(order: Order) -> None:
     with spawning():
         child = subprocess.Popen(  # noqa: S603 - this interpreter
-            [_python(), *flags, "-m", "rafthttp.node.member_process", order.origin.module],
+            member_command(order.origin.module),
             stdin=subprocess.PIPE,
             env={**os.environ, "PYTHONPATH": os.pathsep.join(order.path)},
             pass_fds=[order.starting],
@@ -163,7 +183,7 @@ def _spawn(order: Order) -> None:
     ).start()
 
 
-def _python() -> str:
+def python() -> str:
     """Return the interpreter. Under uWSGI, `sys.executable` is the web server."""
     if Path(sys.executable or "").name.lower().startswith(("python", "pypy")):
         return sys.executable

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import json
 import logging
-import os
 import socket
 import threading
 from contextlib import suppress
@@ -22,6 +21,13 @@ import msgspec
 from rafthttp.node.workers.messages import LOG, framed, read_frame
 from rafthttp.node.workers.place import Place
 from rafthttp.raft.support.backoff import backoff
+from rafthttp.raft.support.generations import generation
+
+LOG_FORMAT: Final = "%(asctime)s [%(process)d] %(levelname)s %(name)s: %(message)s"
+"""Of `rafthttp member`, and of its member if the application configures none."""
+
+IS_REPORTED: Final = "rafthttp_is_reported"
+"""An attribute of a line that Sentry has seen in the member, and must not see again."""
 
 _FIRST_LOOK_SECONDS: Final = 0.05
 _LOOK_SECONDS_MAX: Final = 5.0
@@ -34,10 +40,12 @@ class Levels(msgspec.Struct, frozen=True):
     Attributes:
         loggers: the name and the level of each logger that has one; the root has no name.
         disabled: the level of `logging.disable`.
+        handlers: see `handlers_now`. A worker of release 0.3 leaves it out.
     """
 
     loggers: tuple[tuple[str, int], ...] = ()
     disabled: int = logging.NOTSET
+    handlers: tuple[str, ...] | None = None
 
 
 def levels_now() -> Levels:
@@ -45,7 +53,26 @@ def levels_now() -> Levels:
     manager = logging.root.manager
     named = manager.loggerDict.copy().items()
     levels = [(name, one.level) for name, one in named if isinstance(one, logging.Logger)]
-    return Levels((("", logging.root.level), *(one for one in levels if one[1])), manager.disable)
+    loggers = (("", logging.root.level), *(one for one in levels if one[1]))
+    return Levels(loggers, manager.disable, handlers_now())
+
+
+def handlers_now() -> tuple[str, ...]:
+    """Describe the application's handlers for the lines of `rafthttp`, with their filters."""
+    return tuple(
+        " ".join(type(one).__name__ for one in (handler, handler.formatter, *handler.filters))
+        + f" {handler.level} {getattr(handler, 'baseFilename', '')}"
+        for handler in _handlers_of(logging.getLogger("rafthttp"))
+    )
+
+
+def _handlers_of(logger: logging.Logger | None) -> list[logging.Handler]:
+    """Return the application's handlers that get the lines of a logger."""
+    found: list[logging.Handler] = []
+    while logger is not None:
+        found += (handler for handler in logger.handlers if handler is not _TO_SERVER)
+        logger = logger.parent if logger.propagate else None
+    return found
 
 
 def log_to_server() -> None:
@@ -66,12 +93,14 @@ class _ToServer(logging.Handler):
     """Acts only if it is the only handler of a line: the application may add one at any time."""
 
     def emit(self, record: logging.LogRecord) -> None:
-        logger: logging.Logger | None = logging.getLogger(record.name)
-        while logger is not None:
-            if any(handler is not self for handler in logger.handlers):
-                return
-            logger = logger.parent if logger.propagate else None
-        (_server_logger() or logging.root).callHandlers(record)
+        if not _handlers_of(logging.getLogger(record.name)):
+            _deliver(record, _handlers_of(_server_logger()))
+
+
+def _deliver(record: logging.LogRecord, handlers: list[logging.Handler]) -> None:
+    for handler in handlers or filter(None, [logging.lastResort]):
+        if record.levelno >= handler.level:
+            handler.handle(record)
 
 
 _TO_SERVER: Final = _ToServer()
@@ -85,10 +114,10 @@ def follow_log(place: Place) -> threading.Thread:
 
 
 def _follow(place: Place) -> None:
-    pid, looks, sent = os.getpid(), 0, levels_now()
+    own, looks, sent = generation(), 0, levels_now()
     with suppress(OSError), place.connect(_LOOK_SECONDS_MAX) as sock:
         sock.sendall(LOG + framed(sent))
-        while os.getpid() == pid:  # a greenlet lives on in a forked child
+        while generation() == own:  # a greenlet lives on in a forked child
             sock.settimeout(backoff(_FIRST_LOOK_SECONDS, _LOOK_SECONDS_MAX, looks))
             try:
                 sock.recv(1, socket.MSG_PEEK)
@@ -106,15 +135,23 @@ def _follow(place: Place) -> None:
             sock.sendall(framed(sent))
 
 
-def _log_line(line: bytes) -> None:
+def record_of(line: bytes) -> logging.LogRecord:
+    """Decode a line."""
     record = logging.makeLogRecord(json.loads(line))
-    logger = logging.getLogger(record.name)
+    if isinstance(arguments := vars(record)["args"], list):
+        record.args = tuple(arguments)
+    return record
+
+
+def _log_line(line: bytes) -> None:
+    record = record_of(line)
+    logger, is_reported = logging.getLogger(record.name), vars(record).pop(IS_REPORTED, False)
     try:
         if not logger.isEnabledFor(record.levelno):
             return
-        if logger.hasHandlers() or _server_logger() is None:
+        if not is_reported and (logger.hasHandlers() or _server_logger() is None):
             logger.handle(record)
         elif logger.filter(record):
-            _TO_SERVER.handle(record)
+            _deliver(record, _handlers_of(logger) or _handlers_of(_server_logger()))
     except Exception:  # noqa: BLE001 - of a filter or handler of the application
         logging.Handler().handleError(record)

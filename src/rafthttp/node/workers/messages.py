@@ -23,10 +23,19 @@ WORKER: Final = b"W"
 """`Hello` and `Welcome` follow. The worker is attached until the connection ends."""
 SUCCESSOR: Final = b"N"
 """The same from a new member process. If the old one is outdated, it then stops."""
+NOTICE: Final = b"A"
+"""Only a `Hello` follows, of a process that is importing the application."""
 LOG: Final = b"L"
 """A worker offers to log the member's lines (`log_lines.py`)."""
 QUESTION: Final = b"Q"
 """One question of `questions.py` and its answer follow."""
+
+BEGIN: Final = b"B"
+STOP: Final = b"S"
+"""These two are from `rafthttp member` to its member (`member_process/supervised.py`)."""
+
+REPORT_SECONDS: Final = 1.0
+"""Between two reports of that member."""
 
 _LENGTH: Final = struct.Struct(">I")
 
@@ -44,7 +53,11 @@ class Hello(msgspec.Struct, frozen=True):
         has_copy: whether it keeps a copy of the state, and runs the jobs.
         identity: the class of its state, its id and its address, in words.
         modules: those whose import has declared its jobs.
-        server_id: the id that a successor was given, if any.
+        server_id: the id that it was given, if any.
+        address: the address that it was given, if any.
+        loaded: when its code created the node; before a fork, if the server preloads that code.
+        file: the real path of the node's module, for people.
+        is_supervised: whether it is a member process of `rafthttp member`.
     """
 
     pid: int
@@ -55,6 +68,20 @@ class Hello(msgspec.Struct, frozen=True):
     identity: str = ""
     modules: tuple[str, ...] = ()
     server_id: str | None = None
+    address: str | None = None
+    loaded: float | None = None
+    file: str = ""
+    is_supervised: bool = False
+
+    @property
+    def is_guest(self) -> bool:
+        """Whether it is a script, which neither starts nor keeps a member."""
+        return not self.born
+
+    @property
+    def code_time(self) -> float:
+        """When it read its code. A worker of release 0.3 does not say that."""
+        return self.born if self.loaded is None else self.loaded
 
 
 class Welcome(msgspec.Struct, frozen=True):
@@ -70,6 +97,60 @@ class Welcome(msgspec.Struct, frozen=True):
     pid: int
     is_outdated: bool
     refusal: str | None = None
+    modules: tuple[str, ...] = ()
+
+
+class Supervision(msgspec.Struct, frozen=True):
+    """What `rafthttp member` orders of a member process.
+
+    Attributes:
+        target: `MODULE:NODE`.
+        listen: `HOST:PORT` of the member's own port, if it has one.
+        pages: the `MODULE:FUNCTION` that makes the pages for operators on that port.
+        token_file: has the tokens for these pages.
+        allow: the networks that may read them.
+        has_command: whether the supervisor runs a command, too.
+        has_asgi_server: whether that command names a server for ASGI.
+        control: the descriptor of the connection to the supervisor.
+        began: when it started this process, in seconds since 1970.
+        released: when it last got HUP, or 0.
+    """
+
+    target: str
+    listen: str | None = None
+    pages: str = ""
+    token_file: str | None = None
+    allow: tuple[str, ...] = ()
+    has_command: bool = False
+    has_asgi_server: bool = False
+    control: int = -1
+    began: float = 0.0
+    released: float = 0.0
+
+
+class Report(msgspec.Struct, frozen=True):
+    """All that a member process has to say to `rafthttp member` so far.
+
+    Attributes:
+        directory: that of its `Place`, once it has imported the node.
+        data_dir: the same for the data directory.
+        is_beside_server: whether a web server runs the member of this place.
+        failure: why it does not start.
+        is_serving: whether it can be attached to.
+        is_terminated: whether it has got SIGTERM.
+        is_stopping: whether it has begun to stop, and reports no more.
+        jobs_in_workers: see `Mark`.
+        modules: those with jobs that a successor must import, too.
+    """
+
+    directory: bytes | None = None
+    data_dir: bytes | None = None
+    is_beside_server: bool = False
+    failure: str | None = None
+    is_serving: bool = False
+    is_terminated: bool = False
+    is_stopping: bool = False
+    jobs_in_workers: bool | None = None
     modules: tuple[str, ...] = ()
 
 

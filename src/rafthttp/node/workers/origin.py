@@ -70,6 +70,11 @@ class Origin(msgspec.Struct, frozen=True):
         _nodes[_plain(module), number] = node
         return cls(module, file, number, None, time.time(), state)
 
+    @property
+    def key(self) -> tuple[str, int]:
+        """What names the node in every process, also after a release."""
+        return _plain(self.module), self.number
+
     def check(self) -> None:
         """Raise `ConfigError` if another process could not create the node again."""
         if self.function is not None:
@@ -90,7 +95,7 @@ class Origin(msgspec.Struct, frozen=True):
         Raises:
             ConfigError: the import has not created it.
         """
-        node = _nodes.get((_plain(self.module), self.number))
+        node = _nodes.get(self.key)
         if node is None:
             raise ConfigError(
                 f"importing {self.file} has not created the node. Write `node = Node(...)` at the"

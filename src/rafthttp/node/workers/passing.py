@@ -26,6 +26,7 @@ from rafthttp.http.messages import NOTHING_DONE, Response, text_response
 from rafthttp.http.streams.handshake import printable, response_parser
 from rafthttp.node.workers.host import Host
 from rafthttp.node.workers.messages import PASSED, framed
+from rafthttp.node.workers.place import Mark
 from rafthttp.raft.errors import ConfigError
 
 CONFIRMED: Final = b"+"
@@ -53,6 +54,11 @@ class PassedRequest(msgspec.Struct, frozen=True):
     received: bytes
     scheme: str = "http"
 
+    @property
+    def is_upgrade(self) -> bool:
+        """Whether the request asks for a stream."""
+        return b"\r\nupgrade:" in self.received.partition(b"\r\n\r\n")[0].lower()
+
 
 def head_of(method: str, target: str, version: str, fields: Iterable[tuple[str, str]]) -> bytes:
     """Return the head that a web server has parsed. A folded field becomes one line."""
@@ -61,14 +67,18 @@ def head_of(method: str, target: str, version: str, fields: Iterable[tuple[str, 
     return "\r\n".join(unfolded).encode("latin-1", "replace")
 
 
-def no_plain_socket(cause: str) -> Response:
-    """Return the answer of a web server that cannot pass connections."""
-    text = (
-        f"this worker cannot pass connections to the member: {cause}. Use gunicorn, uvicorn or"
-        " uWSGI with --http-socket, and end TLS in a proxy; or keep one ASGI worker without"
-        " workers=True; or use a Client of members elsewhere"
+def cannot_pass(cause: str) -> str:
+    """Return the message for a web server that cannot pass connections."""
+    return (
+        f"this worker cannot pass connections to the member: {cause}. Give the member a port of its"
+        " own, with `rafthttp member MODULE:NODE --listen HOST:PORT -- COMMAND`, and name that port"
+        " in RAFTHTTP_ADDRESS and RAFTHTTP_MEMBERS"
     )
-    return text_response(501, text, close=True)
+
+
+def no_plain_socket(cause: str) -> Response:
+    """Return the answer of such a web server."""
+    return text_response(501, cannot_pass(cause), close=True)
 
 
 class Passer:
@@ -85,6 +95,14 @@ class Passer:
         self.timeout = timeout
         self.body_size_bytes_max = body_size_bytes_max
         self._has_waited_in_vain = False
+
+    def needs_connections(self) -> bool:
+        """Return whether the member is in a list, and is reached only through its workers."""
+        with suppress(ConfigError):
+            return (
+                bool(self.host.settings().members) and (self.host.mark() or Mark()).listen is None
+            )
+        return False
 
     def pass_on(
         self, connection: socket.socket, request: PassedRequest, arrived_at: float
@@ -108,6 +126,9 @@ class Passer:
                 reason = f"is starting or has ended ({error.strerror or error}): try again"
                 if failure := self.host.failure:
                     reason = f"does not run: {printable(failure, 1000)}"
+                elif isinstance(error, ConnectionRefusedError) and request.is_upgrade:
+                    # The member was killed. A follower that dials it begins an election only then.
+                    return _unavailable(reason)
                 elif time.monotonic() + _POLL_SECONDS < arrived_at + seconds:
                     time.sleep(_POLL_SECONDS)
                     continue
@@ -115,7 +136,7 @@ class Passer:
                 self._has_waited_in_vain = False
                 return None
             self._has_waited_in_vain = True
-            return text_response(503, f"the member of this host {reason}", NOTHING_DONE, close=True)
+            return _unavailable(reason)
 
     def _send(self, connection: socket.socket, request: PassedRequest, deadline: float) -> None:
         with self.host.place().connect(max(deadline - time.monotonic(), _POLL_SECONDS)) as member:
@@ -138,6 +159,10 @@ class Passer:
                 return _read_response(ours, has_body=not request.received.startswith(b"HEAD "))
             except (OSError, h11.RemoteProtocolError):
                 return text_response(504, "the member of this host has not answered", close=True)
+
+
+def _unavailable(reason: str) -> Response:
+    return text_response(503, f"the member of this host {reason}", NOTHING_DONE, close=True)
 
 
 def _read_response(connection: socket.socket, *, has_body: bool) -> Response:

@@ -1,33 +1,55 @@
-"""Where the processes of one host meet: the member's local socket, and the file `starting`."""
+"""Where the processes of one host meet: the member's local socket, and the files beside it."""
 
 from __future__ import annotations
 
-import hashlib
 import os
 import socket
 import stat
-import tempfile
-from contextlib import closing, suppress
+import sys
+from collections.abc import Generator
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, TypeAlias
 
+import msgspec
+
+from rafthttp.node.data_dirs import temporary_path
 from rafthttp.node.settings import NodeSettings
 from rafthttp.node.workers.forks import keep_from_children
 from rafthttp.node.workers.origin import Origin
-from rafthttp.node.workers.starting import Starting
+from rafthttp.node.workers.processes import Process
+from rafthttp.node.workers.starting import Starting, is_locked, read_attempt
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.storage.lock import LOCK_FILE
 from rafthttp.raft.storage.private_files import make_directory
 from rafthttp.raft.storage.system import lock_file
 
 _Socket: TypeAlias = socket.socket
 
 _SOCKET: Final = "member.sock"
-
-_SHARED: Final = "/tmp"  # noqa: S108 - `prepare` checks the owner and mode of a directory in it
+MARK_FILE: Final = "member-command"
 
 _PATH_BYTES_MAX: Final = 100
 """The path of a Unix socket has at most 103 bytes on macOS, and 107 on Linux."""
+
+_OPEN_FILES: Final = "/proc/self/fd"
+_HAS_SHORT_NAMES: Final = sys.platform == "linux" and os.path.isdir(_OPEN_FILES)
+"""Whether an open directory has a short path."""
+
+
+class Mark(msgspec.Struct, frozen=True):
+    """What `rafthttp member` has noted in a directory. It locks the file while it runs.
+
+    Attributes:
+        target: its `MODULE:NODE`.
+        listen: its `--listen`.
+        jobs_in_workers: whether the last workers had a copy of the state; None before the first.
+    """
+
+    target: str = "MODULE:NODE"
+    listen: str | None = None
+    jobs_in_workers: bool | None = None
 
 
 class Occupation:
@@ -63,10 +85,10 @@ class Place:
     def of(cls, settings: NodeSettings, origin: Origin) -> Place:
         """Return the place of a node. Nothing is created."""
         if settings.data_dir is None:
-            return cls(_temporary(origin.file, origin.number, settings.id, settings.address))
+            return cls(temporary_path(origin.file, origin.number, settings.id, settings.address))
         data_dir = settings.data_dir.resolve()
-        fits = len(os.fsencode(data_dir / _SOCKET)) <= _PATH_BYTES_MAX
-        return cls(data_dir if fits else _temporary(data_dir), data_dir)
+        fits = _HAS_SHORT_NAMES or _is_short(data_dir / _SOCKET)
+        return cls(data_dir if fits else temporary_path(data_dir), data_dir)
 
     @property
     def socket(self) -> Path:
@@ -78,11 +100,31 @@ class Place:
         """The file that is locked while a member starts, and that says why it did not."""
         return self.directory / "starting"
 
+    @property
+    def mark_file(self) -> Path:
+        """The file with the `Mark`."""
+        return (self.data_dir or self.directory) / MARK_FILE
+
+    def mark(self) -> Mark | None:
+        """Return the mark, if there is one. Without a data directory, it ends with its command."""
+        if self.data_dir is None and not is_locked(self.mark_file):
+            return None
+        try:
+            return msgspec.json.decode(self.mark_file.read_bytes(), type=Mark)
+        except (FileNotFoundError, NotADirectoryError):
+            return None
+        except (OSError, msgspec.MsgspecError, UnicodeError):  # it is being written, or private
+            return Mark() if os.path.exists(self.mark_file) else None
+
+    def expects_member(self) -> bool:
+        """Return whether a member is starting here, or `rafthttp member` will start one."""
+        return is_locked(self.starting) or is_locked(self.mark_file)
+
     def prepare(self) -> None:
         """Create the directories.
 
         Raises:
-            ConfigError: one cannot be created, or belongs to another user.
+            ConfigError: one cannot be created, or is for another user.
         """
         for directory in filter(None, dict.fromkeys((self.data_dir, self.directory))):
             try:
@@ -92,12 +134,11 @@ class Place:
                 if isinstance(error, FileNotFoundError) and directory != self.data_dir:
                     continue  # a member that ends has just removed it; `launch` sees that
                 raise ConfigError(f"the directory {directory} cannot be used: {error}") from error
-            if found.st_uid != os.geteuid() or not stat.S_ISDIR(found.st_mode):
-                raise ConfigError(
-                    f"{directory} belongs to user {found.st_uid}, and this process to user"
-                    f" {os.geteuid()}. Run the workers as its owner, or give it to them with chown"
-                )
-            if directory != self.data_dir and found.st_mode & (stat.S_IRWXG | stat.S_IRWXO):
+            if directory == self.data_dir:
+                _check_writable(directory, found.st_uid)
+            elif found.st_uid != os.geteuid() or not stat.S_ISDIR(found.st_mode):
+                raise _another_users(directory, found.st_uid)
+            elif found.st_mode & (stat.S_IRWXG | stat.S_IRWXO):
                 raise ConfigError(f"other users may use {directory}. Remove it, and start again")
 
     def occupy(self) -> Occupation | None:
@@ -112,9 +153,26 @@ class Place:
             pass
         return occupation
 
+    def occupant(self) -> Process | None:
+        """Return the member process that has this place, if the system confirms that it has."""
+        pids = [read_attempt(self.starting).pid]
+        with suppress(OSError, ValueError):
+            pids.append(int((self.directory / LOCK_FILE).read_bytes()))
+        for pid in filter(None, pids):
+            with suppress(OSError):  # the number may be from another container, or an earlier boot
+                if any(_is_same(one, self.directory) for one in Path(f"/proc/{pid}/fd").iterdir()):
+                    return Process.of(pid)
+        return None
+
+    def name_occupant(self) -> str:
+        """Return the member process in words, with its id if that is known."""
+        occupant = self.occupant()
+        pid = read_attempt(self.starting).pid if occupant is None else occupant.pid
+        return f"the member process {pid}" if pid else "the member process"
+
     def tidy(self) -> None:
         """Remove a temporary directory, unless a member runs or starts in it."""
-        if self.directory == self.data_dir:
+        if self.directory == self.data_dir or is_locked(self.directory / MARK_FILE):
             return
         with suppress(OSError):
             if (starting := Starting.lock(self.starting)) is None:
@@ -123,8 +181,14 @@ class Place:
                 if (occupation := self.occupy()) is not None:
                     with closing(occupation):
                         self.socket.unlink(missing_ok=True)
+                        (self.directory / MARK_FILE).unlink(missing_ok=True)
                         self.starting.unlink()
                         self.directory.rmdir()
+
+    def bind(self, sock: _Socket) -> None:
+        """Bind a socket to its path."""
+        with _short_name(self.socket) as name:
+            sock.bind(name)
 
     def connect(self, timeout: float) -> _Socket:
         """Connect to the member, and return a socket with this timeout.
@@ -132,24 +196,55 @@ class Place:
         Raises:
             OSError: no member of this user listens there.
         """
-        if self.socket.lstat().st_uid != os.geteuid():
-            raise PermissionError(f"{self.socket} belongs to another user")
+        path = self.socket
+        if not (_is_short(path) or path.exists()):  # a member of release 0.3 listens elsewhere
+            path = temporary_path(self.data_dir) / _SOCKET
+        if path.lstat().st_uid != os.geteuid():
+            raise PermissionError(f"{path} belongs to another user")
         sock = keep_from_children(socket.socket(socket.AF_UNIX))
         try:
             sock.settimeout(timeout)
-            sock.connect(os.fspath(self.socket))
+            with _short_name(path) as name:
+                sock.connect(name)
         except BaseException:
             sock.close()
             raise
         return sock
 
 
-def _temporary(*key: object) -> Path:
-    digest = hashlib.sha256(repr(key).encode()).hexdigest()[:16]
-    return Path(temporary_parent(), f"rafthttp-{os.geteuid()}-{digest}")
+def _is_short(path: Path) -> bool:
+    return len(os.fsencode(path)) <= _PATH_BYTES_MAX
 
 
-def temporary_parent() -> str:
-    """Return the directory in which private ones are made."""
-    # TMPDIR may differ between a server and a script, and may be too long for a socket.
-    return _SHARED if os.access(_SHARED, os.W_OK | os.X_OK) else tempfile.gettempdir()
+@contextmanager
+def _short_name(path: Path) -> Generator[str]:
+    if _is_short(path) or not _HAS_SHORT_NAMES:
+        yield os.fspath(path)
+        return
+    directory = os.open(path.parent, os.O_RDONLY)
+    try:
+        yield f"{_OPEN_FILES}/{directory}/{path.name}"
+    finally:
+        os.close(directory)
+
+
+def _is_same(one: Path, other: Path) -> bool:
+    with suppress(OSError):
+        return one.samefile(other)
+    return False
+
+
+def _check_writable(data_dir: Path, owner: int) -> None:
+    """Accept a volume of any owner. But root would leave files that another user cannot open."""
+    with suppress(OSError):
+        if (user := (data_dir / LOCK_FILE).stat().st_uid) != os.geteuid() == 0:
+            raise _another_users(data_dir, user)
+    if owner != os.geteuid() and not os.access(data_dir, os.R_OK | os.W_OK | os.X_OK):
+        raise _another_users(data_dir, owner)
+
+
+def _another_users(directory: Path, user: int) -> ConfigError:
+    return ConfigError(
+        f"{directory} belongs to user {user}, and this process to user {os.geteuid()}. Run the"
+        " workers as its owner, or give it to them with chown -R"
+    )

@@ -12,6 +12,10 @@ from typing import Final
 import msgspec
 
 from rafthttp.raft.storage.system import after_fork
+from rafthttp.raft.support.generations import generation
+
+SUPERVISOR: Final = "RAFTHTTP_SUPERVISOR"
+"""The variable in which `rafthttp member` gives its process id to the programs that it starts."""
 
 _RELOADERS: Final = ("RUN_MAIN", "WERKZEUG_RUN_MAIN")
 """The reloaders of Django and Flask set one of these to `true` for the process that serves."""
@@ -44,13 +48,34 @@ class Process(msgspec.Struct, frozen=True):
         is_zombie, started = _status(self.pid)
         return not is_zombie and (started is None or self.started in (None, started))
 
+    def is_older_than(self, other: Process) -> bool:
+        """Return whether it is known to have begun before another process."""
+        own, others = self.started, other.started
+        return own is not None and others is not None and own < others
+
 
 def _status(pid: int) -> tuple[bool, int | None]:
-    """Return whether a process is a zombie, and when it began (proc_pid_stat(5))."""
+    """Return whether a process is a zombie, and when it began."""
     with suppress(OSError, IndexError, ValueError):
-        fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+        fields = _fields(pid)
         return fields[0] == b"Z", int(fields[19])
     return False, None
+
+
+def _fields(pid: int | str) -> list[bytes]:
+    """Return the fields of proc_pid_stat(5), from the state on."""
+    return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+
+
+def children() -> list[int]:
+    """Return the children of this process; none where the system has no `/proc`."""
+    found: list[int] = []
+    with suppress(OSError):
+        if os.readlink("/proc/self") == str(os.getpid()):  # else it is that of another namespace
+            for name in filter(str.isdecimal, os.listdir("/proc")):
+                with suppress(OSError, IndexError):
+                    found += [int(name)] * (int(_fields(name)[1]) == os.getpid())
+    return found
 
 
 _births: Final[dict[int, tuple[float, int]]] = {}
@@ -61,7 +86,7 @@ def birth() -> tuple[float, int]:
 
     uWSGI may fork without telling Python. The first call then stands for the fork.
     """
-    return _births.setdefault(os.getpid(), (time.time(), os.getppid()))
+    return _births.setdefault(generation(), (time.time(), os.getppid()))
 
 
 def _note_birth() -> None:
@@ -71,6 +96,12 @@ def _note_birth() -> None:
 
 _note_birth()
 after_fork(_note_birth)
+
+
+def supervisor() -> Process | None:
+    """Return the `rafthttp member` below which this process runs, or None."""
+    text = os.environ.get(SUPERVISOR, "")
+    return Process.of(int(text)) if text.isdecimal() else None
 
 
 def master(*, is_forked: bool) -> Process | None:

@@ -27,16 +27,42 @@ class Attempt(msgspec.Struct, frozen=True):
         number: 1, plus the attempts just before it whose process ended without a word.
         ended: when the member began to serve or gave up; None if it has done neither.
         reason: why it gave up.
+        pid: of the last member process that has served.
     """
 
     began: float = 0.0
     number: int = 1
     ended: float | None = None
     reason: str | None = None
+    pid: int = 0
+
+
+def read_attempt(path: Path) -> Attempt:
+    """Return the attempt in a file that may be locked, or one from 1970."""
+    with suppress(OSError):
+        return _decode(path.read_bytes())
+    return Attempt()
+
+
+def _decode(data: bytes) -> Attempt:
+    try:
+        return msgspec.json.decode(data, type=Attempt)
+    except (msgspec.MsgspecError, UnicodeError):
+        return Attempt()
+
+
+def is_locked(path: Path) -> bool:
+    """Return whether a process has locked a file. This may lock it for a moment."""
+    try:
+        with path.open("rb") as file:
+            lock_file(file.fileno(), is_shared=True)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return False
 
 
 class Starting:
-    """The locked file. The lock ends when all processes that have it have closed it."""
+    """The locked file, or a locked mark. The lock ends when all processes have closed it."""
 
     def __init__(self, descriptor: int) -> None:
         self._file = keep_from_children(io.FileIO(descriptor, "r+"))
@@ -48,15 +74,15 @@ class Starting:
             starting = cls(open_file(path, os.O_RDWR | os.O_CREAT))
         except FileNotFoundError:
             return None
-        is_locked = False
+        has_lock = False
         try:
             with suppress(BlockingIOError, FileNotFoundError):
                 lock_file(starting.fileno())
-                is_locked = os.path.samestat(os.fstat(starting.fileno()), path.stat())
+                has_lock = os.path.samestat(os.fstat(starting.fileno()), path.stat())
         finally:
-            if not is_locked:
+            if not has_lock:
                 starting.close()
-        return starting if is_locked else None
+        return starting if has_lock else None
 
     def fileno(self) -> int:
         """Return the descriptor."""
@@ -64,24 +90,23 @@ class Starting:
 
     def read(self) -> Attempt:
         """Return the latest attempt, or one from 1970."""
-        try:
-            return msgspec.json.decode(read_start(self.fileno(), _FILE_BYTES_MAX), type=Attempt)
-        except (msgspec.MsgspecError, UnicodeError):
-            return Attempt()
+        return _decode(read_start(self.fileno(), _FILE_BYTES_MAX))
 
-    def write(self, attempt: Attempt) -> None:
+    def write(self, content: msgspec.Struct) -> None:
         """Replace the content."""
-        data = msgspec.json.encode(attempt) + b"\n"
+        data = msgspec.json.encode(content) + b"\n"
         os.ftruncate(self.fileno(), write_at(self.fileno(), data, 0))
 
-    def end(self, reason: str | None = None) -> None:
+    def end(self, reason: str | None = None, *, is_serving: bool = False) -> None:
         """Note that the member serves, or why it does not, and close. A second call is ignored."""
         if self._file.closed:
             return
         if reason is not None:
             reason = reason[:_REASON_LENGTH_MAX].encode("utf-8", "backslashreplace").decode()
         with suppress(OSError):  # the disk is full
-            self.write(msgspec.structs.replace(self.read(), ended=time.time(), reason=reason))
+            last = self.read()
+            pid = os.getpid() if is_serving else last.pid
+            self.write(msgspec.structs.replace(last, ended=time.time(), reason=reason, pid=pid))
         self.close()
 
     def close(self) -> None:

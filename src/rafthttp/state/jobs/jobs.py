@@ -64,6 +64,10 @@ class Jobs:
     Args:
         cluster: the state that has all runs; None for a node with an `FSM`.
         take_lock: see `TakeLock`.
+
+    Attributes:
+        are_idle: whether `start` starts none of them in this process.
+        on_new_module: called when a further module has declared a job.
     """
 
     def __init__(self, cluster: ClusterClient | None, take_lock: TakeLock) -> None:
@@ -71,6 +75,8 @@ class Jobs:
         self._take_lock = take_lock
         self._jobs: dict[str, Job] = {}
         self._modules: dict[str, None] = {}
+        self.are_idle = False
+        self.on_new_module: Callable[[], object] = lambda: None
         self._node_tasks = Supervisor("this node")
         self._keeper: LockKeeper | None = None
         self._shared: Shared | None = None
@@ -186,7 +192,9 @@ class Jobs:
         def declare(function: Any) -> Any:
             own_name = name_of(function)
             self._add(Job(name or own_name, function, schedule, ttl_seconds, retry, seconds))
-            self._modules[_declaring_module(function)] = None
+            if (module := _declaring_module(function)) not in self._modules:
+                self._modules[module] = None
+                self.on_new_module()
             return function
 
         return declare if function is None else declare(function)
@@ -220,7 +228,7 @@ class Jobs:
 
     def start(self) -> None:
         """Run all jobs in the background."""
-        if self._cluster is None or self._shared is not None:
+        if self._cluster is None or self._shared is not None or self.are_idle:
             return
         wall, clock = time.time(), read_clock()
         # The node waits for all its tasks when it stops, but must not wait for a job without end.

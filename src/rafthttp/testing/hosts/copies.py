@@ -24,7 +24,7 @@ def offer_copy() -> None:
     nodes = [
         one
         for one in created_nodes()
-        if one.path == "/raft" and (one._host.uses_workers or one._runner.should_spare_loop())
+        if one.path == "/raft" and one.process.will_have_copy_of_member()
     ]
     if not nodes:
         return
@@ -34,7 +34,7 @@ def offer_copy() -> None:
     def answer() -> None:
         with suppress(OSError), listener.accept()[0] as connection:
             # A node that was created but never started has applied nothing.
-            copies = [one._typed.fsm for one in nodes if one._typed is not None]
+            copies = [one.process.typed.fsm for one in nodes if one.process.typed is not None]
             copy = max(copies, key=lambda fsm: fsm.history.index)
             connection.sendall(msgspec.msgpack.encode(WholeState.of(copy)))
 

@@ -45,8 +45,8 @@ def test_uvloop_accepts_a_burst_of_connections_before_their_requests_begin(monke
 
     guards = []
 
-    def guard(*arguments):
-        guards.append(DescriptorGuard(*arguments))
+    def guard(*arguments, **options):
+        guards.append(DescriptorGuard(*arguments, **options))
         return guards[-1]
 
     monkeypatch.setattr("rafthttp.node.hand_over.DescriptorGuard", guard)

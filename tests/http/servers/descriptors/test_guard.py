@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import select
 import socket
 import sys
 from contextlib import ExitStack
 
 import pytest
 
-from harness.waiting import wait_until
+from harness.waiting import until, wait_until
+from rafthttp import Node
 from rafthttp.http.servers.descriptors import guard as descriptors
 
 
@@ -38,3 +40,17 @@ def test_unanswered_connections_go_first_then_silent_ones_and_busy_ones_never(
         slow_client.send(b"G")  # a byte now and then does not make it newer
         busy.send(b"x")
         assert least_useful() == [slow.fileno(), silent.fileno()]
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has this TCP_INFO")
+@pytest.mark.parametrize("switch", ["", "off"])
+async def test_the_variable_keeps_the_applications_connections_open(monkeypatch, caplog, switch):
+    monkeypatch.setenv("RAFTHTTP_CLOSE_SILENT_CONNECTIONS", switch)
+    monkeypatch.setattr(descriptors, "_NEWEST_KEPT", 0)
+    with socket.create_server(("127.0.0.1", 0)) as listening:
+        port = listening.getsockname()[1]
+        with socket.create_connection(("127.0.0.1", port)) as client, listening.accept()[0]:
+            monkeypatch.setattr(descriptors, "_count_in_use", descriptors.descriptors_max)
+            async with Node(address=f"127.0.0.1:{port}"):
+                await until(lambda: "file descriptors are in use" in caplog.text, "a sweep")
+            assert select.select([client], [], [], 0)[0] == ([] if switch else [client])

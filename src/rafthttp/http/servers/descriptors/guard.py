@@ -54,12 +54,14 @@ class DescriptorGuard:
     Args:
         listening: The descriptor of the web server's listening socket.
         backlog: Learns when connections arrive.
+        closes_silent: If false, it only warns, and closes nothing.
 
     Raises:
         OSError: The socket is closed, or no descriptor is free.
     """
 
-    def __init__(self, listening: int, backlog: Backlog) -> None:
+    def __init__(self, listening: int, backlog: Backlog, *, closes_silent: bool = True) -> None:
+        self._closes_silent = closes_silent
         self._loop = asyncio.get_running_loop()
         self._listening = listening
         self._backlog = backlog
@@ -106,7 +108,8 @@ class DescriptorGuard:
         count, first = min(limit, _EXAMINED_MAX), self._next_descriptor
         self._next_descriptor = (first + count) % limit
         examined = [number % limit for number in range(first, first + count)]
-        useless = _least_useful(examined, self._port)[: count // NODE_SHARE]
+        useless = _least_useful(examined if self._closes_silent else [], self._port)
+        del useless[count // NODE_SHARE :]
         for descriptor in useless:
             with suppress(OSError), borrowed(descriptor) as opened:
                 if has_port(opened, self._port):  # granian's threads close and open meanwhile
@@ -116,9 +119,10 @@ class DescriptorGuard:
         if now >= self._warn_at:
             self._warn_at = now + _WARNING_SECONDS
             log.warning(
-                "nearly all %d file descriptors are in use: closing silent connections to port %d."
+                "nearly all %d file descriptors are in use: %s silent connections to port %d."
                 " If they are real clients, raise the limit (ulimit -n, LimitNOFILE)",
                 limit,
+                "closing" if self._closes_silent else "keeping",
                 self._port,
             )
 

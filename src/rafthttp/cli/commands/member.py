@@ -1,0 +1,73 @@
+"""`rafthttp member`: run the member of an application on this host, and a command beside it."""
+
+from __future__ import annotations
+
+import os
+from argparse import Namespace
+from ipaddress import ip_network
+
+from rafthttp.cli.options import add_token_file, file_path, one_address, seconds
+from rafthttp.cli.output import CommandFailedError, ExitCode
+from rafthttp.cli.parser import Parser
+from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.support.inputs import unquoted
+
+
+def member_options(parser: Parser) -> None:
+    """Add the options."""
+    parser.usage = "%(prog)s MODULE:NODE [options] [-- COMMAND ...]"
+    parser.argument("target", "MODULE:NODE", "the node, such as shop.raft:node", _target)
+    parser.command("a web server or a script, which starts once the member can be attached to")
+    text = "a port of the member's own, for other members, probes, metrics and the dashboard"
+    parser.option("--listen", "HOST:PORT", text, one_address)
+    text = "the directory of the application. A link in it is followed again at each HUP"
+    parser.option("--chdir", "DIR", text, file_path)
+    text = "how long the member may be blocked before it is replaced"
+    parser.option("--watchdog", "DURATION", text, seconds, 30.0)
+    add_token_file(parser, "the tokens that let other hosts read metrics and dashboard")
+    text = "a network that may read metrics and dashboard, such as 10.0.0.0/24"
+    parser.option("--allow", "NETWORK", text, _networks, (), repeated=True)
+
+
+def member(options: Namespace) -> int:
+    """Run until the command has ended, and return its exit code."""
+    if os.name != "posix":
+        raise CommandFailedError("a member process cannot run on Windows. Use WSL")
+    if not options.watchdog >= 2:
+        raise CommandFailedError(
+            f"--watchdog is {options.watchdog:g}; it must be at least 2 s", ExitCode.USAGE
+        )
+    if options.allow and options.listen is None:
+        raise CommandFailedError("--allow needs --listen", ExitCode.USAGE)
+    from rafthttp.node.supervision.supervisor import supervise
+
+    return supervise(
+        options.target,
+        options.command,
+        directory=None if options.chdir is None else os.fspath(options.chdir),
+        watchdog=options.watchdog,
+        listen=options.listen,
+        pages="rafthttp.admin.pages:open_pages",
+        token_file=None if options.token_file is None else os.path.abspath(options.token_file),
+        allow=tuple(options.allow),
+    )
+
+
+def _target(text: str, name: str) -> str:
+    """Read `MODULE:NODE`. The module may be named by its file, and `node` may be left out."""
+    module, _, attribute = (part.strip() for part in unquoted(text).partition(":"))
+    if module.endswith(".py"):
+        module = os.path.relpath(module).removesuffix(".py").replace(os.sep, ".")
+    attribute = attribute or "node"
+    if not all(
+        part.replace("-", "_").isidentifier() for part in f"{module}.{attribute}".split(".")
+    ):
+        raise ConfigError(f"{name} is {text!r:.100}; it must be like shop.raft:node")
+    return f"{module}:{attribute}"
+
+
+def _networks(text: str, name: str) -> list[str]:
+    try:
+        return [str(ip_network(one.strip())) for one in unquoted(text).split(",")]
+    except ValueError as error:
+        raise ConfigError(f"{name} is {text!r:.100}, which is not a network: {error}") from None

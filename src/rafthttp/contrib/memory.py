@@ -1,0 +1,67 @@
+"""The member of the adapters for tests. It runs in memory, and begins afresh for each test."""
+
+from __future__ import annotations
+
+import functools
+import os
+import sys
+import threading
+from typing import TYPE_CHECKING, Any, Final
+
+from rafthttp.raft.support.generations import generation
+
+if TYPE_CHECKING:
+    from rafthttp.node.node import Node
+
+_PYTEST: Final = "PYTEST_CURRENT_TEST"
+"""pytest's variable with the id of the test, followed by its phase in brackets."""
+
+
+class _Memory:
+    """The member of one process."""
+
+    def __init__(self) -> None:
+        from rafthttp.node.node import Node
+
+        self.node: Node[Any] = Node()
+        self.test: object = None
+        self.mutex = threading.Lock()
+
+
+_memories: Final[dict[int, _Memory]] = {}
+"""By generation."""
+
+_unittest_runs: Final = [0]
+
+
+def member_in_memory() -> Node[Any]:
+    """Return the node, which runs with the state of the current test."""
+    memory = _memories.get(generation()) or _memories.setdefault(generation(), _Memory())
+    with memory.mutex:
+        if memory.test != (test := _current_test()):
+            memory.test = test
+            memory.node.process.end_thread()
+        memory.node.process.run_on_thread("an adapter for tests uses the node")
+    return memory.node
+
+
+def _current_test() -> object:
+    if test := os.environ.get(_PYTEST):
+        return test.rpartition(" ")[0]
+    if "unittest" in sys.modules:
+        _count_unittest_runs()
+    return _unittest_runs[0]
+
+
+@functools.cache
+def _count_unittest_runs() -> None:
+    """Wrap `TestCase.run`: neither unittest nor Django has a hook before each test."""
+    case = sys.modules["unittest"].TestCase
+    run = case.run
+
+    @functools.wraps(run)
+    def counted(self: object, *args: object, **kwargs: object) -> object:
+        _unittest_runs[0] += 1
+        return run(self, *args, **kwargs)
+
+    case.run = counted

@@ -1,0 +1,41 @@
+"""`Guard`: the owner's end of a process of `guard.py`."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Iterable
+from contextlib import suppress
+
+from rafthttp.node.member_process import guard
+from rafthttp.node.workers.forks import keep_from_children
+from rafthttp.node.workers.launch import python
+
+
+class Guard:
+    """Ends a process group when this process has ended, however that happens."""
+
+    def __init__(self, group: int) -> None:
+        self._process = subprocess.Popen(  # noqa: S603 - this interpreter
+            [python(), "-I", "-S", guard.__file__, str(group)],
+            bufsize=0,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            start_new_session=True,
+        )
+        assert self._process.stdin is not None, "it is a pipe"
+        self._input = keep_from_children(self._process.stdin)
+        os.set_blocking(self._input.fileno(), False)
+        self._line = b""
+
+    def close(self) -> None:
+        """End the group now."""
+        self._input.close()
+
+    def watch(self, pids: Iterable[int]) -> None:
+        """Also end the group when all of these processes have gone."""
+        line = " ".join(map(str, sorted(pids))).encode() + b"\n"
+        if line != self._line and line.strip():
+            with suppress(OSError):  # somebody has killed the guard
+                os.write(self._input.fileno(), line)
+                self._line = line

@@ -1,0 +1,95 @@
+"""`OwnPort`: the port of `rafthttp member --listen`, with endpoint, probes and pages."""
+
+from __future__ import annotations
+
+import logging
+import os
+import pkgutil
+import ssl
+from typing import Final
+
+from rafthttp.http.incoming.asgi import Handle
+from rafthttp.http.messages import NOTHING_DONE, Request, Response, text_response
+from rafthttp.http.probes import probe_paths
+from rafthttp.http.servers.descriptors.accepting import SocketAcceptor
+from rafthttp.http.servers.listener import ServedConnections, listen
+from rafthttp.http.validation import split_address
+from rafthttp.node.member_process.served import ServedNode
+from rafthttp.node.workers.messages import Supervision
+from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.transport.socket_stream import TransportStream, socket_port
+
+_log: Final = logging.getLogger("rafthttp.workers")
+
+
+class _AllPaths:
+    def __contains__(self, _: object) -> bool:
+        return True
+
+
+class OwnPort:
+    """Serves a node from `open` until `close`, with TLS if the node has a certificate.
+
+    Raises:
+        ConfigError: the file with the tokens cannot be used.
+    """
+
+    def __init__(self, node: ServedNode, supervision: Supervision) -> None:
+        assert supervision.listen is not None, "there is no port without it"
+        self._node = node
+        self._address = supervision.listen
+        self._probes = (*probe_paths(node.path), *probe_paths(""))
+        self._tasks = Supervisor("the member's port")
+        open_pages = pkgutil.resolve_name(supervision.pages)
+        self._pages: Handle = open_pages(
+            node, supervision.token_file, supervision.allow, self._tasks
+        )
+        self._connections = ServedConnections(_AllPaths())
+        self._acceptors: list[SocketAcceptor] = []
+        self._first_tls = node._host.settings().tls
+
+    async def open(self) -> None:
+        """Listen, or raise `ConfigError`."""
+        host, port = split_address(self._address)
+        try:
+            self._acceptors = await listen(host, port, self._connected, self._tls_context)
+        except OSError as error:
+            reason = os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)
+            raise ConfigError(
+                f"cannot listen on {self._address}: {reason.lower()}. The member needs a port of"
+                " its own, not that of the web server"
+            ) from None
+        scheme = "http" if self._tls_context() is None else "https"
+        _log.info("the member listens at %s://%s", scheme, self._address)
+
+    async def close(self) -> None:
+        """Stop listening, and close every connection. Idempotent."""
+        while self._acceptors:
+            acceptor = self._acceptors.pop()
+            acceptor.close()
+            await acceptor.wait_closed()
+        await self._connections.close()
+        await self._tasks.close()
+
+    def _tls_context(self) -> ssl.SSLContext | None:
+        tls = self._node._runner.settings.tls or self._first_tls  # the node follows its files
+        return None if tls is None or tls.cert is None else tls.server
+
+    def _connected(self, stream: TransportStream) -> None:
+        port = socket_port(stream.transport)
+
+        async def handle(request: Request) -> Response | None:
+            request.port = port
+            return await self._handle(request)
+
+        self._connections.serve(stream, handle)
+
+    async def _handle(self, request: Request) -> Response | None:
+        if request.path in self._probes:
+            return await self._node.probe(request)
+        if request.path != self._node.path:
+            return await self._pages(request)
+        if (handler := self._node.handler) is None:
+            return text_response(503, "the member is starting or stopping", NOTHING_DONE)
+        return await handler.handle(request)

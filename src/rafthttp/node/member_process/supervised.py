@@ -1,0 +1,270 @@
+"""`SupervisedMember`: a member that `rafthttp member` has started, and alone may replace or stop.
+
+    member:      a `Report` with its place, after its imports
+    supervisor:  BEGIN; or the end of the connection, if this member is not needed
+    member:      a `Report` every second, which also shows that its event loop runs
+    supervisor:  STOP; the end of the connection without it means that the supervisor was killed
+
+`node/supervision` is the other end.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import os
+import socket
+import time
+from collections.abc import Callable
+from contextlib import AsyncExitStack, closing, suppress
+from typing import Final
+
+from msgspec.structs import replace
+
+from rafthttp.node.member_process.local_server import Serve
+from rafthttp.node.member_process.member import TICK_SECONDS, Member
+from rafthttp.node.member_process.own_port import OwnPort
+from rafthttp.node.member_process.served import ServedNode, refusal_of_other
+from rafthttp.node.workers import messages
+from rafthttp.node.workers.greeting import SILENT_SECONDS, kill_silent
+from rafthttp.node.workers.launch import Order
+from rafthttp.node.workers.messages import (
+    REPORT_SECONDS,
+    Hello,
+    Report,
+    Welcome,
+    framed,
+    receive_frame,
+)
+from rafthttp.node.workers.origin import MAIN_NAMES
+from rafthttp.node.workers.place import Mark
+from rafthttp.node.workers.starting import Attempt, Starting, is_locked
+from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.storage.lock import LOCK_FILE
+
+_log: Final = logging.getLogger("rafthttp.workers")
+
+_UNKNOWN_SECONDS: Final = (3.0, 10.0)
+"""How long jobs wait for a sign of an ASGI application: without a command, and with one."""
+_OLD_WORKER_SECONDS: Final = 45.0
+"""A worker that is still there so long after a reload was not replaced, and its jobs count."""
+_NOTICES_MAX: Final = 16
+_KILLED_JOB_SECONDS: Final = 0.2
+"""For the jobs, if the supervisor was killed: its own supervisor then says that all has stopped."""
+
+
+class SupervisedMember(Member):
+    """Reports to its supervisor, and runs the jobs unless ASGI workers do.
+
+    Args:
+        node: as for `Member`.
+        order: as for `Member`, with a `supervision`.
+        control: the connection to the supervisor.
+    """
+
+    def __init__(self, node: ServedNode, order: Order, control: socket.socket) -> None:
+        assert order.supervision is not None, "only such an order is given to it"
+        self._supervision = order.supervision
+        hello = replace(
+            node._host.hello(has_copy=False),
+            born=time.time(),
+            origin=os.urandom(32),  # so a member of release 0.3 takes itself for outdated
+            master=order.hello.master,
+            modules=order.hello.modules,
+            is_supervised=True,
+        )
+        order = replace(order, origin=node._host.origin, hello=hello)
+        super().__init__(node, order, self._supervision.began)
+        self._control = control
+        control.setblocking(False)
+        self._port = None if self._supervision.listen is None else OwnPort(node, self._supervision)
+        self._report = Report()
+        self._notices: list[Hello] = []
+        self._jobs_in_workers: bool | None = None
+        self._runs_jobs = False
+        self._known_at = math.inf
+        """From then on, an application that has shown no ASGI worker has none."""
+        self._other_files = {hello.file, ""}
+
+    async def supervise(self, on_stopping: Callable[[], None]) -> None:
+        """Ask the supervisor whether this member is needed, and run it if so."""
+        loop, place = asyncio.get_running_loop(), self._place
+        place.prepare()
+        self._tell(
+            directory=os.fsencode(place.directory),
+            data_dir=None if place.data_dir is None else os.fsencode(place.data_dir),
+            is_beside_server=self._supervision.has_command and await self._is_beside_server(),
+        )
+        if await loop.sock_recv(self._control, 1) != messages.BEGIN:
+            return
+        reporting = self._tasks.start("reports to its supervisor", self._keep_reporting())
+        place.prepare()
+        while (starting := Starting.lock(place.starting)) is None:  # noqa: ASYNC110 - a file lock
+            await asyncio.sleep(TICK_SECONDS)
+
+        def on_serving() -> None:
+            starting.end(is_serving=True)
+            self._tell(is_serving=True)
+
+        def stopping() -> None:
+            on_stopping()
+            self._tell(is_stopping=True)
+
+        with closing(starting):
+            starting.write(Attempt(time.time(), pid=starting.read().pid))
+            await self.run(on_serving, stopping)
+        reporting.cancel()
+
+    def terminate(self) -> None:
+        """Hand over and end the jobs now. The supervisor says when to stop."""
+        super().terminate()
+        self._tell(is_terminated=True)
+
+    # -- the start
+
+    async def _is_beside_server(self) -> bool:
+        """Return whether a web server that still runs has the member, or has started it."""
+        place = self._place
+        if place.mark() is not None:
+            return False
+        with suppress(TimeoutError):
+            async with asyncio.timeout(SILENT_SECONDS):
+                welcome = await self._greet(replace(self._first, born=0.0, is_supervised=False))
+            if welcome is not None and welcome.refusal is not None:
+                raise ConfigError(welcome.refusal)
+            if welcome is not None:
+                return not welcome.is_outdated
+        if is_locked(place.starting):
+            return True
+        if place.data_dir is None or (occupation := place.occupy()) is None:
+            return False
+        with closing(occupation):
+            return is_locked(place.data_dir / LOCK_FILE)
+
+    async def _greet_predecessor(self) -> Welcome | None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(SILENT_SECONDS):
+                return await self._greet(self._first)
+        if (occupant := self._place.occupant()) is not None:
+            kill_silent(occupant)
+        return None
+
+    async def _open_services(self, stack: AsyncExitStack) -> dict[bytes, Serve]:
+        runner = self._node._runner
+        runner.is_mounted = True  # `_place_jobs` starts them
+        self._jobs_in_workers = (self._place.mark() or Mark()).jobs_in_workers
+        if runner.has_wsgi != runner.has_mount or not runner.mount_has_copy:
+            # Django's project may have both, and then only its wsgi.py was imported.
+            self._jobs_in_workers = self._jobs_in_workers or not runner.has_wsgi
+        if self._port is not None:
+            stack.push_async_callback(self._port.close)
+            await self._port.open()
+        return {messages.NOTICE: self._serve_notice}
+
+    # -- the supervisor
+
+    def _tell(self, **changes: object) -> None:
+        self._report = replace(self._report, **changes)
+        with suppress(OSError):  # it has ended, which `_keep_reporting` sees; or it is stopped
+            self._control.send(framed(self._report))
+
+    async def _keep_reporting(self) -> None:
+        loop = asyncio.get_running_loop()
+        while True:
+            try:
+                async with asyncio.timeout(REPORT_SECONDS):
+                    word = await loop.sock_recv(self._control, 1)
+            except TimeoutError:
+                self._tell()
+            except OSError:
+                word = b""
+                break
+            else:
+                break
+        if word != messages.STOP:
+            self._job_seconds = _KILLED_JOB_SECONDS
+        self._is_stopping = True
+        self._changed.set()
+
+    def _server_pids(self) -> set[int]:
+        return {master.pid for master in self._masters}
+
+    async def _live(self) -> str:
+        if not self._supervision.has_asgi_server:  # else its workers will show what they are
+            self._known_at = time.monotonic() + _UNKNOWN_SECONDS[self._supervision.has_command]
+        where = None
+        while not self._is_stopping:
+            self._changed.clear()
+            where = await self._place_jobs(where)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(REPORT_SECONDS):
+                    await self._changed.wait()
+        if self._is_replaced:
+            return "a successor has newer code or settings"
+        self._masters.clear()
+        return "`rafthttp member` ends it"
+
+    # -- jobs
+
+    async def _place_jobs(self, logged: bool | None) -> bool | None:
+        """Start or stop the jobs. Return whether the workers have them, if that is known."""
+        workers, jobs = list(self._workers.values()), self._node.job
+        if workers:
+            self._jobs_in_workers = any(one.has_copy for one in workers)
+            if self._report.jobs_in_workers != self._jobs_in_workers:
+                self._tell(jobs_in_workers=self._jobs_in_workers)
+        elif self._jobs_in_workers is None and time.monotonic() > self._known_at:
+            self._jobs_in_workers = False
+        if self._jobs_in_workers != logged and jobs.names:
+            where = "the ASGI workers" if self._jobs_in_workers else "the member process"
+            _log.info("%s: the jobs of this host run in %s", self._name, where)
+        if self._jobs_in_workers is False and not self._is_terminated:
+            self._runs_jobs = True
+            jobs.start()
+            self._ask_for_modules([*workers, *self._notices])
+        elif self._runs_jobs:
+            self._runs_jobs = False
+            self._tasks.start("ends the jobs", jobs.stop())
+        return self._jobs_in_workers
+
+    def _ask_for_modules(self, hellos: list[Hello]) -> None:
+        """Ask for a successor if a worker with this member's code has further jobs."""
+        released = self._supervision.released
+        if time.time() < released + _OLD_WORKER_SECONDS:
+            hellos = [one for one in hellos if one.code_time > released]
+        own = (one for one in hellos if one.file == self._first.file)
+        missing = {name for one in own for name in self._code.lacks(one)} - {*MAIN_NAMES}
+        if not missing <= {*self._report.modules}:
+            self._tell(modules=tuple(sorted(missing)))
+
+    # -- workers
+
+    def _welcome(self, hello: Hello) -> Welcome:
+        if hello.is_supervised:
+            return Welcome(os.getpid(), is_outdated=True)
+        refusal = refusal_of_other(self._node, hello.server_id, hello.address)
+        if refusal is None and hello.code_time > self._supervision.began:
+            self._warn_of_other_code(hello)
+        return Welcome(os.getpid(), is_outdated=False, refusal=refusal)
+
+    def _warn_of_other_code(self, hello: Hello) -> None:
+        if hello.file not in self._other_files:
+            self._other_files.add(hello.file)
+            _log.warning(
+                "%s: worker %d has the node of %s, and the member that of %s. Behind a link, give"
+                " `rafthttp member` and the server the same --chdir, and send HUP to the former",
+                self._name,
+                hello.pid,
+                hello.file,
+                self._first.file,
+            )
+
+    async def _serve_notice(self, sock: socket.socket, _: list[int]) -> None:
+        hello = await receive_frame(sock, Hello)
+        if self._welcome(hello).refusal is None:
+            if self._jobs_in_workers is None:
+                self._jobs_in_workers = hello.has_copy
+            others = [one for one in self._notices if one.modules != hello.modules]
+            self._notices = [*others[-_NOTICES_MAX:], hello]
+            self._changed.set()

@@ -1,0 +1,205 @@
+"""`NodeProcess`: what this process is for a node. The other packages reach its parts only here."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from rafthttp.node.connections import Connections
+from rafthttp.node.given_state import TypedState
+from rafthttp.node.member_process.in_thread import MemberThread
+from rafthttp.node.parts import NodeParts
+from rafthttp.node.role import Decision, Occasion, Role
+from rafthttp.node.runner import Runner
+from rafthttp.node.serving import Serving
+from rafthttp.node.settings import NodeSettings
+from rafthttp.node.web.start_up import StartUp
+from rafthttp.node.workers.host import Host
+from rafthttp.node.workers.origin import Origin
+from rafthttp.node.workers.place import Place
+from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.support.generations import generation
+
+
+class NodeProcess:
+    """This process, as one node sees it. Only `role` is meant for applications.
+
+    Args:
+        runner: of the node.
+        host: of the node.
+        typed: its parts if it has a `StateMachine`.
+        forget_state: lets `Node.state` check again whether this process has a copy.
+        thread: runs its member for tests.
+    """
+
+    def __init__(
+        self,
+        runner: Runner,
+        host: Host,
+        typed: TypedState | None,
+        forget_state: Callable[[], object],
+        thread: MemberThread,
+    ) -> None:
+        self._runner, self._host = runner, host
+        self.typed: Final = typed
+        self._forget_state = forget_state
+        self._thread = thread
+        self._start_up: StartUp | None = None
+
+    @property
+    def role(self) -> Role:
+        """What this process is for the node now, such as `"worker"`. It begins as a client."""
+        return Role.MEMBER_PROCESS if Host.is_member_process else self._host.role
+
+    # -- settings
+
+    def settings(self) -> NodeSettings:
+        """Return the node's arguments with the environment, or raise `ConfigError`."""
+        return self._host.settings()
+
+    def place(self) -> Place:
+        """Return where the member of this host listens, or raise `ConfigError`."""
+        return self._host.place()
+
+    @property
+    def origin(self) -> Origin:
+        """Where the node was created."""
+        return self._host.origin
+
+    @property
+    def connections(self) -> Connections:
+        """The node's arguments about connections."""
+        return self._runner.arguments.connections
+
+    @property
+    def call_timeout(self) -> float:
+        """The seconds for a command or a read."""
+        return self._runner.arguments.call_timeout
+
+    @property
+    def keeps_data(self) -> bool:
+        """Whether the state outlives the latest start."""
+        return self._runner.keeps_data
+
+    @property
+    def is_first_release(self) -> bool:
+        """Whether the node was created with `bootstrap` or `join`."""
+        return self._runner.admission.is_first_release
+
+    @property
+    def has_wsgi(self) -> bool:
+        """Whether the node was added to a WSGI application, or mounted without a copy."""
+        return self._runner.has_wsgi
+
+    @property
+    def has_mount(self) -> bool:
+        """Whether the node was added to an ASGI application."""
+        return self._runner.has_mount
+
+    # -- what runs
+
+    @property
+    def running(self) -> NodeParts | None:
+        """The parts of the member, if it runs in this process."""
+        runner = self._runner
+        return runner.running if runner.generation == generation() else None
+
+    @property
+    def worker_loop(self) -> asyncio.AbstractEventLoop | None:
+        """The event loop that keeps this process's copy of another process's state."""
+        return None if self._runner.worker is None else self._runner.worker.loop
+
+    @property
+    def is_active(self) -> bool:
+        """Whether the node runs in this process, or the process is its worker."""
+        return self._runner.serving is not None or self._host.is_wsgi_worker
+
+    @property
+    def is_worker(self) -> bool:
+        """Whether this process belongs to a web server whose member is another process."""
+        return self._host.is_wsgi_worker or self._host.run_role is Role.WORKER
+
+    @property
+    def is_on_thread(self) -> bool:
+        """Whether a test runs the member on a thread of this process, or of its parent."""
+        return self._host.private_place is not None
+
+    @property
+    def runs_unasked(self) -> bool:
+        """Whether that thread was started by `run_on_thread`, not by `with node:`."""
+        return self._thread.runs_unasked
+
+    @property
+    def serves_test_client(self) -> bool:
+        """Whether the node is mounted, and a test or its client has started it on their loop."""
+        return self._runner.serves_test_client
+
+    @property
+    def failure(self) -> str | None:
+        """Why this worker has no member, or None."""
+        return self._host.failure
+
+    def why_away(self) -> str | None:
+        """Return how to get the member back if only `rafthttp member` starts it, and else None."""
+        return self._host.why_away()
+
+    def will_have_copy_of_member(self) -> bool:
+        """Return whether the web server of the current task makes this process an ASGI worker."""
+        facts = self._host.facts(Occasion.LIFESPAN)
+        return bool(facts.workers or (self.has_mount and facts.guesses.blocks_loop))
+
+    def serving(self) -> Serving:
+        """Return the parts of the running node, for a call from this event loop."""
+        return self._runner.for_call()
+
+    def for_cluster_call(self) -> Serving:
+        """Do the same, for a call that needs the other members."""
+        serving = self._runner.for_call()
+        if self._start_up is not None:
+            if self._start_up.is_over():
+                self._start_up = None
+            else:
+                self._start_up.check(serving, self._runner.settings.id)
+        return serving
+
+    # -- what clients, adapters and servers declare
+
+    def note_client(self) -> None:
+        """Note that the node was given to a `Client`, which may be all that this process uses."""
+        self._runner.has_client = True
+        if self._runner.lacks_state:
+            self._forget_state()
+
+    def prepare_call(self) -> None:
+        """Take the role for a call of a `Client`. A test gets its member in memory now."""
+        self._host.serve(Occasion.CALL)
+
+    def stay_client(self, reason: str) -> None:
+        """Keep this process a client of the node, also in a test."""
+        self._host.fixed_role = Decision(Role.CLIENT, reason)
+
+    def run_on_thread(self, reason: str | None = None) -> None:
+        """Run the member in memory from now on, unless the node runs. Warn without a reason."""
+        self._thread.keep_running(reason)
+
+    def end_thread(self) -> None:
+        """Stop the member in memory, if it runs on a thread."""
+        self._thread.exit()
+
+    def limit_stop(self, *, hands_over: bool, snapshot_seconds: float) -> None:
+        """Set what the member does when its web server stops; see `NodeParts`."""
+        self._runner.hands_over, self._runner.snapshot_seconds = hands_over, snapshot_seconds
+
+    def refuse_workers(self, server: str) -> None:
+        """Raise `ConfigError` if this node has workers, whose sockets a server cannot pass on."""
+        if self._host.uses_workers and self._host.mark() is None:
+            raise ConfigError(
+                f"a node in {server} cannot have workers. Run one process on each host, without"
+                " workers=True or RAFTHTTP_WORKERS, and use rafthttp.Client in all others. Or run"
+                " the member with `rafthttp member --listen`"
+            )
+
+    def begin_start_up(self, is_over: Callable[[], bool]) -> None:
+        """Note that the web server waits for the current task before it opens its port."""
+        self._start_up = StartUp(is_over)

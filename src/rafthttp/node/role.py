@@ -1,0 +1,234 @@
+"""`decide`: what a process is for a node, and why. It has no I/O, and guesses nothing itself.
+
+`Host` collects the facts, and `guesses` finds those that nobody has declared.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Generator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from enum import Enum, StrEnum, auto
+from typing import Final, NamedTuple
+
+from rafthttp.raft.errors import ConfigError, DirectoryInUseError
+from rafthttp.raft.support.inputs import parse_choice, unquoted
+
+VARIABLE: Final = "RAFTHTTP_ROLE"
+
+START_IT: Final = "Start it with `rafthttp member MODULE:NODE`"
+
+
+class Role(StrEnum):
+    """What a process is for a node."""
+
+    MEMBER = "member"
+    """It runs the member beside the application."""
+    MEMBER_PROCESS = "member-process"
+    """It runs the member of its host for other processes."""
+    WORKER = "worker"
+    """It serves an ASGI application, has a copy of the state, and runs the jobs."""
+    WORKER_WITHOUT_COPY = "worker-without-copy"
+    """It serves an application whose views call the member."""
+    GUEST = "guest"
+    """It has a copy of the state, but runs no jobs, and never starts a member."""
+    CLIENT = "client"
+    """It only calls the member, and never starts one."""
+    TEST = "test"
+    """It runs a member in memory, whatever the settings are."""
+
+
+WITH_MEMBER: Final = (Role.MEMBER, Role.MEMBER_PROCESS, Role.TEST)
+WITH_LINK: Final = (Role.WORKER, Role.GUEST)
+_GIVEN: Final = (Role.MEMBER, Role.WORKER, Role.GUEST, Role.CLIENT, Role.TEST)
+
+
+class Occasion(Enum):
+    """When a process needs a role."""
+
+    START = auto()
+    """The program starts the node, as with `async with node:`."""
+    LIFESPAN = auto()
+    """An ASGI application with a copy gets its first event."""
+    REQUEST = auto()
+    """An application without a copy does."""
+    CALL = auto()
+    """`Client(node)` makes a call, and the node does not run."""
+
+
+class Caller(Enum):
+    """Who has caused the occasion."""
+
+    WEB_SERVER = auto()
+    SCRIPT = auto()
+    TEST = auto()
+    """A test, or a test client."""
+    UNKNOWN = auto()
+    """It sends ASGI events, and has no socket: a test, or a server such as nginx Unit."""
+
+
+class Guesses(NamedTuple):
+    """What the call stack and other libraries suggest.
+
+    Attributes:
+        caller: see `Caller`.
+        is_test: whether a test runner has begun in this process.
+        blocks_loop: whether an adapter may block the loop of a server that can have workers.
+    """
+
+    caller: Caller = Caller.SCRIPT
+    is_test: bool = False
+    blocks_loop: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Facts:
+    """All that a role depends on.
+
+    Attributes:
+        occasion: see `Occasion`.
+        given: the role in `VARIABLE`, or that of the pytest fixture.
+        guesses: they count only if no role is given.
+        workers: the argument or the variable of this name, or None if neither is set.
+        data_dir: that of the node, or "".
+        has_members: whether the node has a list of members.
+        is_marked: whether `rafthttp member` has marked the node's directory.
+        finds_member: whether a member process of the node runs on this host.
+        has_reached_member: whether this process has used a real member before any test began.
+        is_member_process: whether this is the member process of some node.
+    """
+
+    occasion: Occasion
+    given: Role | None = None
+    guesses: Guesses = Guesses()  # noqa: RUF009 - it cannot be changed
+    workers: bool | None = None
+    data_dir: str = ""
+    has_members: bool = False
+    is_marked: bool = False
+    finds_member: bool = False
+    has_reached_member: bool = False
+    is_member_process: bool = False
+
+
+class Decision(NamedTuple):
+    """A role, and its reason as the end of a sentence."""
+
+    role: Role
+    reason: str
+
+
+SPARES_LOOP: Final = Decision(Role.WORKER, "calls of an adapter may block its event loop")
+
+
+def decide(facts: Facts) -> Decision:
+    """Return the role of a process.
+
+    Raises:
+        ConfigError: the given role does not fit, or a test client would start a real member.
+        DirectoryInUseError: a test would change a real state.
+    """
+    has_copy = facts.occasion in (Occasion.START, Occasion.LIFESPAN)
+    if facts.is_member_process:
+        return _in_member_process(facts, has_copy=has_copy)
+    if facts.given is not None:
+        return _as_given(facts.given, facts.occasion, has_copy=has_copy)
+    return _with_copy(facts) if has_copy else _without_copy(facts)
+
+
+def _in_member_process(facts: Facts, *, has_copy: bool) -> Decision:
+    if not has_copy:
+        return Decision(Role.CLIENT, "it is a member process")
+    if facts.workers or facts.is_marked:
+        raise ConfigError("the application runs its web server or its node when it is imported")
+    return Decision(Role.MEMBER, "the node has no workers")
+
+
+def _as_given(role: Role, occasion: Occasion, *, has_copy: bool) -> Decision:
+    reason = f"it was given the role {role}"
+    if has_copy and role is Role.CLIENT:
+        raise ConfigError(
+            f"{VARIABLE} is client, and a client does not start its node. Call `Client(node)`; or"
+            " choose worker for a web server, and guest for a script"
+        )
+    if has_copy or role is Role.TEST:
+        return Decision(role, reason)
+    if occasion is Occasion.REQUEST and role is Role.MEMBER:
+        raise ConfigError(
+            f"{VARIABLE} is member, and this application needs a member process. Choose worker"
+        )
+    is_worker = occasion is Occasion.REQUEST and role is Role.WORKER
+    return Decision(Role.WORKER_WITHOUT_COPY if is_worker else Role.CLIENT, reason)
+
+
+def _with_copy(facts: Facts) -> Decision:
+    caller, is_test, blocks_loop = facts.guesses
+    if facts.is_marked and (
+        caller is Caller.WEB_SERVER or (caller is Caller.UNKNOWN and not is_test)
+    ):
+        return Decision(Role.WORKER, "a web server runs it, and `rafthttp member` the member")
+    if facts.is_marked and caller is Caller.SCRIPT:
+        return Decision(Role.GUEST, "it is no web server, and `rafthttp member` runs the member")
+    if caller is Caller.WEB_SERVER and facts.workers:
+        return Decision(Role.WORKER, "a web server runs it, and the node has workers")
+    if caller is Caller.WEB_SERVER and facts.workers is None and blocks_loop:
+        return SPARES_LOOP
+    if caller is Caller.SCRIPT and facts.workers and facts.finds_member:
+        return Decision(Role.GUEST, "it is no web server, and a member process runs")
+    if facts.data_dir and (facts.is_marked or facts.finds_member):
+        raise live_member_error(facts.data_dir)
+    is_test_client = facts.occasion is Occasion.LIFESPAN and caller is Caller.TEST
+    if facts.data_dir and is_test_client and not is_test:
+        raise ConfigError(
+            f"no member runs here, and a test client starts none on the data directory"
+            f" {facts.data_dir}. {START_IT}, and send requests to the web server. Or run this"
+            f" script with {VARIABLE}=member, or with {VARIABLE}=test for a state in memory"
+        )
+    if facts.workers:
+        return Decision(Role.MEMBER, "it is no web server, and no member process runs")
+    return Decision(Role.MEMBER, "the node has no workers")
+
+
+def _without_copy(facts: Facts) -> Decision:
+    caller, is_test, _ = facts.guesses
+    is_lasting = bool(facts.data_dir) or facts.has_members
+    if caller is Caller.WEB_SERVER or (caller is Caller.UNKNOWN and is_lasting and not is_test):
+        return Decision(Role.WORKER_WITHOUT_COPY, "a web server has passed it a request")
+    if caller is Caller.SCRIPT:
+        return Decision(Role.CLIENT, "it has served no request")
+    if facts.has_reached_member:
+        return Decision(Role.CLIENT, "it has reached a real member before")
+    if is_test:
+        return Decision(Role.TEST, "a test runner has begun")
+    if is_lasting:
+        return Decision(Role.CLIENT, "a test client runs outside of tests, with real settings")
+    return Decision(Role.TEST, "a test client runs, and the node has no settings")
+
+
+def live_member_error(data_dir: object) -> DirectoryInUseError:
+    """Return the refusal of a test whose node has the directory of a real member."""
+    return DirectoryInUseError(
+        f"the member process of a web server uses {data_dir}, and a test would change its state."
+        f" Run the test with {VARIABLE}=test, or without data_dir= and RAFTHTTP_DATA_DIR"
+    )
+
+
+_given_here: Final[list[Role]] = []
+
+
+def given_role() -> Role | None:
+    """Return the role that this process was given, or raise `ConfigError` if it is malformed."""
+    if _given_here:
+        return _given_here[-1]
+    text = os.environ.get(VARIABLE)
+    return Role(parse_choice(text, _GIVEN, VARIABLE)) if text and unquoted(text) else None
+
+
+@contextmanager
+def giving(role: Role) -> Generator[None]:
+    """Give this process a role. Unlike the variable, that does not reach the programs it starts."""
+    _given_here.append(role)
+    try:
+        yield
+    finally:
+        _given_here.pop()

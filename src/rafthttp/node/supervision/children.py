@@ -1,0 +1,94 @@
+"""`Children`: starts programs, collects exit statuses as PID 1 must, and leaves none running."""
+
+from __future__ import annotations
+
+import asyncio
+import ctypes
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+from rafthttp.node.workers.processes import children
+
+_SET_CHILD_SUBREAPER: Final = 36
+"""Of prctl(2): the orphans of descendants become children of this process."""
+
+_LOOK_SECONDS: Final = 0.02
+_KILL_SECONDS: Final = 5.0
+"""A process that hangs in the kernel, as on a dead disk, does not end when it is killed."""
+
+
+class Child:
+    """A program that `Children` has started.
+
+    Attributes:
+        ended: gets its exit code as a shell shows it: 128 plus the number of a signal.
+    """
+
+    def __init__(self, process: subprocess.Popen[bytes]) -> None:
+        self.process = process
+        self.pid = process.pid
+        self.ended: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+
+    def send(self, number: int) -> None:
+        """Send it a signal, unless it has ended."""
+        if not self.ended.done():
+            with suppress(OSError):
+                os.kill(self.pid, number)
+
+    def send_to_group(self, number: int) -> bool:
+        """Send a signal to the process group that it has led. Return whether that exists."""
+        try:
+            os.killpg(self.pid, number)
+        except OSError:
+            return False
+        return True
+
+
+class Children:
+    """All children of this process. Nothing else in it may wait for one."""
+
+    def __init__(self) -> None:
+        self._started: dict[int, Child] = {}
+        if sys.platform == "linux":
+            ctypes.CDLL(None).prctl(_SET_CHILD_SUBREAPER, *map(ctypes.c_ulong, (1, 0, 0, 0)))
+        asyncio.get_running_loop().add_signal_handler(signal.SIGCHLD, self._collect)
+
+    def start(self, command: Sequence[str], **options: Any) -> Child:
+        """Start a program with the options of `Popen`, or raise `OSError`."""
+        child = Child(subprocess.Popen(command, **options))  # noqa: S603 - what the operator gave
+        self._started[child.pid] = child
+        return child
+
+    async def end_all(self, seconds: float, spared: Collection[int]) -> list[int]:
+        """Send SIGTERM to all but some, and kill what is left after a time. Return the latter."""
+        deadline, told, killed = time.monotonic() + seconds, set(spared), set[int]()
+        while self._collect() and (now := time.monotonic()) < deadline + _KILL_SECONDS:
+            for pid in {*children(), *self._started}:
+                with suppress(OSError):
+                    if now >= deadline:
+                        killed.add(pid)
+                        os.kill(pid, signal.SIGKILL)
+                    elif pid not in told:
+                        told.add(pid)
+                        os.kill(pid, signal.SIGTERM)
+            await asyncio.sleep(_LOOK_SECONDS)
+        return sorted(killed)
+
+    def _collect(self) -> bool:
+        """Collect the children that have ended, and return whether others are left."""
+        while True:
+            try:
+                pid, status = os.waitpid(-1, os.WNOHANG)
+            except ChildProcessError:
+                return False
+            if not pid:
+                return True
+            if (child := self._started.pop(pid, None)) is not None:
+                child.process.returncode = code = os.waitstatus_to_exitcode(status)
+                child.ended.set_result(code if code >= 0 else 128 - code)

@@ -1,0 +1,160 @@
+"""`MemberChild`: the supervisor's end of one member process (`member_process/supervised.py`)."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from msgspec.structs import replace
+
+from rafthttp.node.supervision.children import Children
+from rafthttp.node.supervision.release import Release
+from rafthttp.node.workers import messages
+from rafthttp.node.workers.launch import Order, member_command
+from rafthttp.node.workers.messages import REPORT_SECONDS, Hello, Report, Supervision, receive_frame
+from rafthttp.node.workers.origin import Origin
+from rafthttp.node.workers.place import Place
+from rafthttp.node.workers.processes import Process
+from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.support.tasks import start_task
+
+
+class MemberChild:
+    """Starts a member process, and kills it if it falls silent.
+
+    Args:
+        children: of this process.
+        supervision: what the operator has given.
+        release: the code to import.
+        watchdog: for how many seconds the member may be silent.
+        on_change: called after each report, and at the end.
+
+    Attributes:
+        report: its latest.
+        end: how it has ended, in words; None until then.
+
+    Raises:
+        ConfigError: it cannot be started.
+    """
+
+    def __init__(
+        self,
+        children: Children,
+        supervision: Supervision,
+        release: Release,
+        watchdog: float,
+        on_change: Callable[[], None],
+    ) -> None:
+        self.release = release
+        self.report = Report()
+        self.end: str | None = None
+        self._watchdog = watchdog
+        self._on_change = on_change
+        self._has_begun = False
+        self._control, theirs = socket.socketpair()
+        with theirs:
+            order = _order(supervision, release, theirs.fileno())
+            try:
+                self.child = children.start(
+                    member_command(order.origin.module),
+                    cwd=release.directory,
+                    env={**os.environ, "PYTHONPATH": os.pathsep.join(release.path)},
+                    stdin=subprocess.PIPE,
+                    pass_fds=[theirs.fileno()],
+                    start_new_session=True,  # only the supervisor says when it stops
+                )
+            except OSError as error:
+                self._control.close()
+                raise ConfigError(f"the member process did not start: {error}") from None
+        assert self.child.process.stdin is not None, "it is a pipe"
+        with suppress(OSError), self.child.process.stdin as stdin:
+            stdin.write(order.line())
+        self._control.setblocking(False)
+        self._following = start_task(self._follow())
+
+    @property
+    def place(self) -> Place | None:
+        """Its place, once it has imported the node."""
+        directory, data_dir = self.report.directory, self.report.data_dir
+        if directory is None:
+            return None
+        return Place(_path(directory), None if data_dir is None else _path(data_dir))
+
+    def begin(self) -> None:
+        """Let it take the place."""
+        self._has_begun = True
+        with suppress(OSError):
+            self._control.send(messages.BEGIN)
+
+    def stop(self) -> None:
+        """Let it end. One that has not begun has nothing to save."""
+        if not self._has_begun:
+            self.child.send(signal.SIGKILL)
+        with suppress(OSError):
+            self._control.send(messages.STOP)
+
+    async def _follow(self) -> None:
+        reading, silence = start_task(receive_frame(self._control, Report)), 0.0
+        is_killed = False
+        try:
+            while True:
+                awaited: list[asyncio.Future[Any]] = [reading, self.child.ended]
+                await asyncio.wait(awaited, timeout=REPORT_SECONDS, return_when="FIRST_COMPLETED")
+                if reading.done():
+                    if reading.exception() is not None:
+                        break
+                    self.report, silence = reading.result(), 0.0
+                    reading = start_task(receive_frame(self._control, Report))
+                    self._on_change()
+                elif self.child.ended.done():  # a child of the member may have the connection
+                    if not (await asyncio.wait([reading], timeout=0.1))[0]:
+                        break
+                elif self._has_begun and not self.report.is_stopping:
+                    # Waits are counted, not the time: this process may have been paused, too.
+                    silence += REPORT_SECONDS
+                    if is_killed := silence > self._watchdog:
+                        self.child.send(signal.SIGKILL)
+                        break
+            code = await asyncio.shield(self.child.ended)
+            self.end = self.report.failure or self._describe(code, is_killed=is_killed)
+            self._on_change()
+        finally:
+            reading.cancel()
+            await asyncio.wait([reading])
+            self._control.close()
+
+    def _describe(self, code: int, *, is_killed: bool) -> str:
+        name = f"the member process {self.child.pid}"
+        if is_killed:
+            return (
+                f"{name} has not answered for {self._watchdog:g} s, and was killed. A command,"
+                " query or async job has blocked it"
+            )
+        if code > 128:
+            return f"{name} was ended by signal {code - 128} ({signal.strsignal(code - 128)})"
+        return f"{name} has ended with the exit code {code}"
+
+
+def _order(supervision: Supervision, release: Release, control: int) -> Order:
+    now, module = time.time(), supervision.target.partition(":")[0]
+    return Order(
+        Origin(module, "", 0, None, now),
+        Hello(os.getpid(), now, b"", Process.of(os.getpid()), False, modules=release.modules),
+        argv=tuple(sys.argv),
+        path=release.path,
+        pythonpath=os.environ.get("PYTHONPATH"),
+        supervision=replace(supervision, control=control, began=now, released=release.time),
+    )
+
+
+def _path(name: bytes) -> Path:
+    return Path(os.fsdecode(name))

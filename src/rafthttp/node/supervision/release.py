@@ -1,0 +1,58 @@
+"""`Release`: where the code is that a member imports. A link may lead elsewhere at each HUP."""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+_PATH_IN_COMMAND: Final = re.compile(r"""(?<![^\s='"])/[^\s'";&|]+""")
+
+
+class Release(NamedTuple):
+    """One state of the links.
+
+    Attributes:
+        directory: the real working directory.
+        path: the real `sys.path`.
+        time: of the HUP that has brought it, in seconds since 1970; 0 for the first.
+        modules: those with jobs that only the workers have imported.
+    """
+
+    directory: str
+    path: tuple[str, ...]
+    time: float = 0.0
+    modules: tuple[str, ...] = ()
+
+    @classmethod
+    def in_directory(cls, name: str, time: float = 0.0) -> Release:
+        """Return the release to which the name of a directory leads now."""
+        inherited = sys.path if sys.flags.safe_path else sys.path[1:]  # without this program's own
+        path = tuple(dict.fromkeys(map(os.path.realpath, (name, *inherited))))
+        return cls(path[0], path, time)
+
+
+def name_of_directory(command: Sequence[str]) -> str:
+    """Return the working directory by a name with links, if one is known.
+
+    The system resolves them, but a shell, the command or Python's path may have that name.
+    """
+    real = os.getcwd()
+    names: tuple[str, ...] = (
+        os.environ.get("PWD", ""),
+        *(word for word in command if os.path.isabs(word)),
+        *_PATH_IN_COMMAND.findall(" ".join(command)),
+        *os.environ.get("PYTHONPATH", "").split(os.pathsep),
+    )
+    for name in names:
+        with suppress(OSError, ValueError):
+            if (
+                os.path.isabs(name)
+                and os.path.normpath(name) != real
+                and os.path.samefile(name, real)
+            ):
+                return os.path.normpath(name)
+    return real

@@ -1,0 +1,35 @@
+"""Tell systemd what a unit of `Type=notify` or `notify-reload` does (sd_notify(3))."""
+
+from __future__ import annotations
+
+import logging
+import os
+import socket
+from typing import Final
+
+_log: Final = logging.getLogger("rafthttp.workers")
+
+
+class Systemd:
+    """Takes the address from the environment, because only the main process may use it."""
+
+    def __init__(self) -> None:
+        self._address = os.environ.pop("NOTIFY_SOCKET", "")
+
+    def notify(self, *assignments: str) -> None:
+        """Send one message, if systemd has asked for them."""
+        if not self._address:
+            return
+        address = "\0" + self._address[1:] if self._address.startswith("@") else self._address
+        try:
+            with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
+                sock.settimeout(1.0)
+                sock.sendto("\n".join(assignments).encode(), address)
+        except OSError as error:
+            _log.warning("cannot notify systemd at %s: %s", self._address, error)
+
+
+def pass_sockets_on(owner: int) -> None:
+    """In a child of the process `owner`, claim the sockets that systemd has opened for that."""
+    if os.environ.get("LISTEN_PID") == str(owner):
+        os.environ["LISTEN_PID"] = str(os.getpid())

@@ -1,0 +1,104 @@
+"""`greet`: how a worker begins its conversation with a member, which may be slow or blocked."""
+
+from __future__ import annotations
+
+import logging
+import os
+import signal
+import socket
+import threading
+import time
+from contextlib import ExitStack, suppress
+from typing import Final
+
+from rafthttp.node.workers.launch import POLL_SECONDS
+from rafthttp.node.workers.messages import WORKER, Hello, Welcome, framed, read_frame
+from rafthttp.node.workers.place import Place
+from rafthttp.node.workers.processes import Process
+from rafthttp.raft.errors import ShutdownError
+
+_log: Final = logging.getLogger("rafthttp.workers")
+
+LOOK_SECONDS: Final = 0.2
+"""How soon a worker that waits for a slow member sees that it should stop."""
+_SLOW_SECONDS: Final = 5.0
+SILENT_SECONDS: Final = 10.0
+"""After so long without an answer, a new server kills the member of an earlier one."""
+
+
+def greet(
+    place: Place, hello: Hello, stop: threading.Event, server: Process | None = None
+) -> tuple[socket.socket | None, Welcome]:
+    """Return no socket if nobody listens. A member that is slow or stopped is waited for.
+
+    Args:
+        place: of the member.
+        hello: of this process.
+        stop: ends the wait with `ShutdownError`.
+        server: the web server of this process, if it may replace a member that is older than it.
+    """
+    silence = _Silence(place, server)
+    while not stop.is_set():
+        try:
+            with ExitStack() as stack:
+                sock = stack.enter_context(place.connect(LOOK_SECONDS))
+                sock.sendall(WORKER + framed(hello))
+                while not _is_readable(sock):
+                    if stop.is_set():
+                        raise ShutdownError("this worker is stopping")
+                    silence.check()
+                sock.settimeout(None)
+                welcome = read_frame(sock, Welcome)
+                stack.pop_all()
+                return sock, welcome
+        except (FileNotFoundError, ConnectionRefusedError):
+            return None, Welcome(0, is_outdated=False)
+        except (ConnectionError, BlockingIOError, TimeoutError):  # it ends, or its queue is full
+            silence.check()
+            stop.wait(POLL_SECONDS)
+    raise ShutdownError("this worker is stopping")
+
+
+def kill_silent(occupant: Process) -> None:
+    """Kill a member process that has not answered for `SILENT_SECONDS`."""
+    _log.error(
+        "the member process %d of an earlier start has not answered for %g s, and is killed. A"
+        " command, query or job has blocked it",
+        occupant.pid,
+        SILENT_SECONDS,
+    )
+    with suppress(OSError):
+        os.kill(occupant.pid, signal.SIGKILL)
+
+
+class _Silence:
+    """The time since a greeting began."""
+
+    def __init__(self, place: Place, server: Process | None) -> None:
+        self._place, self._server = place, server
+        self._began = time.monotonic()
+        self._has_warned = False
+
+    def check(self) -> None:
+        seconds = time.monotonic() - self._began
+        if seconds > _SLOW_SECONDS and not self._has_warned:
+            self._has_warned = True
+            _log.warning(
+                "%s at %s has not answered for %g s, and this worker waits for it. It is stopped,"
+                " or a command, query or job blocks it",
+                self._place.name_occupant(),
+                self._place.socket,
+                _SLOW_SECONDS,
+            )
+        if seconds > SILENT_SECONDS and (server := self._server) is not None:
+            self._server, occupant = None, self._place.occupant()
+            if occupant is not None and occupant.is_older_than(server):
+                kill_silent(occupant)
+
+
+def _is_readable(sock: socket.socket) -> bool:
+    try:
+        sock.recv(1, socket.MSG_PEEK)
+    except TimeoutError:
+        return False
+    return True

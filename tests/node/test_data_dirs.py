@@ -1,0 +1,61 @@
+"""A relative data directory that leads elsewhere after a release begins no empty cluster."""
+
+import shutil
+
+import pytest
+
+from rafthttp import ConfigError, Node
+
+ADDRESS = "127.0.0.1:1"
+
+
+@pytest.fixture
+def start_in(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+
+    async def start_in(release, data_dir="data", address=ADDRESS, *, has_members=True):
+        (tmp_path / release).mkdir(exist_ok=True)
+        monkeypatch.chdir(tmp_path / release)
+        members = [address] * has_members
+        async with Node(id="n1", address=address, members=members, data_dir=data_dir):
+            pass
+
+    return start_in
+
+
+@pytest.mark.parametrize("name", ["data", "./var/raft"])
+async def test_a_start_from_another_directory_is_refused_with_both_paths(
+    start_in, tmp_path, caplog, name
+):
+    await start_in("one")
+    assert f"is relative, and is now {tmp_path}/one/data" in caplog.text
+    for _ in range(2):
+        with pytest.raises(ConfigError, match=f"{tmp_path}/two/.*empty.*{tmp_path}/one/data"):
+            await start_in("two", name)
+    assert not (tmp_path / "two" / name).exists()
+    await start_in("one")
+    await start_in("two", "../one/data")
+
+
+async def test_an_absolute_path_is_always_accepted(start_in, tmp_path, caplog):
+    await start_in("one")
+    caplog.clear()
+    await start_in("two", tmp_path / "two/data")
+    assert "relative" not in caplog.text
+
+
+async def test_data_that_were_moved_or_deleted_refuse_nothing(start_in, tmp_path):
+    await start_in("one")
+    shutil.copytree(tmp_path / "one/data", tmp_path / "two/data")
+    await start_in("two")
+    shutil.rmtree(tmp_path / "two/data")
+    await start_in("three")
+    assert (tmp_path / "three/data/raft.db").exists()
+
+
+async def test_another_member_and_a_node_that_runs_alone_are_not_refused(start_in, caplog):
+    await start_in("one")
+    await start_in("two", address="127.0.0.1:2")
+    caplog.clear()
+    await start_in("three", has_members=False)
+    assert "relative" not in caplog.text

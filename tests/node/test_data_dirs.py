@@ -37,6 +37,20 @@ async def test_a_start_from_another_directory_is_refused_with_both_paths(
     await start_in("two", "../one/data")
 
 
+@pytest.mark.parametrize("inside", ["", "src"])
+async def test_data_of_a_release_that_has_left_no_note_are_found_behind_a_link(
+    start_in, tmp_path, inside
+):
+    for name in ("one", "two", "three"):
+        (tmp_path / "releases" / name).mkdir(parents=True)
+    old = tmp_path / "releases/one" / inside / "data"
+    await start_in(f"releases/one/{inside}", old)
+    (tmp_path / "current").symlink_to("releases/two")
+    with pytest.raises(ConfigError, match=f"releases/two/.*empty.*{old}"):
+        await start_in(f"current/{inside}")
+    await start_in(f"releases/three/{inside}")  # no link leads there: it may be another member
+
+
 async def test_an_absolute_path_is_always_accepted(start_in, tmp_path, caplog):
     await start_in("one")
     caplog.clear()

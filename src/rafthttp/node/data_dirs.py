@@ -75,6 +75,8 @@ def check_relative(settings: NodeSettings, path: str) -> None:
         return
     here, notes = given.resolve(), _notes_of(settings.address, path)
     before = next(filter(None, map(read_link, notes)), None)
+    if before is None and not _has_data(here):
+        before = _in_other_release(here)
     if before is not None and _has_data(before) and not _has_data(here):
         raise ConfigError(
             f"the data directory {given} is now {here}, which is empty. The member at"
@@ -89,6 +91,21 @@ def check_relative(settings: NodeSettings, path: str) -> None:
         here,
         "would be refused" if is_noted else "would begin with an empty state",
     )
+
+
+def _in_other_release(here: Path) -> Path | None:
+    """Find the data of a member of release 0.4 or earlier, which has left no note.
+
+    A release is a directory to which a link leads, from beside it or from beside its parent.
+    """
+    for release in here.parents[:-2]:
+        with suppress(OSError):
+            beside = (*release.parent.iterdir(), *release.parent.parent.iterdir())
+            if any(os.path.islink(one) and os.path.realpath(one) == str(release) for one in beside):
+                others = (one / here.relative_to(release) for one in release.parent.iterdir())
+                if found := [one.resolve() for one in others if _has_data(one)]:
+                    return max(found, key=lambda one: (one / DATABASE_FILE).stat().st_mtime)
+    return None
 
 
 def _notes_of(*key: object) -> list[Path]:

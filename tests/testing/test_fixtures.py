@@ -25,6 +25,8 @@ limiter = strategies.FixedWindowRateLimiter(storage.storage_from_string("%s://")
 def check_fresh():
     assert cache.add("key", 1, 60)
     assert [limiter.hit(parse("1/minute"), "key") for _ in range(2)] == [True, False]
+    with mock.patch.dict("os.environ", clear=True):
+        assert cache.get("key") == 1
     # A clock that an earlier test has left in the future would not let this key expire.
     with mock.patch("time.time_ns", lambda real=time.time_ns: real() + 3600 * 10**9):
         cache.set("other", 1)
@@ -56,6 +58,25 @@ def test_fresh(raft_in_memory, turn):
     check_fresh()
 """
 
+WIDE_CLIENT = """
+import pytest
+from fastapi import FastAPI
+from fastapi.testclient import TestClient
+from rafthttp import Node
+
+pytest_plugins = ["rafthttp.testing.fixtures"]
+api = Node(data_dir="own").mount(FastAPI())
+
+@pytest.fixture(scope="module")
+def client():
+    with TestClient(api) as client:
+        yield client
+
+def test_refused(client, request):
+    with pytest.raises(pytest.fail.Exception, match="the scope of a function"):
+        request.getfixturevalue("raft_in_memory")
+"""
+
 WITHOUT_FIXTURE = """
 from django.test import SimpleTestCase
 from checks import check_fresh
@@ -74,10 +95,11 @@ PYTEST = ("pytest", "-q", "-p", "no:cacheprovider")
     ("backend", "scheme", "tests", "command", "line"),
     [
         ("Cache", "rafthttp", WITH_PYTEST, PYTEST, "3 passed"),
+        ("Cache", "rafthttp", WIDE_CLIENT, PYTEST, "1 passed"),
         ("MemoryCache", "rafthttp+memory", WITHOUT_FIXTURE, PYTEST, "3 passed"),
         ("MemoryCache", "rafthttp+memory", WITHOUT_FIXTURE, ("django", "test"), "Ran 3 tests"),
     ],
-    ids=["fixture", "adapters under pytest", "adapters under Django"],
+    ids=["fixture", "a wider client", "adapters under pytest", "adapters under Django"],
 )
 def test_each_test_is_fresh_whatever_the_settings_are(
     tmp_path, backend, scheme, tests, command, line

@@ -38,16 +38,18 @@ def member_in_memory() -> Node[Any]:
     """Return the node, which runs with the state of the current test."""
     memory = _memories.get(generation()) or _memories.setdefault(generation(), _Memory())
     with memory.mutex:
-        if memory.test != (test := _current_test()):
+        if memory.test != (test := _current_test(memory.test)):
             memory.test = test
             memory.node.process.end_thread()
         memory.node.process.run_on_thread("an adapter for tests uses the node")
     return memory.node
 
 
-def _current_test() -> object:
+def _current_test(last: object) -> object:
     if test := os.environ.get(_PYTEST):
         return test.rpartition(" ")[0]
+    if isinstance(last, str):  # the test has cleared the environment
+        return last
     if "unittest" in sys.modules:
         _count_unittest_runs()
     return _unittest_runs[0]

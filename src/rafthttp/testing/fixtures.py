@@ -8,6 +8,7 @@ import pytest
 
 from rafthttp.node.member_process.in_thread import end_unasked_members
 from rafthttp.node.role import Role, giving
+from rafthttp.node.workers.origin import all_nodes
 
 
 @pytest.fixture
@@ -18,6 +19,16 @@ def raft_in_memory() -> Iterator[None]:
     `async with node:`, and for the adapters of Django and `limits`.
     """
     end_unasked_members()
+    if any(
+        node.process.serves_test_client and node.process.role is not Role.TEST
+        for node in all_nodes()
+    ):
+        pytest.fail(
+            "the node of an application runs already, with its own settings. Give the fixture with"
+            " its test client the scope of a function. Or run the tests with RAFTHTTP_ROLE=test,"
+            " and they share one state in memory",
+            pytrace=False,
+        )
     with giving(Role.TEST):
         try:
             yield

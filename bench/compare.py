@@ -35,6 +35,7 @@ FIGURES = (
     "releases",
     "locks_and_jobs",
     "workers",
+    "member_kill",
     "snapshot",
     "large_state",
     "expiry",

@@ -59,7 +59,8 @@ ACCEPTED: Final[Mapping[str, Mapping[str, Server]]] = {
 """By the row of the table, and by a name for the test. One worker gets all requests."""
 
 REFUSED: Final[Mapping[str, Mapping[str, Server]]] = {
-    "hypercorn, granian, uWSGI with `--http`": {
+    "hypercorn, granian, `gunicorn -k asgi`, uWSGI with `--http`": {
+        "gunicorn-asgi": gunicorn("-k", "asgi", app=FASTAPI, workers=1),
         "hypercorn": _python("-m", "hypercorn", "-b", "127.0.0.1:{port}", FASTAPI),
         "granian": _python("-m", "granian", "--interface", "asgi", "--port", "{port}", FASTAPI),
         "uwsgi-router": uwsgi(workers=1, socket="--http"),

@@ -3,6 +3,7 @@
 import itertools
 import logging
 import sys
+from dataclasses import replace
 
 import flask
 import pytest
@@ -71,7 +72,9 @@ request   test        reached                 client
 call      script                              client
 call      script      tests                   client
 call      test        tests data              test
-call      test        tests data reached      client
+call      test        tests data reached      before its tests began
+call      script      tests data reached      client
+request   test        tests reached           before its tests began
 call      test        data                    client
 """
 
@@ -128,10 +131,9 @@ def test_no_facts_give_a_marked_directory_a_member_or_a_real_process_a_state_in_
 def test_a_given_role_comes_before_every_guess(given, roles):
     for occasion, role in zip(Occasion, roles, strict=True):
         for caller in Caller:
-            facts = Facts(
-                occasion, Role(given), Guesses(caller, True), data_dir="/d", is_marked=True
-            )
+            facts = Facts(occasion, Role(given), Guesses(caller, True), data_dir="/d")
             assert role_for(facts) == role
+            assert role_for(replace(facts, is_marked=True)) == (None if given == "member" else role)
 
 
 @pytest.mark.parametrize(("text", "role"), [(" Worker ", "worker"), ("'test'", "test"), ("", None)])

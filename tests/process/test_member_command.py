@@ -2,11 +2,16 @@
 
 import json
 import os
+import re
+import shutil
 import signal
 import socket
 import subprocess
 import sys
+import textwrap
+from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 
 import psutil
 import pytest
@@ -66,6 +71,7 @@ def test_the_command_gets_the_member_and_gives_its_exit_code_and_nothing_is_left
     script = f'{daemons} "$0" -c "$1"; exit 7'
     done = host.run(*MEMBER, "--", "sh", "-c", script, sys.executable, WRITE % "a")
     assert (done.returncode, done.stdout, host.processes()) == (7, "0\n", {})
+    assert "start the server with `exec`" in done.stderr
     done = host.run(*MEMBER, "--", "no such program")
     assert (done.returncode, host.processes()) == (127, {})
     assert "cannot run no such program" in done.stderr
@@ -116,6 +122,48 @@ def test_each_signal_arrives_once_and_systemd_learns_of_the_start_and_the_reload
     assert (host.output().count("got "), host.process.returncode) == (3, 128 + signal.SIGTERM)
 
 
+def test_a_logger_from_before_its_exec_gets_every_line_and_nohup_holds_for_the_command(host):
+    logger = "exec > >(sleep 3; cat > logged; touch ended)"
+    command = "sh -c 'kill -HUP $$; seq 100'"
+    script = f'{logger}; trap "" HUP; exec "$0" {" ".join(MEMBER)} -- {command}'
+    run = partial(subprocess.run, cwd=host.code, env=host.environment(), timeout=TIMEOUT_SECONDS)
+    assert run(["bash", "-c", script, sys.executable]).returncode == 0
+    wait_until((host.code / "ended").exists)
+    assert len((host.code / "logged").read_text().split()) == 100
+
+
+PROMPT = """
+import signal, sys
+signal.signal(signal.SIGINT, lambda *_: print("got INT", flush=True))
+print("asks", flush=True)
+print("read", open("/dev/tty").readline().strip(), flush=True)
+while True:
+    signal.pause()
+"""
+
+
+def test_in_a_terminal_the_command_prompts_gets_each_signal_once_and_ends_after_a_kill(host):
+    keyboard, terminal = os.openpty()
+    server = supervised(Server((sys.executable, "-c", PROMPT), 0))
+    # The first terminal that the leader of a session opens is its own. The input stays another.
+    opens = ("bash", "-c", f'exec 3<>{os.ttyname(terminal)}; exec "$@"', "-")
+    try:
+        host.start(replace(server, command=(*opens, *server.command)))
+        host.wait_for_output("asks")
+        os.write(keyboard, b"secret\n")
+        host.wait_for_output("read secret")
+        os.write(keyboard, b"\x03")
+        host.wait_for_output("got INT")
+        host.send(signal.SIGINT)
+        host.wait_for_output("got INT", 2)
+        host.send(signal.SIGKILL)
+        wait_until(lambda: not host.processes(), "nothing is left")
+    finally:
+        os.close(keyboard)
+        os.close(terminal)
+    assert host.output().count("got INT") == 2
+
+
 def test_as_the_first_process_of_a_container_it_collects_orphans_and_stops(host):
     inner = shell("(sleep 0.1 &); echo began; exec sleep 600")
     namespace = ("unshare", "--user", "--map-root-user", "--pid", "--fork", "--mount-proc")
@@ -160,6 +208,8 @@ def test_others_only_attach_also_while_the_member_is_away(host, tmp_path):
     one_off = host.run(*MEMBER, "--", sys.executable, "-c", WRITE % "one-off")
     assert (one_off.returncode, one_off.stdout) == (0, "0\n"), one_off.stderr
     assert host.run("-c", GUEST).stdout == "guest 1\n"
+    other = host.run("-c", f"import os; os.environ['RAFTHTTP_ID'] = 'other'; {WRITE % 'other'}")
+    assert (other.returncode, "This node has the id other" in other.stderr) == (1, True)
     second = host.run(*MEMBER)
     assert (second.returncode, f"member process {member}" in second.stderr) == (1, True)
     with Hosts(tmp_path / "web", [gunicorn(workers=1), single()], starts=False) as servers:
@@ -181,9 +231,105 @@ def test_others_only_attach_also_while_the_member_is_away(host, tmp_path):
             server.wait_ready()
             assert server.read() == ["one-off", "guest", "n1", "n2"]
         host.stop()
-        (host.data_dir / "member-command").unlink()
         servers[1].stop()
+        moved = host.data_dir.rename(tmp_path / "moved")  # as for a restore
+        for _ in range(3):  # each waits for a member, which the worker would start
+            assert servers[0].request("GET", "/raft/readyz").status == 503
+        assert (servers[0].members(), host.data_dir.exists()) == ([], False)
+        servers[0].stop()
+        (moved.rename(host.data_dir) / "member-command").unlink()
+        servers[0].start()
+        servers[0].wait_ready()
         servers[0].member()
+
+
+@pytest.mark.parametrize("listens", [False, pytest.param(True, marks=soak)])
+def test_a_service_takes_the_member_from_a_one_off_command_and_never_gives_it_back(
+    tmp_path, listens
+):
+    servers = [shell("exec sleep 600"), supervised(gunicorn(workers=1), listens=listens)]
+    with Hosts(tmp_path, servers[1], size=1, starts=False) as (service,):
+        with Hosts(tmp_path / "other", servers[0], size=1, starts=False) as (one_off,):
+            one_off.variables = service.variables
+            one_off.start()
+            one_off.wait_for_output(STARTED)
+            service.start()
+            service.wait_ready()
+            service.wait_for_output(STARTED)
+            one_off.wait_for_output("so the command only attaches")
+            service.write("a")
+            service.stop()
+            service.start()
+            service.wait_for_output(STARTED, 2)
+            assert (one_off.output().count(STARTED), one_off.is_running) == (1, True)
+            assert service.output().count("takes it over") == 1
+        service.wait_ready()
+        assert service.read() == ["a"]
+
+
+def test_no_member_begins_empty_after_the_data_were_removed(host):
+    host.start()
+    host.wait_ready()
+    member = host.member()
+    shutil.rmtree(host.data_dir)
+    host.wait_for_output("move them back now")
+    host.send(signal.SIGHUP)
+    host.wait_for_output("the member keeps its old code")
+    assert host.members() == [member]
+    kill(member)
+    assert (host.process.wait(TIMEOUT_SECONDS), host.output().count(STARTED)) == (1, 1)
+
+
+@soak
+def test_a_release_that_refuses_the_data_is_no_failure_of_the_old_member(host):
+    host.start()
+    host.wait_ready()
+    refusal = "def refuse(): raise OSError('not these data')\nnode.start = refuse"
+    once = "import pathlib\nif pathlib.Path('bad').exists():\n    pathlib.Path('bad').unlink()"
+    host.edit("shared.py", NODE, f"{NODE}\n{once}\n{textwrap.indent(refusal, '    ')}")
+    for turn in range(5):
+        (host.code / "bad").touch()
+        host.send(signal.SIGHUP)
+        host.wait_for_output(STARTED, turn + 2)
+    assert host.output().count("the member keeps its old code") == 5
+
+
+@pytest.mark.parametrize("server", [gunicorn(workers=1), single()])
+def test_settings_that_only_the_server_has_give_no_second_member(tmp_path, server):
+    with one_host(tmp_path, server) as (host,):
+        without_django(host)
+        given = f"RAFTHTTP_DATA_DIR={host.variables.pop('RAFTHTTP_DATA_DIR')}"
+        del host.variables["RAFTHTTP_MEMBERS"]
+        host.start(supervised(replace(server, command=("env", given, *server.command))))
+
+        def is_refused():
+            with suppress(OSError):
+                host.request("GET", "/process")
+            return "Export the settings before that command" in host.output()
+
+        wait_until(is_refused)
+        assert re.findall(r"has the role member\S*", host.output()) == [
+            "has the role member-process,"
+        ]
+
+
+def test_a_blocked_member_gets_its_stop_and_logs_after_a_configuration_that_disables(host):
+    job = """
+import logging.config, pathlib, time
+logging.config.dictConfig(
+    {"version": 1, "handlers": {"all": {"class": "logging.StreamHandler"}},
+     "root": {"handlers": ["all"], "level": "INFO"}}
+)
+node.wsgi(lambda *_: [])
+@node.job(every=1)
+async def block(lock, due):
+    pathlib.Path("busy").touch()
+    time.sleep(1.2)
+"""
+    host.edit("shared.py", NODE, NODE + job)
+    done = host.run(*MEMBER, "--", "sh", "-c", "until [ -e busy ]; do sleep 0.02; done")
+    assert (done.returncode, "were killed" in done.stderr) == (0, False), done.stderr
+    assert "`rafthttp member` ends it" in done.stderr
 
 
 @pytest.mark.parametrize("server", [gunicorn(workers=1), pytest.param(single(), marks=soak)])

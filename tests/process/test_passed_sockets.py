@@ -324,7 +324,7 @@ def test_a_server_without_a_plain_socket_answers_501_with_the_remedy(tmp_path, n
         wait_until(lambda: host.request("GET", "/process").status == 200)
         for path in ("/raft", "/raft/healthz", "/raft/readyz"):
             status, text = host.request("GET", path)
-            assert (status, "Use gunicorn, uvicorn or uWSGI" in text) == (501, True)
+            assert (status, "rafthttp member MODULE:NODE --listen" in text) == (501, True)
 
 
 @pytest.mark.parametrize("app", [FLASK, pytest.param(FASTAPI, marks=pytest.mark.soak)])
@@ -338,7 +338,7 @@ def test_tls_that_ends_in_the_worker_gets_501(tmp_path, app):
         with closing(http.client.HTTPSConnection(host.address, context=context)) as connection:
             connection.request("GET", "/raft/readyz")
             response = connection.getresponse()
-            assert (response.status, b"end TLS in a proxy" in response.read()) == (501, True)
+            assert (response.status, b"--listen HOST:PORT" in response.read()) == (501, True)
 
 
 def write_on_each(hosts):

@@ -23,7 +23,7 @@ _NEEDS_PACKAGES: Final = "the dashboard and the metrics need: pip install 'raft-
 def open_pages(
     node: Node[Any], token_file: str | None, allow: Sequence[str], tasks: Supervisor
 ) -> Handle:
-    """Return what answers a request for a page. Without tokens or networks, only this host may ask.
+    """Return what answers a request for a page. Without tokens, this host may always ask.
 
     Raises:
         ConfigError: the file with the tokens cannot be used.
@@ -36,7 +36,7 @@ def open_pages(
 
     if tokens is not None:
         tasks.keep("follows the token file", tokens.follow)
-    networks = allow or (_THIS_HOST if tokens is None else ())
+    networks = (*allow, *(_THIS_HOST if tokens is None else ()))
     app = admin_app(node, token=tokens, allow=list(map(ip_network, networks)))
     return lambda request: _ask(app, request)
 

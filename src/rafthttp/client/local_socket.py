@@ -34,6 +34,8 @@ class LocalSocket:
         connect: Callable[[], socket.socket],
         note_memory: Callable[[bytes], None],
     ) -> None:
+        self.is_refused = False
+        """Whether the last member that has answered was that of another node."""
         self._hello = hello
         self._pool = pool
         self._connect = connect
@@ -75,6 +77,7 @@ class LocalSocket:
         try:
             _, body = await connection.call_on_loop(client_frames.greeting(self._hello()), seconds)
             welcome = msgspec.msgpack.decode(body, type=client_frames.ClientWelcome)
+            self.is_refused = welcome.refusal is not None
             if welcome.refusal is not None:
                 raise NoMemberError(welcome.refusal, outcome=Outcome.DEFINITE)
             memory = welcome.memory

@@ -149,7 +149,7 @@ class OwnHost:
 
     def admits(self, address: ServerAddress) -> bool:
         """Return whether to ask an address by HTTP. A worker would wait for itself at its own."""
-        if self._process.is_on_thread:  # a test reaches no real member
+        if self._process.is_on_thread or self._socket.is_refused:  # a test, or wrong settings
             return False
         return address != self.address or not (
             self._has_member or self._process.is_worker or self._shares_port

@@ -35,8 +35,9 @@ Members: TypeAlias = "Node[Any] | Sequence[str]"
 _NO_MEMBERS: Final = (
     "the cache has no members: this process has created no Node, and RAFTHTTP_MEMBERS is not set."
     " Write `node = Node()` at the top of a module that this program imports, and serve"
-    " `node.wsgi(app)` or `node.mount(app)`. To use the members of another program, set"
-    " RAFTHTTP_MEMBERS, or list them in Django's LOCATION or in the storage's URI"
+    " `node.wsgi(app)` or `node.mount(app)`, or run `rafthttp member`. To use the members of"
+    " another program, set RAFTHTTP_MEMBERS, or list them in Django's LOCATION or in the storage's"
+    " URI"
 )
 
 _stand_ins: Final[dict[int, Node[Any]]] = {}

@@ -132,7 +132,7 @@ def decide(facts: Facts) -> Decision:
     if facts.is_member_process:
         return _in_member_process(facts, has_copy=has_copy)
     if facts.given is not None:
-        return _as_given(facts.given, facts.occasion, has_copy=has_copy)
+        return _as_given(facts.given, facts, has_copy=has_copy)
     return _with_copy(facts) if has_copy else _without_copy(facts)
 
 
@@ -144,8 +144,13 @@ def _in_member_process(facts: Facts, *, has_copy: bool) -> Decision:
     return Decision(Role.MEMBER, "the node has no workers")
 
 
-def _as_given(role: Role, occasion: Occasion, *, has_copy: bool) -> Decision:
-    reason = f"it was given the role {role}"
+def _as_given(role: Role, facts: Facts, *, has_copy: bool) -> Decision:
+    occasion, reason = facts.occasion, f"it was given the role {role}"
+    if role is Role.MEMBER and facts.is_marked:
+        raise ConfigError(
+            f"{VARIABLE} is member, and only `rafthttp member` starts the member of a directory"
+            " that it has marked. Choose worker for a web server, and guest for a script"
+        )
     if has_copy and role is Role.CLIENT:
         raise ConfigError(
             f"{VARIABLE} is client, and a client does not start its node. Call `Client(node)`; or"
@@ -196,6 +201,12 @@ def _without_copy(facts: Facts) -> Decision:
         return Decision(Role.WORKER_WITHOUT_COPY, "a web server has passed it a request")
     if caller is Caller.SCRIPT:
         return Decision(Role.CLIENT, "it has served no request")
+    if facts.has_reached_member and is_test:
+        raise ConfigError(
+            "this process has used a real member before its tests began, and a test would change"
+            f" that state. Run it with {VARIABLE}=test for a state in memory, or with"
+            f" {VARIABLE}=client for the real one"
+        )
     if facts.has_reached_member:
         return Decision(Role.CLIENT, "it has reached a real member before")
     if is_test:
@@ -208,7 +219,8 @@ def _without_copy(facts: Facts) -> Decision:
 def live_member_error(data_dir: object) -> DirectoryInUseError:
     """Return the refusal of a test whose node has the directory of a real member."""
     return DirectoryInUseError(
-        f"the member process of a web server uses {data_dir}, and a test would change its state."
+        f"a member process uses {data_dir}, or `rafthttp member` has marked it, and a test would"
+        " change its state."
         f" Run the test with {VARIABLE}=test, or without data_dir= and RAFTHTTP_DATA_DIR"
     )
 

@@ -21,6 +21,7 @@ from rafthttp.node.lifetime import Lifetime
 from rafthttp.node.parts import NodeParts
 from rafthttp.node.role import (
     SPARES_LOOP,
+    START_IT,
     WITH_LINK,
     Caller,
     Facts,
@@ -230,7 +231,7 @@ class Runner:
         try:
             reply = ask_blocking(host.place(), REPORT, Question(), _STATUS_SECONDS)
         except OSError as error:
-            cause = host.failure or error
+            cause = host.failure or f"{error}. {host.why_away() or START_IT}"
             raise ShutdownError(f"no member process of this host answers: {cause}") from None
         reply.result()
         return reply.status

@@ -219,7 +219,8 @@ def _warn_of_env_file() -> None:
         ):
             _log.warning(
                 "%s has RAFTHTTP_MEMBERS, but the environment has not, so this node runs alone. To"
-                " use the file, run uvicorn with --env-file .env, or call load_dotenv()",
+                " use the file, call load_dotenv() in the module of the node. Without `rafthttp"
+                " member`, uvicorn's --env-file .env works too",
                 path.absolute(),
             )
 

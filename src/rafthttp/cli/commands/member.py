@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 from argparse import Namespace
 from ipaddress import ip_network
 
@@ -39,6 +40,7 @@ def member(options: Namespace) -> int:
         )
     if options.allow and options.listen is None:
         raise CommandFailedError("--allow needs --listen", ExitCode.USAGE)
+    signal.signal(signal.SIGTERM, _exit)  # the first process of a container would ignore it
     from rafthttp.node.supervision.supervisor import supervise
 
     return supervise(
@@ -51,6 +53,10 @@ def member(options: Namespace) -> int:
         token_file=None if options.token_file is None else os.path.abspath(options.token_file),
         allow=tuple(options.allow),
     )
+
+
+def _exit(number: int, _: object) -> None:
+    raise SystemExit(128 + number)
 
 
 def _target(text: str, name: str) -> str:

@@ -9,7 +9,7 @@ from types import FrameType
 from typing import Final
 
 from rafthttp.http.servers.descriptors.listening_socket import served_addresses
-from rafthttp.node.guesses.runners import is_in_django_test, is_under_test_runner
+from rafthttp.node.guesses.runners import has_test_runner, is_in_django_test
 from rafthttp.node.role import Caller, Guesses, Occasion, given_role
 from rafthttp.raft.errors import ConfigError
 
@@ -29,7 +29,7 @@ def guess(occasion: Occasion, caller: Caller | None = None) -> Guesses:
         return Guesses(caller)
     if caller is Caller.WEB_SERVER:
         return Guesses(caller, blocks_loop=_may_block_uvicorn())
-    return Guesses(caller, is_test=is_under_test_runner())
+    return Guesses(caller, is_test=has_test_runner())
 
 
 def find_caller() -> Caller | None:

@@ -22,8 +22,13 @@ def is_under_test_runner() -> bool:
     return bool(_is_test)
 
 
+def has_test_runner() -> bool:
+    """Do the same, but also see a runner that has begun after real work."""
+    return is_under_test_runner() or (has_reached_member() and _finds_runner())
+
+
 def is_test_process() -> bool:
-    """Do the same, unless the process was given a role."""
+    """Do as `is_under_test_runner`, unless the process was given a role."""
     given = given_role()
     return is_under_test_runner() if given is None else given is Role.TEST
 

@@ -83,6 +83,7 @@ def main() -> NoReturn:
     )
     try:
         node = _import_in_time(order, starter.fail)
+        _enable_loggers()
         factory = None
         with suppress(ImportError):
             factory = importlib.import_module("uvloop").new_event_loop
@@ -137,6 +138,13 @@ class _Supervisor:
             _handle_signals(member)
             member.check()
             await member.supervise(_end_soon)
+
+
+def _enable_loggers() -> None:
+    """Undo `disable_existing_loggers`: ours exist so early only because this process is ours."""
+    for name in list(logging.root.manager.loggerDict):
+        if name.partition(".")[0] == "rafthttp":
+            logging.getLogger(name).disabled = False
 
 
 def _log_without_configuration() -> None:

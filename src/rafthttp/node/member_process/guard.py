@@ -1,6 +1,6 @@
 """A small process that ends a process group behind its owner, whatever blocks that group.
 
-    python -I -S guard.py GROUP
+    python -I -S guard.py -GROUP     # as for kill(1); a positive number is a single process
 
 When its standard input ends, it sends the group SIGTERM, and later SIGKILL. Each line there names
 the processes of a web server: once all of them have gone, the group has `END_SECONDS` to end by
@@ -40,8 +40,8 @@ def main(group: int) -> None:
         if not _send(group, 0):
             return
         time.sleep(_END_LOOK_SECONDS)
-    if _is_running(group):
-        line = f"rafthttp: process {group} still ran {END_SECONDS} s after its server; killed it"
+    if _is_running(pid := abs(group)):
+        line = f"rafthttp: process {pid} still ran {END_SECONDS} s after its server; killed it"
         _send(group, signal.SIGKILL)
         os.write(2, f"{line}\n".encode())
     _send(group, signal.SIGKILL)
@@ -66,7 +66,7 @@ def _is_running(pid: int) -> bool:
 
 def _send(group: int, number: int) -> bool:
     try:
-        os.killpg(group, number)
+        os.kill(group, number)
     except OSError:
         return False
     return True

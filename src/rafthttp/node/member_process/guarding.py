@@ -13,11 +13,11 @@ from rafthttp.node.workers.launch import python
 
 
 class Guard:
-    """Ends a process group when this process has ended, however that happens."""
+    """Ends a process, or the group that it leads, when this process has ended in any way."""
 
-    def __init__(self, group: int) -> None:
+    def __init__(self, pid: int, *, is_group: bool = True) -> None:
         self._process = subprocess.Popen(  # noqa: S603 - this interpreter
-            [python(), "-I", "-S", guard.__file__, str(group)],
+            [python(), "-I", "-S", guard.__file__, str(-pid if is_group else pid)],
             bufsize=0,
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,

@@ -66,12 +66,11 @@ class LoadedCode:
             return Welcome(pid, is_outdated=True, modules=self._job_modules)
         return Welcome(pid, is_outdated=False)
 
-    def lacks(self, hello: Hello) -> set[str]:
-        """Return the modules with a worker's jobs that a successor with this code would import."""
-        missing = {*hello.modules} - {*self._job_modules}
-        if missing and hello.code_time > self._written_at and self.changed_at() == math.inf:
-            return missing
-        return set()
+    def lacks(self, *hellos: Hello) -> set[str]:
+        """Return the modules with workers' jobs that a successor with this code would import."""
+        named = {name for one in hellos if one.code_time > self._written_at for name in one.modules}
+        missing = named - {*self._job_modules}
+        return missing if missing and self.changed_at() == math.inf else set()
 
 
 def _imported_files() -> set[str]:

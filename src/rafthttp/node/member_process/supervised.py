@@ -42,6 +42,7 @@ from rafthttp.node.workers.place import Mark
 from rafthttp.node.workers.starting import Attempt, Starting, is_locked
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.storage.lock import LOCK_FILE
+from rafthttp.raft.support.tasks import start_task
 
 _log: Final = logging.getLogger("rafthttp.workers")
 
@@ -50,6 +51,8 @@ _UNKNOWN_SECONDS: Final = (3.0, 10.0)
 _OLD_WORKER_SECONDS: Final = 45.0
 """A worker that is still there so long after a reload was not replaced, and its jobs count."""
 _NOTICES_MAX: Final = 16
+_QUIET_SECONDS: Final = 0.5
+"""Without a notice for so long, a worker has imported all of its jobs."""
 _KILLED_JOB_SECONDS: Final = 0.2
 """For the jobs, if the supervisor was killed: its own supervisor then says that all has stopped."""
 
@@ -81,8 +84,11 @@ class SupervisedMember(Member):
         self._port = None if self._supervision.listen is None else OwnPort(node, self._supervision)
         self._report = Report()
         self._notices: list[Hello] = []
+        self._noticed_at = -math.inf
+        self._compared = 0.0
+        """The `code_time` of the newest worker whose code was compared."""
         self._jobs_in_workers: bool | None = None
-        self._runs_jobs = False
+        self._runs_jobs = self._looks_like_wsgi = False
         self._known_at = math.inf
         """From then on, an application that has shown no ASGI worker has none."""
         self._other_files = {hello.file, ""}
@@ -109,7 +115,7 @@ class SupervisedMember(Member):
 
         def stopping() -> None:
             on_stopping()
-            self._tell(is_stopping=True)
+            self._tell(is_stopping=True, is_replaced=self._is_replaced)
 
         with closing(starting):
             starting.write(Attempt(time.time(), pid=starting.read().pid))
@@ -157,6 +163,7 @@ class SupervisedMember(Member):
         if runner.has_wsgi != runner.has_mount or not runner.mount_has_copy:
             # Django's project may have both, and then only its wsgi.py was imported.
             self._jobs_in_workers = self._jobs_in_workers or not runner.has_wsgi
+            self._looks_like_wsgi = runner.has_wsgi
         if self._port is not None:
             stack.push_async_callback(self._port.close)
             await self._port.open()
@@ -170,19 +177,14 @@ class SupervisedMember(Member):
             self._control.send(framed(self._report))
 
     async def _keep_reporting(self) -> None:
-        loop = asyncio.get_running_loop()
-        while True:
-            try:
-                async with asyncio.timeout(REPORT_SECONDS):
-                    word = await loop.sock_recv(self._control, 1)
-            except TimeoutError:
+        # A read that a timeout cancels may have taken its byte.
+        reading = start_task(asyncio.get_running_loop().sock_recv(self._control, 1))
+        try:
+            while not (await asyncio.wait([reading], timeout=REPORT_SECONDS))[0]:
                 self._tell()
-            except OSError:
-                word = b""
-                break
-            else:
-                break
-        if word != messages.STOP:
+        finally:
+            reading.cancel()
+        if reading.exception() is not None or reading.result() != messages.STOP:
             self._job_seconds = _KILLED_JOB_SECONDS
         self._is_stopping = True
         self._changed.set()
@@ -191,8 +193,7 @@ class SupervisedMember(Member):
         return {master.pid for master in self._masters}
 
     async def _live(self) -> str:
-        if not self._supervision.has_asgi_server:  # else its workers will show what they are
-            self._known_at = time.monotonic() + _UNKNOWN_SECONDS[self._supervision.has_command]
+        self._wait_for_workers()
         where = None
         while not self._is_stopping:
             self._changed.clear()
@@ -207,14 +208,21 @@ class SupervisedMember(Member):
 
     # -- jobs
 
+    def _wait_for_workers(self) -> None:
+        if not self._supervision.has_asgi_server:  # else its workers will show what they are
+            self._known_at = time.monotonic() + _UNKNOWN_SECONDS[self._supervision.has_command]
+
     async def _place_jobs(self, logged: bool | None) -> bool | None:
         """Start or stop the jobs. Return whether the workers have them, if that is known."""
         workers, jobs = list(self._workers.values()), self._node.job
         if workers:
+            self._wait_for_workers()
             self._jobs_in_workers = any(one.has_copy for one in workers)
             if self._report.jobs_in_workers != self._jobs_in_workers:
                 self._tell(jobs_in_workers=self._jobs_in_workers)
-        elif self._jobs_in_workers is None and time.monotonic() > self._known_at:
+        elif time.monotonic() > self._known_at and (
+            self._jobs_in_workers is None or self._looks_like_wsgi
+        ):
             self._jobs_in_workers = False
         if self._jobs_in_workers != logged and jobs.names:
             where = "the ASGI workers" if self._jobs_in_workers else "the member process"
@@ -230,11 +238,13 @@ class SupervisedMember(Member):
 
     def _ask_for_modules(self, hellos: list[Hello]) -> None:
         """Ask for a successor if a worker with this member's code has further jobs."""
+        if time.monotonic() < self._noticed_at + _QUIET_SECONDS:
+            return
         released = self._supervision.released
         if time.time() < released + _OLD_WORKER_SECONDS:
             hellos = [one for one in hellos if one.code_time > released]
         own = (one for one in hellos if one.file == self._first.file)
-        missing = {name for one in own for name in self._code.lacks(one)} - {*MAIN_NAMES}
+        missing = self._code.lacks(*own) - {*MAIN_NAMES}
         if not missing <= {*self._report.modules}:
             self._tell(modules=tuple(sorted(missing)))
 
@@ -244,7 +254,7 @@ class SupervisedMember(Member):
         if hello.is_supervised:
             return Welcome(os.getpid(), is_outdated=True)
         refusal = refusal_of_other(self._node, hello.server_id, hello.address)
-        if refusal is None and hello.code_time > self._supervision.began:
+        if refusal is None and hello.born > self._supervision.began:
             self._warn_of_other_code(hello)
         return Welcome(os.getpid(), is_outdated=False, refusal=refusal)
 
@@ -253,12 +263,22 @@ class SupervisedMember(Member):
             self._other_files.add(hello.file)
             _log.warning(
                 "%s: worker %d has the node of %s, and the member that of %s. Behind a link, give"
-                " `rafthttp member` and the server the same --chdir, and send HUP to the former",
+                " `rafthttp member` and the server the same --chdir, and send HUP to the former. A"
+                " server with --preload needs a restart",
                 self._name,
                 hello.pid,
                 hello.file,
                 self._first.file,
             )
+        elif hello.file == self._first.file and hello.code_time > self._compared:
+            self._compared = hello.code_time
+            if hello.code_time > max(self._supervision.began, self._code.changed_at()):
+                _log.warning(
+                    "%s: worker %d has newer code than the member and its jobs. Send HUP to"
+                    " `rafthttp member`",
+                    self._name,
+                    hello.pid,
+                )
 
     async def _serve_notice(self, sock: socket.socket, _: list[int]) -> None:
         hello = await receive_frame(sock, Hello)
@@ -267,4 +287,5 @@ class SupervisedMember(Member):
                 self._jobs_in_workers = hello.has_copy
             others = [one for one in self._notices if one.modules != hello.modules]
             self._notices = [*others[-_NOTICES_MAX:], hello]
+            self._noticed_at = time.monotonic()
             self._changed.set()

@@ -9,7 +9,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
@@ -51,17 +51,28 @@ class Child:
 
 
 class Children:
-    """All children of this process. Nothing else in it may wait for one."""
+    """All children of this process. Nothing else in it may wait for one.
+
+    Those that it had before its `exec`, such as a logger of its output, are left alone.
+    """
 
     def __init__(self) -> None:
         self._started: dict[int, Child] = {}
+        self._inherited = set(children())
         if sys.platform == "linux":
             ctypes.CDLL(None).prctl(_SET_CHILD_SUBREAPER, *map(ctypes.c_ulong, (1, 0, 0, 0)))
         asyncio.get_running_loop().add_signal_handler(signal.SIGCHLD, self._collect)
 
-    def start(self, command: Sequence[str], **options: Any) -> Child:
-        """Start a program with the options of `Popen`, or raise `OSError`."""
-        child = Child(subprocess.Popen(command, **options))  # noqa: S603 - what the operator gave
+    def start(
+        self, command: Sequence[str], prepare: Callable[[], object] = tuple, **options: Any
+    ) -> Child:
+        """Start a program with the options of `Popen` after `prepare`, or raise `OSError`."""
+
+        def in_child() -> None:
+            signal.pthread_sigmask(signal.SIG_SETMASK, ())
+            prepare()
+
+        child = Child(subprocess.Popen(command, preexec_fn=in_child, **options))  # noqa: S603, PLW1509 - what the operator gave; there is no thread
         self._started[child.pid] = child
         return child
 
@@ -69,7 +80,10 @@ class Children:
         """Send SIGTERM to all but some, and kill what is left after a time. Return the latter."""
         deadline, told, killed = time.monotonic() + seconds, set(spared), set[int]()
         while self._collect() and (now := time.monotonic()) < deadline + _KILL_SECONDS:
-            for pid in {*children(), *self._started}:
+            left = {*children(), *self._started} - self._inherited
+            if self._inherited and not left:
+                break
+            for pid in left:
                 with suppress(OSError):
                     if now >= deadline:
                         killed.add(pid)
@@ -89,6 +103,7 @@ class Children:
                 return False
             if not pid:
                 return True
+            self._inherited.discard(pid)
             if (child := self._started.pop(pid, None)) is not None:
                 child.process.returncode = code = os.waitstatus_to_exitcode(status)
                 child.ended.set_result(code if code >= 0 else 128 - code)

@@ -21,14 +21,15 @@ from rafthttp.node.workers.messages import Supervision
 from rafthttp.node.workers.place import Mark, Place
 from rafthttp.node.workers.starting import Starting
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.storage.sqlite import DATABASE_FILE
 
 _log: Final = logging.getLogger("rafthttp.workers")
 
 _LOOK_SECONDS: Final = 0.05
-_LOCK_TRIES: Final = 5
+_LOCK_SECONDS: Final = 0.25
 """Other processes lock the mark for a moment, to see whether it is locked."""
 _TAKE_OVER_SECONDS: Final = 3.0
-"""How long a command that has only attached leaves the place to a supervisor that restarts."""
+"""How long a supervisor waits for another one to lock or to unlock the mark."""
 _TERMINATED_SECONDS: Final = 0.5
 """A member that has got SIGTERM is replaced, unless the supervisor gets it within this time."""
 _ENDS_MAX: Final = 5
@@ -36,6 +37,8 @@ _ENDS_SECONDS: Final = 60.0
 """After so many ends within this time, the member is not replaced again."""
 _PAUSE_SECONDS: Final = 1.0
 """After a replacement that did not start."""
+
+_MARKED: Final = "from now on, no web server starts the member here. To undo that, remove %s"
 
 
 class Keeper:
@@ -67,9 +70,11 @@ class Keeper:
         self._reloads: list[tuple[Release, asyncio.Future[bool]]] = []
         self._tried_modules: set[str] = set()
         self._place: Place | None = None
-        self._mark = Mark(supervision.target, supervision.listen)
+        is_one_off = supervision.has_command and supervision.listen is None
+        self._mark = Mark(supervision.target, supervision.listen, is_one_off=is_one_off)
         self._mark_file: Starting | None = None
         self._is_first_mark = False
+        self._is_data_gone = False
 
     async def run(self) -> None:
         """Keep a member until cancelled.
@@ -83,7 +88,9 @@ class Keeper:
             self._member, self._is_first_mark = member, False
             self.can_attach.set()
             await self._until(lambda: self._has_work(self._member))
-            if member.end is not None:
+            if member.end is not None and member.report.is_replaced:
+                member = await self._give_way(member, ends)
+            elif member.end is not None:
                 member = await self._replace(member, ends)
             elif self._reloads:
                 member = await self._reload(member)
@@ -98,12 +105,19 @@ class Keeper:
     async def reload(self, release: Release) -> bool:
         """Replace the member by one with this code. Return False if it keeps its old code."""
         if self._member is None and self.can_attach.is_set():  # another process keeps it
+            _log.warning("another process runs the member, which keeps its code. Send HUP there")
             self._release = release
             return True
         done = asyncio.Future[bool]()
         self._reloads.append((release, done))
         self._changed.set()
         return await done
+
+    def note_worker(self) -> None:
+        """Note that the command is a web server, and so no one-off command."""
+        if self._mark.is_one_off:
+            with suppress(OSError):  # the disk is full
+                self._write_mark(is_one_off=False)
 
     def prepare_stop(self) -> None:
         """Let the member hand over and end its jobs, while the command still uses it."""
@@ -142,55 +156,90 @@ class Keeper:
             )
             self.can_attach.set()
             await asyncio.Future()
-        if not await self._lock(place):
+        if await self._lock(place):
+            await self._begin(member)
+        else:
             member.stop()
-            await self._stand_by(place)
-            member = await self._found(self._release)
-        await self._begin(member)
+            member = await self._stand_by(place)
         if place.data_dir is not None and os.environ.get("RAFTHTTP_DATA_DIR"):
             os.environ["RAFTHTTP_DATA_DIR"] = os.fspath(place.data_dir)
         return member
 
-    async def _lock(self, place: Place) -> bool:
-        """Mark the directory. Return False if another supervisor has it."""
-        for _ in range(_LOCK_TRIES):
+    async def _lock(self, place: Place, seconds: float = _LOCK_SECONDS) -> bool:
+        """Mark the directory. Return False if another supervisor has it all this time."""
+        deadline = time.monotonic() + seconds
+        while time.monotonic() < deadline:
             place.prepare()
             before = place.mark()
             try:
                 self._mark_file = Starting.lock(place.mark_file)
                 if self._mark_file is not None:
                     self._is_first_mark = before is None
-                    self._note_jobs((before or self._mark).jobs_in_workers)
+                    self._write_mark(jobs_in_workers=(before or self._mark).jobs_in_workers)
+                    if before is None and place.data_dir is not None:
+                        _log.warning(_MARKED, place.mark_file)
                     return True
             except OSError as error:
                 raise ConfigError(f"cannot write {place.mark_file}: {error.strerror}") from None
             await asyncio.sleep(_LOOK_SECONDS)
         return False
 
-    def _note_jobs(self, in_workers: bool | None) -> None:
-        assert self._mark_file is not None, "only the owner has a member"
-        self._mark = replace(self._mark, jobs_in_workers=in_workers)
-        self._mark_file.write(self._mark)
+    def _write_mark(self, **changes: object) -> None:
+        self._mark = replace(self._mark, **changes)
+        if self._mark_file is not None:
+            self._mark_file.write(self._mark)
 
-    async def _stand_by(self, place: Place) -> None:
-        """Let the command use the member of another supervisor. Return once this has the mark."""
+    # -- beside another supervisor
+
+    async def _stand_by(self, place: Place) -> MemberChild:
+        """Let the command use the member of another supervisor. Return once this has its own.
+
+        A service takes the member from a one-off command, and follows another service that has
+        ended. A one-off command that has begun does neither: its code may be of an old release.
+        """
         name = f"another `rafthttp member` runs {place.name_occupant()} in {place.directory}"
-        if not self._supervision.has_command:
-            raise ConfigError(f"{name}. Stop that one first, or give a command that only attaches")
-        _log.info("%s, so the command only attaches", name)
-        has_port = self._supervision.listen is not None or (place.mark() or Mark()).listen is None
+        is_told = False
         while True:
+            other = place.mark() or Mark()
+            is_free = not place.expects_member()
+            has_port = self._mark.listen is not None or other.listen is None
+            is_service = not self._mark.is_one_off
+            follows = (is_service and has_port) or not self.can_attach.is_set()
+            if is_free and follows and await self._lock(place):
+                return await self._begin(await self._found(self._release))
+            if not is_free and is_service and other.is_one_off:
+                _log.info("%s for a one-off command, so this one takes it over", name)
+                member = await self._begin(await self._found(self._release))
+                await self._lock(place, _TAKE_OVER_SECONDS)
+                return member
+            if not self._supervision.has_command:
+                raise ConfigError(
+                    f"{name}. Stop that one first, or give a command that only attaches"
+                )
+            if not is_told:
+                is_told, lacks_port = True, self._mark.listen not in (None, other.listen)
+                _log.log(
+                    logging.WARNING if lacks_port else logging.INFO,
+                    "%s, so the command only attaches%s",
+                    name,
+                    f", and nothing listens at {self._mark.listen}" * lacks_port,
+                )
             if not self.can_attach.is_set():
                 with suppress(OSError), place.connect(_LOOK_SECONDS):
                     self.can_attach.set()
-            if not place.expects_member():
-                if not self.can_attach.is_set() and await self._lock(place):
-                    return
-                await asyncio.sleep(_TAKE_OVER_SECONDS)
-                if has_port and await self._lock(place):
-                    _log.warning("that `rafthttp member` has ended, so this one runs the member")
-                    return
             await asyncio.sleep(_LOOK_SECONDS)
+
+    async def _give_way(self, member: MemberChild, ends: deque[float]) -> MemberChild:
+        """Leave the place to the supervisor whose member has replaced this one."""
+        assert self._place is not None, "it has had a member"
+        self._member = None
+        if self._mark_file is not None:
+            self._mark_file.close()
+            self._mark_file = None
+        await asyncio.sleep(_TAKE_OVER_SECONDS)
+        if self._place.expects_member() or not await self._lock(self._place):
+            return await self._stand_by(self._place)
+        return await self._replace(member, ends)
 
     # -- later members
 
@@ -203,12 +252,22 @@ class Keeper:
             or (report.is_terminated and not self.is_ending)
             or report.jobs_in_workers not in (None, self._mark.jobs_in_workers)
             or {*report.modules} - self._tried_modules
+            or (not self._is_data_gone and self._lost_data())
         )
+
+    def _lost_data(self) -> str | None:
+        """Return what has become of the data, if a new member would begin with an empty state."""
+        data_dir = None if self._place is None else self._place.data_dir
+        if data_dir is None or os.path.exists(data_dir / DATABASE_FILE):
+            return None
+        return f"the data in {data_dir} were removed or moved while their member ran"
 
     async def _replace(self, member: MemberChild, ends: deque[float]) -> MemberChild:
         """Start the same release again, although a link may lead to the next one by now."""
         reason = member.end
         while True:
+            if lost := self._lost_data():
+                raise ConfigError(f"{reason}, and {lost}")
             ends.append(time.monotonic())
             if len(ends) == _ENDS_MAX and ends[-1] - ends[0] < _ENDS_SECONDS:
                 raise ConfigError(
@@ -225,16 +284,19 @@ class Keeper:
     async def _reload(self, member: MemberChild) -> MemberChild:
         reloads, self._reloads = self._reloads, []
         self._tried_modules.clear()
-        successor = await self._succeed(member, reloads[-1][0])
+        successor = await self._succeed(member, release := reloads[-1][0])
         for _, done in reloads:
             if not done.done():
-                done.set_result(successor is not member)
+                done.set_result(successor.release is release)
         return successor
 
     async def _follow_report(self, member: MemberChild) -> MemberChild:
+        if not self._is_data_gone and (lost := self._lost_data()):
+            self._is_data_gone = True
+            _log.error("%s. What it stores is lost at its end: move them back now", lost)
         if member.report.jobs_in_workers is not None:
             with suppress(OSError):  # the disk is full
-                self._note_jobs(member.report.jobs_in_workers)
+                self._write_mark(jobs_in_workers=member.report.jobs_in_workers)
         if not (modules := {*member.report.modules} - self._tried_modules):
             return member
         self._tried_modules |= modules
@@ -248,12 +310,19 @@ class Keeper:
         return await self._succeed(member, member.release._replace(modules=(*known, *modules)))
 
     async def _succeed(self, member: MemberChild, release: Release) -> MemberChild:
-        """Return a successor, or the same member if that does not start."""
+        """Return a successor, or a member with the old code if that does not start."""
         try:
-            return await self._begin(await self._found(release))
+            if lost := self._lost_data():
+                raise ConfigError(lost)
+            successor = await self._begin(await self._found(release))
         except ConfigError as error:
             _log.error("the member keeps its old code: %s", error)
-            return member
+            if not member.report.is_replaced:
+                return member
+            await self._until(lambda: member.end is not None)
+            return await self._replace(member, deque(maxlen=_ENDS_MAX))  # it has not failed
+        member.stop()
+        return successor
 
     # -- one member
 
@@ -280,6 +349,9 @@ class Keeper:
         await self._until(lambda: member.report.is_serving or member.end is not None)
         if not member.report.is_serving:
             raise ConfigError(member.end)
+        _log.info("the member has the code of %s", member.release.directory)
+        if self.is_ending:
+            member.child.send(signal.SIGTERM)
         return member
 
     async def _until(self, condition: Callable[[], bool]) -> None:

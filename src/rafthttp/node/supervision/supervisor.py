@@ -7,6 +7,7 @@ import logging
 import os
 import re
 import signal
+import sys
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -31,9 +32,12 @@ _log: Final = logging.getLogger("rafthttp.workers")
 _STOPS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT)
 _OTHERS: Final = (signal.SIGUSR1, signal.SIGUSR2, signal.SIGTTIN, signal.SIGTTOU, signal.SIGWINCH)
 _FROM_TERMINAL: Final = (signal.SIGINT, signal.SIGQUIT, signal.SIGWINCH)
+_LOOK_SECONDS: Final = 0.05
 
 _COMMAND_STOP_SECONDS: Final = 30.0
 """For a command whose member cannot be kept. It is gunicorn's time for open requests."""
+_OUTLIVES_SECONDS: Final = 15.0
+"""A command that still runs so long after TERM may have taken that for something else."""
 _LEFT_SECONDS: Final = 0.3
 """How long the member serves on for the processes that the command has left."""
 
@@ -94,12 +98,17 @@ class _Run:
         self._tasks = Supervisor("rafthttp member")
         self._command: Child | None = None
         self._guard: Guard | None = None
-        self._has_terminal = _has_terminal()
+        self._shares_terminal = False
+        self._ignores_hang_up = signal.getsignal(signal.SIGHUP) is signal.SIG_IGN  # as by nohup
+        self._ends_with_terminal = (
+            not words and not self._ignores_hang_up and _has_terminal(in_foreground=False)
+        )
         loop = asyncio.get_running_loop()
         self._stop: asyncio.Future[int] = loop.create_future()
         for number in (*_STOPS, *_OTHERS):
             loop.add_signal_handler(number, self._on_signal, number)
         loop.add_signal_handler(signal.SIGHUP, self._on_hang_up)
+        loop.add_signal_handler(signal.SIGURG, self._keeper.note_worker)  # see `tell_supervisor`
 
     async def run(self) -> int:
         keeping = start_task(self._keeper.run())
@@ -127,34 +136,62 @@ class _Run:
         """Start the command. Return a shell's exit code if that fails, and else 0."""
         if self._keeper.is_beside_server:
             del os.environ[SUPERVISOR]
+        has_terminal = _has_terminal(in_foreground=True)
         try:
             self._command = self._children.start(
                 self._words,
+                partial(self._prepare_command, os.getpid()),
                 close_fds=False,  # it gets the sockets that this process has inherited
-                preexec_fn=partial(pass_sockets_on, os.getpid()),
                 # In a group of its own, it gets each signal once. But it could not use a terminal.
-                process_group=None if self._has_terminal else 0,
+                process_group=None if has_terminal else 0,
             )
         except OSError as error:
             _log.error("cannot run %s: %s", self._words[0], error.strerror)
             return _NOT_FOUND if isinstance(error, FileNotFoundError) else _NOT_RUN
-        if not self._has_terminal:
-            self._guard = Guard(self._command.pid)
+        self._guard = Guard(self._command.pid, is_group=not has_terminal)
+        self._shares_terminal = has_terminal
+        if has_terminal and sys.platform == "linux":
+            self._tasks.start("passes signals on", self._pass_on_unless_typed(self._command))
         return 0
+
+    def _prepare_command(self, parent: int) -> None:
+        pass_sockets_on(parent)
+        if self._ignores_hang_up:
+            signal.signal(signal.SIGHUP, signal.SIG_IGN)
 
     # -- signals
 
     def _on_signal(self, number: signal.Signals) -> None:
+        command = self._command
         if number in _STOPS and not self._stop.done():
             self._stop.set_result(number)
-        if number == signal.SIGTERM or (number in _STOPS and self._command is None):
+        if number == signal.SIGTERM or (number in _STOPS and command is None):
+            if command is not None and not self._keeper.is_ending:
+                self._tasks.start("waits for the command", _warn_if_it_stays(command))
             self._systemd.notify("STOPPING=1")
             self._keeper.prepare_stop()
-        if self._command is not None and not (self._has_terminal and number in _FROM_TERMINAL):
-            self._command.send(number)
+        if command is not None and not (self._shares_terminal and number in _FROM_TERMINAL):
+            command.send(number)
+            if number == signal.SIGTERM:
+                command.send(signal.SIGCONT)
+
+    async def _pass_on_unless_typed(self, command: Child) -> None:
+        """The command gets the terminal's signals itself. A handler does not learn the sender."""
+        signal.pthread_sigmask(signal.SIG_BLOCK, _FROM_TERMINAL)
+        while True:
+            if (sent := signal.sigtimedwait(_FROM_TERMINAL, 0)) is None:
+                await asyncio.sleep(_LOOK_SECONDS)
+            elif sent.si_code <= 0:  # by a process
+                command.send(sent.si_signo)
 
     def _on_hang_up(self) -> None:
-        if not self._keeper.is_ending:
+        if self._keeper.is_ending:
+            _log.warning("HUP has come after TERM, and is ignored")
+        elif self._ends_with_terminal and not _has_terminal(in_foreground=False):
+            self._on_signal(signal.SIGTERM)
+        else:
+            with suppress(OSError):  # for a command that has not begun
+                os.chdir(self._directory)
             self._tasks.start("reloads", self._reload(self._command))
 
     async def _reload(self, command: Child | None) -> None:
@@ -178,7 +215,12 @@ class _Run:
         self._keeper.is_ending = True
         await self._tasks.close()
         if self._guard is not None and self._command is not None:
-            self._guard.close()  # it ends the processes that the command has left in its group
+            if self._command.send_to_group(0) and self._command.ended.done():
+                _log.warning(
+                    "the command has ended before its processes, which now get TERM. In a shell,"
+                    " start the server with `exec`, and never as a daemon"
+                )
+            self._guard.close()
             deadline = time.monotonic() + _LEFT_SECONDS
             while self._command.send_to_group(0) and time.monotonic() < deadline:  # noqa: ASYNC110 - they are no children
                 await asyncio.sleep(_LEFT_SECONDS / 10)
@@ -196,8 +238,17 @@ async def _first_of(*futures: asyncio.Future[Any]) -> None:
     await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)
 
 
-def _has_terminal() -> bool:
-    """Return whether a person has started this process in the foreground of a terminal."""
-    with suppress(OSError):
-        return os.tcgetpgrp(0) == os.getpgrp()
+async def _warn_if_it_stays(command: Child) -> None:
+    if not (await asyncio.wait([command.ended], timeout=_OUTLIVES_SECONDS))[0]:
+        _log.warning(
+            "the command still runs %g s after TERM, and the jobs of this host stay stopped."
+            " uWSGI needs --die-on-term",
+            _OUTLIVES_SECONDS,
+        )
+
+
+def _has_terminal(*, in_foreground: bool) -> bool:
+    """Return whether a person has started this process in a terminal that is still open."""
+    with suppress(OSError), open(os.ctermid(), "rb", buffering=0) as terminal:
+        return os.tcgetpgrp(terminal.fileno()) == os.getpgrp() or not in_foreground
     return False

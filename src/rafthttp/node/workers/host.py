@@ -42,7 +42,7 @@ from rafthttp.node.workers.log_lines import follow_log, log_to_server
 from rafthttp.node.workers.messages import NOTICE, Hello, framed
 from rafthttp.node.workers.origin import Origin
 from rafthttp.node.workers.place import Mark, Place
-from rafthttp.node.workers.processes import Process, birth, master, supervisor
+from rafthttp.node.workers.processes import Process, birth, master, supervisor, tell_supervisor
 from rafthttp.raft.errors import ConfigError, ShutdownError
 from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.support.backoff import backoff
@@ -108,6 +108,8 @@ class Host:
         self._told_modules = 0
         self._refusal: str | None = None
         self._tidied: set[Place] = set()
+        self._seen_marks: dict[Place, Mark] = {}
+        """A worker keeps to these, as a mark goes with a directory that is moved for a restore."""
         self._follows_log: tuple[int, int] | None = None
         """The generation of the worker, and the process id of the member whose lines it logs."""
         self.fixed_role: Decision | None = None
@@ -154,8 +156,10 @@ class Host:
     def facts(self, occasion: Occasion, caller: Caller | None = None) -> Facts:
         """Collect what `decide` needs, in the task of the occasion. Arguments as for `guess`."""
         given = None if Host.is_member_process else given_role()
+        has_copy = occasion in (Occasion.START, Occasion.LIFESPAN)
         if given is not None:
-            return Facts(occasion, given)
+            starts_member = given is Role.MEMBER and has_copy
+            return Facts(occasion, given, is_marked=starts_member and self.mark() is not None)
         guesses = Guesses() if Host.is_member_process else guess(occasion, caller)
         if guesses.blocks_loop and not self.may_choose_workers():
             guesses = guesses._replace(blocks_loop=False)
@@ -165,8 +169,8 @@ class Host:
             has_reached_member=has_reached_member(),
             is_member_process=Host.is_member_process,
         )
-        has_copy = occasion in (Occasion.START, Occasion.LIFESPAN)
         if has_copy:
+            self._refuse_other_settings()
             facts = replace(facts, workers=self._workers_setting())
         elif guesses.caller in (Caller.SCRIPT, Caller.WEB_SERVER):
             return facts  # each call of a client may come here
@@ -269,14 +273,28 @@ class Host:
         for server in () if self._pinned else filter(None, self._servers()):
             self._pinned = self._pinned or read_link(self.pin_of(server))
         if self._pinned is None:
+            self._refuse_other_settings()
             return Place.of(settings, self.origin)
         if settings.data_dir is None:
             return Place(self._pinned)
         return Place.of(replace(settings, data_dir=self._pinned), self.origin)
 
-    def pin_of(self, server: Process) -> Path:
+    def _refuse_other_settings(self) -> None:
+        """Raise `ConfigError` if only one of this process and its supervisor has a directory."""
+        if Host.is_member_process or (server := supervisor()) is None:
+            return
+        own = self._meeting_settings().data_dir
+        if (other := read_link(self.pin_of(server, is_in_memory=own is not None))) is not None:
+            raise ConfigError(
+                f"this process has the data directory {own or 'none'}, and the member of its"
+                f" `rafthttp member` has {'none' if own else other}. Export the settings before"
+                " that command, or load them in the module of the node"
+            )
+
+    def pin_of(self, server: Process, *, is_in_memory: bool | None = None) -> Path:
         """Return the link that names the directory of this node's member while a server runs."""
-        is_in_memory = self._meeting_settings().data_dir is None
+        if is_in_memory is None:
+            is_in_memory = self._meeting_settings().data_dir is None
         return temporary_path(server, *self.origin.key, is_in_memory)
 
     def _servers(self) -> tuple[Process | None, ...]:
@@ -293,7 +311,11 @@ class Host:
         """Return the mark of `rafthttp member` for this node, or None."""
         if not IS_WINDOWS and self._is_typed and not self._has_own_stores:
             with suppress(ConfigError):
-                return self._own_place().mark()
+                place = self._own_place()
+                if (mark := place.mark()) is None:
+                    return self._seen_marks.get(place) if self.role is not Role.CLIENT else None
+                self._seen_marks[place] = mark
+                return mark
         return None
 
     def why_away(self) -> str | None:
@@ -302,7 +324,8 @@ class Host:
             return None
         return (
             f"Start it with `rafthttp member {mark.target}`, which has marked its directory. To let"
-            f" a web server start it again, remove {self._own_place().mark_file}"
+            f" a web server start it again, remove {self._own_place().mark_file}, and restart that"
+            " server"
         )
 
     def finds_member(self) -> bool:
@@ -380,7 +403,7 @@ class Host:
         with ExitStack() as held:  # an outdated member has a worker until its successor serves
             while not stop.is_set():
                 place = self._own_place()
-                if hello.is_guest or place.mark() is not None:
+                if hello.is_guest or self.mark() is not None:
                     return self._attach_only(place, hello, stop)
                 place.prepare()
                 greeted = time.time()
@@ -410,6 +433,8 @@ class Host:
 
     def _attach_only(self, place: Place, hello: Hello, stop: threading.Event) -> socket.socket:
         """Wait for a member as long as another process is about to start one."""
+        if not hello.is_guest:
+            tell_supervisor()
         sock, welcome = greet(place, hello, stop)
         while sock is None:
             if not place.expects_member():

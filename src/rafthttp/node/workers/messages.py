@@ -139,6 +139,7 @@ class Report(msgspec.Struct, frozen=True):
         is_serving: whether it can be attached to.
         is_terminated: whether it has got SIGTERM.
         is_stopping: whether it has begun to stop, and reports no more.
+        is_replaced: whether it stops for a successor.
         jobs_in_workers: see `Mark`.
         modules: those with jobs that a successor must import, too.
     """
@@ -150,6 +151,7 @@ class Report(msgspec.Struct, frozen=True):
     is_serving: bool = False
     is_terminated: bool = False
     is_stopping: bool = False
+    is_replaced: bool = False
     jobs_in_workers: bool | None = None
     modules: tuple[str, ...] = ()
 

@@ -45,11 +45,13 @@ class Mark(msgspec.Struct, frozen=True):
         target: its `MODULE:NODE`.
         listen: its `--listen`.
         jobs_in_workers: whether the last workers had a copy of the state; None before the first.
+        is_one_off: whether it has a command, but neither `--listen` nor a worker so far.
     """
 
     target: str = "MODULE:NODE"
     listen: str | None = None
     jobs_in_workers: bool | None = None
+    is_one_off: bool = False
 
 
 class Occupation:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 import sys
 import time
 from contextlib import suppress
@@ -102,6 +103,13 @@ def supervisor() -> Process | None:
     """Return the `rafthttp member` below which this process runs, or None."""
     text = os.environ.get(SUPERVISOR, "")
     return Process.of(int(text)) if text.isdecimal() else None
+
+
+def tell_supervisor() -> None:
+    """Let that know that its command has a worker. Other programs ignore this signal."""
+    if (process := supervisor()) is not None:
+        with suppress(OSError):
+            os.kill(process.pid, signal.SIGURG)
 
 
 def master(*, is_forked: bool) -> Process | None:

@@ -17,6 +17,7 @@ from rafthttp.http.streams.handshake import printable
 from rafthttp.node.member_process.served import ServedNode
 from rafthttp.node.workers.messages import receive_frame
 from rafthttp.node.workers.passing import CONFIRMED, PassedRequest
+from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.socket_stream import TransportStream, socket_port
 
 _log: Final = logging.getLogger("rafthttp.node")
@@ -48,8 +49,12 @@ class PassedSockets:
             except OSError:
                 return  # the worker has given up, and answers by itself
             unused.pop_all()
+        # If this were cancelled, uvloop would close the transport without telling its protocol.
+        await asyncio.shield(start_task(self._open(connection, request)))
+
+    async def _open(self, connection: socket.socket, request: PassedRequest) -> None:
+        loop, connected = asyncio.get_running_loop(), partial(self._connected, request)
         try:
-            connected = partial(self._connected, request)
             await loop.connect_accepted_socket(lambda: TransportStream(connected), connection)
         except OSError:  # the client has left
             connection.close()

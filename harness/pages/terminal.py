@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 import re
+import shutil
 import signal
 import socket
 import subprocess
@@ -28,6 +29,7 @@ from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import RaftHttpError
 from rafthttp.http import Administrator, dial_tcp, read_secrets
+from rafthttp.http.security.secret_files import shared_secret_file
 
 _PORTS: Final = (*range(8000, 8010), *range(8100, 8110))
 # These run until they are stopped. A reader opens another terminal for the next command.
@@ -80,8 +82,12 @@ class Terminal:
         self._ports = dict(zip(map(str, _PORTS), map(str, free_ports(len(_PORTS))), strict=True))
         self._settings: list[str] = []
         self._logs = tempfile.TemporaryDirectory()
+        # Members note their relative data directories there, by addresses that tests use again.
+        (state := Path(self._logs.name, "raft-http")).mkdir(0o700)
+        shutil.copy(shared_secret_file(), state)
         self.environment = {
             **os.environ,
+            "XDG_STATE_HOME": self._logs.name,
             "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
             "COLUMNS": "200",
             "no_proxy": "*",

@@ -160,7 +160,7 @@ async def test_a_node_with_these_settings_starts_and_looks_for_its_members(
         code = terminal.local(NODES[name])
         monkeypatch.setenv("RAFTHTTP_ADDRESS", terminal.local("10.0.0.1:8000"))
         monkeypatch.setenv("RAFTHTTP_MEMBERS", terminal.local("10.0.0.1:8000,10.0.0.2:8000"))
-    monkeypatch.setenv("RAFTHTTP_DATA_DIR", "data")
+    monkeypatch.setenv("RAFTHTTP_DATA_DIR", str(tmp_path / "data"))
     monkeypatch.setenv("RAFTHTTP_SECRET_FILE", "secret")
     page = await run_python(code, **NAMES, fsm=Counter(), Accounts=Counter)
     async with page.node:

@@ -50,7 +50,7 @@ def test_members_form_a_cluster_lose_a_disk_and_restart(tmp_path: Path) -> None:
 
         terminal.directory = tmp_path / "2"
         terminal.servers[1].stop()
-        terminal.run(block("docs/how-to/operating/change-servers.md", "mv data"))
+        terminal.run(block("docs/how-to/operating/change-servers.md", "mv ~/data"))
         terminal.ready(*HOSTS)
         terminal.run(f"{curl} http://10.0.0.2:8101/kv/key\nkept\n")
         terminal.servers[-1].wait_for("a member of cluster")
@@ -99,7 +99,7 @@ def test_members_and_clients_use_tls(tmp_path: Path) -> None:
         return False
 
     with (
-        Terminal(tmp_path, {".2:8101 --data-dir data": ".2:8101 --data-dir other"}) as terminal,
+        Terminal(tmp_path, {".2:8101 --data-dir ~/data": ".2:8101 --data-dir other"}) as terminal,
         httpx.Client(verify=context, trust_env=False) as client,
     ):
         terminal.run("$ rafthttp secret secret")

@@ -26,7 +26,8 @@ def test_an_operator_migrates_the_first_service(tmp_path: Path) -> None:
         refused = terminal.start(serve.format(1))
         refused.wait_for(f"run `rafthttp migrate {tmp_path / 'n1'} backup.tar.gz`")
         assert refused.process.wait(TIMEOUT_SECONDS) == 1
-        assert len(refused.output().splitlines()) == 1
+        role, _ = refused.output().splitlines()
+        assert "has the role member" in role
         terminal.run(block(UPGRADE, "$ rafthttp migrate"))
         terminal.run(block(UPGRADE, "$ rafthttp restore"))
         terminal.run("$ rafthttp secret secret")

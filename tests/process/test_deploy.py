@@ -168,7 +168,7 @@ class Pods:
             value = variable.get("value", pod)
             variables[variable["name"]] = re.sub(r"\$\((\w+)\)", lambda m: variables[m[1]], value)
         line = f"{assignments(variables)} {command}"
-        volumes = {"data": f"{self.namespace}/{claim}", "secrets": ".", "tmp": "."}
+        volumes = {"data": f"~/{self.namespace}/{claim}", "secrets": ".", "tmp": "."}
         for mount in container["volumeMounts"]:
             line = line.replace(f"{mount['mountPath']}/", f"{volumes[mount['name']]}/")
         for number, host in enumerate(HOSTS):

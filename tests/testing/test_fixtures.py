@@ -111,6 +111,7 @@ def test_each_test_is_fresh_whatever_the_settings_are(
         **{name: text for name, text in os.environ.items() if not name.startswith("PYTEST_")},
         "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
         "DJANGO_SETTINGS_MODULE": "settings",
+        "XDG_STATE_HOME": str(tmp_path),
         "RAFTHTTP_DATA_DIR": "live",
         "RAFTHTTP_MEMBERS": "127.0.0.1:1",
         "RAFTHTTP_ADDRESS": "127.0.0.1:1",

@@ -42,9 +42,10 @@ def _next_write_ms(hosts: Hosts, *, is_whole_host: bool) -> float:
         os.kill(pid, signal.SIGKILL)
     other.write("after")
     ms = (time.perf_counter() - began) * 1000
-    if is_whole_host:
-        leader.crash()
-        leader.start()
+    if not is_whole_host:
+        leader.wait_ready()
+    leader.crash()  # `rafthttp member` gives up after five ends of its member within a minute
+    leader.start()
     leader.wait_ready()
     return ms
 

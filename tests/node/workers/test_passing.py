@@ -69,6 +69,29 @@ def test_the_member_drops_a_connection_whose_worker_gives_up(sent_bytes):
         assert client.recv(1) == b""
 
 
+@pytest.mark.parametrize(
+    ("method", "target", "waits"),
+    [
+        ("GET", "/raft", False),  # a dial begins with this
+        ("GET", "/raft?stream=call", False),
+        ("PUT", "/raft?op=/readyz", False),
+        ("GET", "/raft/healthz", True),
+        ("HEAD", "/raft/readyz?from=balancer", True),
+    ],
+)
+def test_only_a_probe_waits_for_the_successor_of_a_killed_member(lonely, method, target, waits):
+    with socket.socket(socket.AF_UNIX) as killed:
+        killed.bind(str(lonely.place().socket))
+    request = PassedRequest(head_of(method, target, "1.1", [("Host", "a")]))
+    with echoing_member() as host:
+        places = iter([lonely.place(), host.place()])
+        lonely.place = lambda: next(places)
+        client, passed = socket.socketpair()
+        with client, passed:
+            refusal = Passer(lonely, 60, 0).pass_on(passed, request, time.monotonic() + 60)
+            assert (refusal is None) == waits
+
+
 def test_a_request_waits_for_a_member_that_is_starting(lonely):
     with echoing_member() as host:
         places = iter([lonely.place()] * 3 + [host.place()])

@@ -23,6 +23,7 @@ import msgspec
 
 from rafthttp.http.incoming.budgets import DRAIN_SECONDS
 from rafthttp.http.messages import NOTHING_DONE, Response, text_response
+from rafthttp.http.probes import is_probe
 from rafthttp.http.streams.handshake import printable, response_parser
 from rafthttp.node.workers.host import Host
 from rafthttp.node.workers.messages import PASSED, framed
@@ -55,9 +56,10 @@ class PassedRequest(msgspec.Struct, frozen=True):
     scheme: str = "http"
 
     @property
-    def is_upgrade(self) -> bool:
-        """Whether the request asks for a stream."""
-        return b"\r\nupgrade:" in self.received.partition(b"\r\n\r\n")[0].lower()
+    def is_probe(self) -> bool:
+        """Whether the request asks for the member's health or readiness."""
+        target = self.received.partition(b" ")[2].partition(b" ")[0]
+        return is_probe(target.partition(b"?")[0].decode("latin-1"))
 
 
 def head_of(method: str, target: str, version: str, fields: Iterable[tuple[str, str]]) -> bytes:
@@ -126,8 +128,9 @@ class Passer:
                 reason = f"is starting or has ended ({error.strerror or error}): try again"
                 if failure := self.host.failure:
                     reason = f"does not run: {printable(failure, 1000)}"
-                elif isinstance(error, ConnectionRefusedError) and request.is_upgrade:
-                    # The member was killed. A follower that dials it begins an election only then.
+                elif isinstance(error, ConnectionRefusedError) and not request.is_probe:
+                    # The member was killed. A follower that dials it begins an election only once
+                    # it is refused, and requests that wait would keep the workers from that.
                     return _unavailable(reason)
                 elif time.monotonic() + _POLL_SECONDS < arrived_at + seconds:
                     time.sleep(_POLL_SECONDS)

@@ -15,8 +15,8 @@ Each worker of `pytest -n` gets whole files. Those that take longest come first,
 is left alone with one at the end: the simulators, then the clusters.
 
 On a slow machine, `.ci/run` lacks the time for all slow tests. It sets RAFTHTTP_BEGIN_UNTIL to a
-Unix time. Those of `ALWAYS` come first and always run. No other slow test begins after that time,
-and the summary names each in a line that begins with NOT RUN.
+Unix time. Those of `ALWAYS` come first and always run, and those of `NEXT` follow. No test outside
+`ALWAYS` begins after that time, and the summary names each in a line that begins with NOT RUN.
 """
 
 from __future__ import annotations
@@ -45,6 +45,8 @@ CLUSTERS: Final = ("tests/process/", "tests/proxy/", "tests/interop/")
 ALWAYS: Final = (
     *("tests/harness/", "tests/raft/core/"),  # they catch the planted bugs
     *("tests/release/test_data.py", "tests/release/test_surface.py"),
+)
+NEXT: Final = (
     *("tests/release/test_upgrade.py", "tests/process/test_hosts_upgrade_workers.py"),
     *("tests/process/test_member_", "tests/node/", "tests/state/", "tests/compat/"),
     *("tests/cache/", "tests/cli/", "tests/client/", "tests/contrib/", "tests/kv/"),
@@ -164,7 +166,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         items.sort(key=lambda item: not item.nodeid.startswith((*CLUSTERS, "tests/docs/")))
         items.sort(key=lambda item: not item.nodeid.startswith("tests/harness/"))
         if os.environ.get(_UNTIL):
-            items.sort(key=_may_be_left_out)
+            items.sort(key=lambda item: (_may_be_left_out(item), not item.nodeid.startswith(NEXT)))
 
 
 @pytest.fixture(params=["alone", pytest.param("worker", marks=pytest.mark.slow)])

@@ -84,7 +84,7 @@ def test_a_test_that_requests_its_own_repetition_is_refused(tmp_path):
 def test_after_the_deadline_some_slow_tests_still_run_and_the_others_are_named(
     tmp_path, monkeypatch
 ):
-    for folder in ("node", "proxy"):
+    for folder in ("harness", "proxy"):
         (tmp_path / "tests" / folder).mkdir(parents=True)
         text = "import pytest\n@pytest.mark.slow\ndef test_it(): assert False"
         (tmp_path / "tests" / folder / "test_one.py").write_text(text)
@@ -92,5 +92,5 @@ def test_after_the_deadline_some_slow_tests_still_run_and_the_others_are_named(
     monkeypatch.setenv("RAFTHTTP_SKIP_NOTHING", "1")
     done = run_pytest(tmp_path, "", "tests")
     assert "NOT RUN tests/proxy/test_one.py::test_it" in done.stdout
-    assert "FAILED tests/node/test_one.py::test_it" in done.stdout
+    assert "FAILED tests/harness/test_one.py::test_it" in done.stdout
     assert "1 failed, 1 skipped" in done.stdout

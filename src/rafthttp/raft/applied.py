@@ -98,7 +98,7 @@ class AppliedReader:
         if (store := snapshots.store) is not None:
             for meta in await worker.call(store.list):
                 if meta.index <= self.index and core.term_at(meta.index) == meta.term:
-                    return meta.index, (await worker.call(store.open, meta.id))[1]
+                    return meta.index, (await worker.open(store.open, meta.id))[1]
         if core.first_index == 1:
             return 0, None
         if self.is_settled:

@@ -31,6 +31,7 @@ from rafthttp.raft.errors import (
 )
 from rafthttp.raft.offline.backup_info import describe
 from rafthttp.raft.runtime.snapshots.repair import StateCopy
+from rafthttp.raft.runtime.worker import Worker
 from rafthttp.raft.storage.protocols import SnapshotMeta, SnapshotStore
 from rafthttp.raft.support.supervisor import Supervisor
 
@@ -155,7 +156,11 @@ class Backups:
                     raise  # by a 503, the administrator would take it for a lost quorum
                 return ForwardResponse(503, str(error).encode())
         cluster_id = self._node.cluster_id
-        meta, file = await asyncio.to_thread(store.open, (await self._snapshot(store)).id)
+        meta, thread = await self._snapshot(store), Worker("rafthttp-backup")
+        try:
+            meta, file = await thread.open(store.open, meta.id)
+        finally:
+            thread.finish()
         return self._offer(meta, file, cluster_id)
 
     def _offer(

@@ -9,8 +9,9 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from contextlib import ExitStack
 from functools import cache, partial
-from typing import Any, Final, TypeVar
+from typing import Any, BinaryIO, Final, TypeVar
 
 from rafthttp.raft.runtime import threads
 
@@ -43,6 +44,23 @@ class Worker:
         If the caller is cancelled, the function still runs to its end.
         """
         return await self.begin(function, *args)
+
+    async def open(
+        self, function: Callable[..., tuple[_T, BinaryIO]], *args: Any
+    ) -> tuple[_T, BinaryIO]:
+        """`call` a function such as `SnapshotStore.open`. A cancellation closes its file."""
+        unused = ExitStack()
+
+        def run() -> tuple[_T, BinaryIO]:
+            opened = function(*args)
+            unused.callback(opened[1].close)
+            return opened
+
+        try:
+            return await self.call(run)
+        except asyncio.CancelledError:
+            self.post(unused.close)
+            raise
 
     def begin(self, function: Callable[..., _T], *args: Any) -> asyncio.Future[_T]:
         """Run a function on the thread, and return its future. Await it, or pass it to `forget`."""

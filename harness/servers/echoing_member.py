@@ -41,7 +41,7 @@ def host_at(directory: Path) -> Any:
         calls=calls,
         role=Role.CLIENT,
         serve=lambda _, caller: calls.add(caller.name),
-        settings=lambda: SimpleNamespace(members=["127.0.0.1:1"]),
+        meeting_settings=lambda: SimpleNamespace(members=["127.0.0.1:1"]),
         mark=lambda: None,
     )
 

@@ -96,8 +96,14 @@ class NodeSettings:
             names_tls(address or "", "address") or names_tls(listed, "members"),
         )
 
-    def with_environment(self, environment: Mapping[str, str] = os.environ) -> NodeSettings:
+    def with_environment(
+        self, environment: Mapping[str, str] = os.environ, *, loads_tls: bool = True
+    ) -> NodeSettings:
         """Return these settings, and those of the environment for what was not given.
+
+        Args:
+            environment: Has the variables.
+            loads_tls: Whether to read certificates. Those of the system are slow to load.
 
         Raises:
             ConfigError: As `parse`.
@@ -112,7 +118,7 @@ class NodeSettings:
             variable("MEMBERS", self.members),
             variable("DATA_DIR", self.data_dir),
             variable("SECRET_FILE", self.secret_file),
-            self.tls or TLSFiles.from_environment(environment),
+            self.tls or (TLSFiles.from_environment(environment) if loads_tls else None),
             variable("TRUST", self.trust),
         )
         is_https = self.is_https or others.is_https
@@ -122,7 +128,7 @@ class NodeSettings:
             others.members if self.members is None else self.members,
             self.data_dir or others.data_dir,
             self.secret_file or others.secret_file,
-            others.tls or (TLSFiles() if is_https else None),  # as for a `Client`
+            others.tls or (TLSFiles() if is_https and loads_tls else None),  # as for a `Client`
             others.trust if self.trust is None else self.trust,
             is_https,
         )

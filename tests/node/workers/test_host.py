@@ -13,6 +13,7 @@ from rafthttp import ConfigError, ShutdownError
 from rafthttp.node.workers import greeting
 from rafthttp.node.workers import host as host_module
 from rafthttp.node.workers.messages import WORKER, Hello, Welcome, framed, read_frame
+from rafthttp.node.workers.passing import Passer
 
 HEAD = """
 from rafthttp import FSM, Node, StateMachine
@@ -80,6 +81,18 @@ def test_the_variable_is_read_as_people_type_it(tmp_path, monkeypatch, text, is_
 
 def test_a_worker_is_not_the_member_process(tmp_path):
     assert node_of(tmp_path, "Node(Count, workers=True)").in_member_process is False
+
+
+@pytest.mark.parametrize("authority", ["", "missing.crt"])
+def test_finding_the_member_reads_no_certificates(tmp_path, monkeypatch, authority):
+    monkeypatch.setenv("RAFTHTTP_ADDRESS", "https://127.0.0.1:1")
+    monkeypatch.setenv("RAFTHTTP_MEMBERS", "https://127.0.0.1:1")
+    monkeypatch.setenv("RAFTHTTP_TLS_CA", authority)
+    monkeypatch.setattr("ssl.create_default_context", lambda *_, **__: pytest.fail("a context"))
+    host = node_of(tmp_path, f"Node(Count, data_dir={str(tmp_path)!r})")._host
+    assert (host.place().data_dir, host.mark()) == (tmp_path, None)
+    assert host.hello(has_copy=False).address == "127.0.0.1:1"
+    assert Passer(host, 1, 1).needs_connections()
 
 
 def test_a_number_of_workers_is_refused(tmp_path):

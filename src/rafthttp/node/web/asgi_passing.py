@@ -101,7 +101,7 @@ class AsgiPasser:
         """
         cause = _why_never_taken(config)
         if cause is not None and self._passer.needs_connections():
-            settings = self._passer.host.settings()
+            settings = self._passer.host.meeting_settings()
             if len(settings.members or ()) > 1 and is_served_here(settings.address or NO_ADDRESS):
                 raise ConfigError(cannot_pass(cause))
             _log.error("%s", cannot_pass(cause))

@@ -175,7 +175,7 @@ class Host:
         elif guesses.caller in (Caller.SCRIPT, Caller.WEB_SERVER):
             return facts  # each call of a client may come here
         with suppress(ConfigError):  # the start or the call reports it
-            settings = self._meeting_settings()
+            settings = self.meeting_settings()
             facts = replace(
                 facts,
                 data_dir="" if self._has_own_stores else os.fspath(settings.data_dir or ""),
@@ -269,7 +269,7 @@ class Host:
     def _own_place(self) -> Place:
         if self.private_place is not None:
             return self.private_place
-        settings = self._meeting_settings()
+        settings = self.meeting_settings()
         for server in () if self._pinned else filter(None, self._servers()):
             self._pinned = self._pinned or read_link(self.pin_of(server))
         if self._pinned is None:
@@ -283,7 +283,7 @@ class Host:
         """Raise `ConfigError` if only one of this process and its supervisor has a directory."""
         if Host.is_member_process or (server := supervisor()) is None:
             return
-        own = self._meeting_settings().data_dir
+        own = self.meeting_settings().data_dir
         if (other := read_link(self.pin_of(server, is_in_memory=own is not None))) is not None:
             raise ConfigError(
                 f"this process has the data directory {own or 'none'}, and the member of its"
@@ -294,7 +294,7 @@ class Host:
     def pin_of(self, server: Process, *, is_in_memory: bool | None = None) -> Path:
         """Return the link that names the directory of this node's member while a server runs."""
         if is_in_memory is None:
-            is_in_memory = self._meeting_settings().data_dir is None
+            is_in_memory = self.meeting_settings().data_dir is None
         return temporary_path(server, *self.origin.key, is_in_memory)
 
     def _servers(self) -> tuple[Process | None, ...]:
@@ -302,10 +302,9 @@ class Host:
             return (Host.server_of_member,)
         return supervisor(), master(is_forked=generation() != self._created_in)
 
-    def _meeting_settings(self) -> NodeSettings:
+    def meeting_settings(self) -> NodeSettings:
         """Leave out the files for TLS: a wrong one must not take the workers from their member."""
-        variables = {k: v for k, v in os.environ.items() if not k.startswith("RAFTHTTP_TLS_")}
-        return self._settings.with_environment(variables)
+        return self._settings.with_environment(loads_tls=False)
 
     def mark(self) -> Mark | None:
         """Return the mark of `rafthttp member` for this node, or None."""
@@ -454,7 +453,7 @@ class Host:
         """Return what this process says of itself to a member."""
         variables = sorted(item for item in os.environ.items() if item[0].startswith("RAFTHTTP_"))
         origin = hashlib.sha256(repr((self.origin.file, sys.prefix, variables)).encode()).digest()
-        is_forked, settings = generation() != self._created_in, self._meeting_settings()
+        is_forked, settings = generation() != self._created_in, self.meeting_settings()
         hello = Hello(
             os.getpid(),
             birth()[0] if is_forked else self.origin.born,

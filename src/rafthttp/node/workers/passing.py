@@ -101,9 +101,8 @@ class Passer:
     def needs_connections(self) -> bool:
         """Return whether the member is in a list, and is reached only through its workers."""
         with suppress(ConfigError):
-            return (
-                bool(self.host.settings().members) and (self.host.mark() or Mark()).listen is None
-            )
+            has_members = bool(self.host.meeting_settings().members)
+            return has_members and (self.host.mark() or Mark()).listen is None
         return False
 
     def pass_on(

@@ -1,10 +1,12 @@
 """A relative data directory that leads elsewhere after a release begins no empty cluster."""
 
 import shutil
+from contextlib import closing
 
 import pytest
 
-from rafthttp import ConfigError, Node
+from rafthttp import Config, ConfigError, Configuration, Node, Server
+from rafthttp.raft import SqliteStore, bootstrap_cluster
 
 ADDRESS = "127.0.0.1:1"
 
@@ -44,11 +46,18 @@ async def test_data_of_a_release_that_has_left_no_note_are_found_behind_a_link(
     for name in ("one", "two", "three"):
         (tmp_path / "releases" / name).mkdir(parents=True)
     old = tmp_path / "releases/one" / inside / "data"
-    await start_in(f"releases/one/{inside}", old)
+    with closing(SqliteStore.open(old, "n1")) as store:
+        await bootstrap_cluster(Config("n1"), store, None, Configuration([Server("n1", ADDRESS)]))
     (tmp_path / "current").symlink_to("releases/two")
     with pytest.raises(ConfigError, match=f"releases/two/.*empty.*{old}"):
         await start_in(f"current/{inside}")
+    with (
+        closing(SqliteStore.open(old, None)),  # its member has outlived the server
+        pytest.raises(ConfigError, match=f"releases/two/.*empty.*{old}"),
+    ):
+        await start_in(f"current/{inside}")
     await start_in(f"releases/three/{inside}")  # no link leads there: it may be another member
+    await start_in(f"current/{inside}", address="127.0.0.1:2")  # a member of another cluster
 
 
 async def test_an_absolute_path_is_always_accepted(start_in, tmp_path, caplog):

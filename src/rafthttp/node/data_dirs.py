@@ -11,15 +11,18 @@ import hashlib
 import logging
 import os
 import tempfile
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
 from rafthttp.http.security.secret_files import state_directory
 from rafthttp.node.settings import NodeSettings
-from rafthttp.raft.errors import ConfigError
+from rafthttp.node.stores import SNAPSHOTS
+from rafthttp.raft.errors import ConfigError, StorageError
+from rafthttp.raft.offline.recover import get_configuration
 from rafthttp.raft.storage.private_files import make_directory
-from rafthttp.raft.storage.sqlite import DATABASE_FILE
+from rafthttp.raft.storage.snapshot_files import FileSnapshotStore
+from rafthttp.raft.storage.sqlite import DATABASE_FILE, SqliteStore
 
 _log: Final = logging.getLogger("rafthttp.node")
 
@@ -76,7 +79,7 @@ def check_relative(settings: NodeSettings, path: str) -> None:
     here, notes = given.resolve(), _notes_of(settings.address, path)
     before = next(filter(None, map(read_link, notes)), None)
     if before is None and not _has_data(here):
-        before = _in_other_release(here)
+        before = _in_other_release(here, settings.address)
     if before is not None and _has_data(before) and not _has_data(here):
         raise ConfigError(
             f"the data directory {given} is now {here}, which is empty. The member at"
@@ -93,7 +96,7 @@ def check_relative(settings: NodeSettings, path: str) -> None:
     )
 
 
-def _in_other_release(here: Path) -> Path | None:
+def _in_other_release(here: Path, address: str | None) -> Path | None:
     """Find the data of a member of release 0.4 or earlier, which has left no note.
 
     A release is a directory to which a link leads, from beside it or from beside its parent.
@@ -103,9 +106,19 @@ def _in_other_release(here: Path) -> Path | None:
             beside = (*release.parent.iterdir(), *release.parent.parent.iterdir())
             if any(os.path.islink(one) and os.path.realpath(one) == str(release) for one in beside):
                 others = (one / here.relative_to(release) for one in release.parent.iterdir())
-                if found := [one.resolve() for one in others if _has_data(one)]:
-                    return max(found, key=lambda one: (one / DATABASE_FILE).stat().st_mtime)
+                found = list({one.resolve() for one in others if _has_data(one)})
+                found.sort(key=lambda one: -(one / DATABASE_FILE).stat().st_mtime)
+                if own := next((one for one in found if _may_be_of(one, address)), None):
+                    return own
     return None
+
+
+def _may_be_of(directory: Path, address: str | None) -> bool:
+    """Return False for the data of another cluster: pytest's directories look like releases."""
+    with suppress(StorageError), closing(SqliteStore.open(directory, None)) as store:
+        stored = get_configuration(store, FileSnapshotStore(directory / SNAPSHOTS))
+        return any(one.address == address for one in stored.configuration)
+    return True  # its member may still run
 
 
 def _notes_of(*key: object) -> list[Path]:

@@ -81,7 +81,9 @@ async def _run_to_the_end(test: Coroutine[Any, Any, None]) -> None:
 
 
 def pytest_sessionstart() -> None:
-    """Let the programs that tests start get SIGINT and SIGQUIT, which a shell's `&` turns off."""
+    """Let the programs that tests start get the signals that a shell's `&` and nohup turn off."""
+    if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:
+        signal.signal(signal.SIGHUP, lambda *_: None)  # a program does not inherit a handler
     if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     if signal.getsignal(signal.SIGQUIT) == signal.SIG_IGN:

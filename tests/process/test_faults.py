@@ -349,7 +349,8 @@ def test_an_unusable_data_directory_is_reported_in_one_line(tmp_path: Path) -> N
         subprocess.run(["umount", str(disk)], check=True)
     for done in (full, closed):
         assert done.returncode == 1, done
-        (line,) = done.stderr.splitlines()
+        role, line = done.stderr.splitlines()
+        assert "has the role member" in role
         assert line.startswith("rafthttp: "), line
         assert str(disk) in line
     assert "full" in full.stderr or "No space left" in full.stderr

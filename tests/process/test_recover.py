@@ -21,7 +21,7 @@ PAGE = "docs/how-to/operating/recover.md"
 
 def commands(cluster: ServeCluster, peers: Path) -> list[list[str]]:
     """The page's command lines, with n1's data."""
-    known = {"data": str(cluster["n1"].data_dir), "peers.json": str(peers)}
+    known = {"~/data": str(cluster["n1"].data_dir), "peers.json": str(peers)}
     lines = re.findall(r"^ *\$ rafthttp (.*)$", "".join(blocks(PAGE, "console")), re.MULTILINE)
     return [[known.get(word, word) for word in shlex.split(line)] for line in lines]
 

@@ -23,7 +23,7 @@ def refused(*arguments: str) -> str:
     done = run_cli("serve", *arguments)
     assert done.returncode in {1, 2}, done.stderr
     assert done.stdout == ""
-    (line,) = done.stderr.splitlines()
+    (line,) = (one for one in done.stderr.splitlines() if "has the role member" not in one)
     assert line.startswith("rafthttp: ")
     return line.removeprefix("rafthttp: ")
 

@@ -114,7 +114,10 @@ def _in_other_release(here: Path, address: str | None) -> Path | None:
 
 
 def _may_be_of(directory: Path, address: str | None) -> bool:
-    """Return False for the data of another cluster: pytest's directories look like releases."""
+    """Return whether a directory lists this address as a member, or cannot be read.
+
+    A link is not enough to know a release: pytest links its temporary directories, too.
+    """
     with suppress(StorageError), closing(SqliteStore.open(directory, None)) as store:
         stored = get_configuration(store, FileSnapshotStore(directory / SNAPSHOTS))
         return any(one.address == address for one in stored.configuration)

@@ -303,7 +303,10 @@ class Host:
         return supervisor(), master(is_forked=generation() != self._created_in)
 
     def meeting_settings(self) -> NodeSettings:
-        """Leave out the files for TLS: a wrong one must not take the workers from their member."""
+        """Return `settings` without loading certificates.
+
+        Loading is slow, and a wrong file must not keep the workers from their member.
+        """
         return self._settings.with_environment(loads_tls=False)
 
     def mark(self) -> Mark | None:

@@ -48,7 +48,7 @@ class Worker:
     async def open(
         self, function: Callable[..., tuple[_T, BinaryIO]], *args: Any
     ) -> tuple[_T, BinaryIO]:
-        """`call` a function such as `SnapshotStore.open`. A cancellation closes its file."""
+        """Open a snapshot on the thread, and close its file if the caller is cancelled."""
         unused = ExitStack()
 
         def run() -> tuple[_T, BinaryIO]:

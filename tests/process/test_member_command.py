@@ -12,6 +12,7 @@ import textwrap
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 
 import psutil
 import pytest
@@ -133,13 +134,20 @@ def test_a_logger_from_before_its_exec_gets_every_line_and_nohup_holds_for_the_c
 
 
 PROMPT = """
-import signal, sys
-signal.signal(signal.SIGINT, lambda *_: print("got INT", flush=True))
+import os, signal
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])
 print("asks", flush=True)
 print("read", open("/dev/tty").readline().strip(), flush=True)
 while True:
-    signal.pause()
+    is_passed_on = signal.sigwaitinfo([signal.SIGINT]).si_pid == os.getppid()
+    print("got INT", "from the parent" if is_passed_on else "as typed", flush=True)
 """
+
+
+def has_taken_interrupt(pid):
+    """Two signals of a kind that wait for a process become one."""
+    waiting = re.search(r"ShdPnd:\s*(\w+)", Path(f"/proc/{pid}/status").read_text())[1]
+    return not int(waiting, 16) & 1 << signal.SIGINT - 1
 
 
 def test_in_a_terminal_the_command_prompts_gets_each_signal_once_and_ends_after_a_kill(host):
@@ -153,9 +161,11 @@ def test_in_a_terminal_the_command_prompts_gets_each_signal_once_and_ends_after_
         os.write(keyboard, b"secret\n")
         host.wait_for_output("read secret")
         os.write(keyboard, b"\x03")
-        host.wait_for_output("got INT")
-        host.send(signal.SIGINT)
-        host.wait_for_output("got INT", 2)
+        host.wait_for_output("got INT as typed")
+        wait_until(partial(has_taken_interrupt, host.master))
+        os.kill(host.master, signal.SIGINT)
+        wait_until(partial(has_taken_interrupt, host.master))
+        host.wait_for_output("got INT from the parent")
         host.send(signal.SIGKILL)
         wait_until(lambda: not host.processes(), "nothing is left")
     finally:

@@ -19,6 +19,8 @@ markdown_extensions:
   - toc:
       permalink: true
   - pymdownx.highlight
+  - pymdownx.quotes:
+      callouts: true  # `> [!WARNING]`, as on GitHub
   - pymdownx.superfences:
       custom_fences:
         - name: mermaid
@@ -54,7 +56,9 @@ nav:
       - tutorial/application.md
       - tutorial/three-hosts.md
       - tutorial/django.md
+      - tutorial/flask.md
   - Building:
+      - how-to/building/which-object.md
       - how-to/building/share-state.md
       - how-to/building/take-a-lock.md
       - how-to/building/use-workers.md
@@ -103,6 +107,9 @@ nav:
           - api/rafthttp.raft.md
           - api/rafthttp.http.md
           - api/rafthttp.testing.md
+      - reference/errors.md
+      - reference/adapters.md
+      - reference/environment.md
       - reference/settings.md
       - Command line: reference/command-line.md
       - HTTP API: reference/key-value-api.md
@@ -111,7 +118,11 @@ nav:
       - reference/servers.md
       - reference/roles.md
       - reference/your-process.md
+      - reference/state-machines.md
       - reference/values.md
+      - reference/locks-and-jobs.md
+      - reference/cache.md
+      - reference/workers.md
       - Session format: reference/sessions.md
       - reference/formats.md
       - reference/glossary.md

@@ -115,6 +115,12 @@ def _adapter(title: str, kind: str, goal: float | None) -> Table:
     return _view(title, seats.calls(kind), {1: (goal, goal)})._replace(seconds=0.5)
 
 
+def _without_persistence(title: str, kind: str) -> Table:
+    """Do the same with a Redis that keeps its keys only in memory. Only writes differ there."""
+    peer = seats.redis("Redis without persistence", seats.calls(kind), persistent=False)
+    return _adapter(f"{title}, against {peer.name}", kind, None)._replace(peer=peer)
+
+
 _memory = partial(ours.make, fsync=False)
 _fsync = partial(ours.make, fsync=True)
 _book = seats.requests("seat.lua")
@@ -159,6 +165,8 @@ MAIN_TABLES = (
 )
 TABLES = (
     *MAIN_TABLES,
+    _without_persistence("Django's cache, `set`", "set"),
+    _without_persistence("`limits` on the cache, `hit`", "fixed-window"),
     _adapter("`limits`, `hit` of a moving window", "moving-window", 0.4),
     _adapter("`limits`, `hit` of a sliding window counter", "sliding-window-counter", 0.4),
     Table(

@@ -75,10 +75,11 @@ def members(name: str, work: Work, *, compiled: bool) -> Make:
     return Make(name, start)
 
 
-def redis(name: str, work: Work, *, replicas: int = 0) -> Make:
+def redis(name: str, work: Work, *, replicas: int = 0, persistent: bool = True) -> Make:
     """Return one process of the application, with a Redis that flushes before it answers.
 
-    With `replicas`, a write is answered when one of them has flushed it, too.
+    With `replicas`, a write is answered when one of them has flushed it, too. Unless it is
+    `persistent`, Redis writes no file at all, as is usual for a cache.
     """
 
     def start(directory: Path) -> HttpCluster:
@@ -90,7 +91,7 @@ def redis(name: str, work: Work, *, replicas: int = 0) -> Make:
             (directory / str(own)).mkdir()
             command = [program, "--bind", "127.0.0.1", "--port", str(own), "--save", ""]
             command += ["--dir", str(directory / str(own)), "--repl-diskless-sync-delay", "0"]
-            command += ["--appendonly", "yes", "--appendfsync", "always"]
+            command += ["--appendonly", "yes" if persistent else "no", "--appendfsync", "always"]
             if own != primary:
                 command += ["--replicaof", "127.0.0.1", str(primary)]
             servers.append(services.quiet(command))

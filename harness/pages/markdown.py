@@ -1,4 +1,4 @@
-"""Find the code blocks of a page, and compare its sample output with real output."""
+"""Find the code blocks and tables of a page, and compare its sample output with real output."""
 
 from __future__ import annotations
 
@@ -28,6 +28,15 @@ def block(page: str, text: str) -> str:
         if text in code:
             return code
     raise AssertionError(f"no code block of {page} contains {text!r}")
+
+
+def rows(page: str, heading: str) -> dict[str, list[str]]:
+    """Return the table below a heading: for the name in each row's first cell, its other cells."""
+    section = (ROOT / page).read_text("utf-8").split(f"\n## {heading}\n")[1].partition("\n## ")[0]
+    found = re.findall(r"^\| `(\w+)` \|(.*)\|$", section, re.MULTILINE)
+    table = {name: [cell.strip() for cell in cells.split("|")] for name, cells in found}
+    assert 0 < len(table) == len(found), f"the table {heading!r} is empty, or has a name twice"
+    return table
 
 
 def assert_shows(sample: str, output: str) -> None:

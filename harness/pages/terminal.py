@@ -24,7 +24,7 @@ from typing import Final, Self
 
 import pytest
 
-from harness.pages.markdown import assert_shows
+from harness.pages.markdown import ROOT, assert_shows
 from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import RaftHttpError
@@ -73,12 +73,14 @@ class Terminal:
         environment: the variables of all commands.
         replace: texts of the page and what to type instead, such as the URL of a shared cluster.
         servers: the commands that were started in the background, oldest first.
+        stdin: the file descriptor from which those read; by default they get no input.
     """
 
     def __init__(self, directory: Path, replace: dict[str, str] | None = None) -> None:
         self.directory = directory
         self.replace = dict(replace or {})
         self.servers: list[Server] = []
+        self.stdin = subprocess.DEVNULL
         self._ports = dict(zip(map(str, _PORTS), map(str, free_ports(len(_PORTS))), strict=True))
         self._settings: list[str] = []
         self._logs = tempfile.TemporaryDirectory()
@@ -162,7 +164,7 @@ class Terminal:
                 self._shell(f"exec env {self.local(command)}"),
                 cwd=self.directory,
                 env=self.environment,
-                stdin=subprocess.DEVNULL,
+                stdin=self.stdin,
                 stdout=output,
                 stderr=subprocess.STDOUT,
                 process_group=0,
@@ -170,12 +172,24 @@ class Terminal:
         self.servers.append(Server(process, log))
         return self.servers[-1]
 
+    def answers(self, address: str, path: str) -> bool:
+        """Return whether the node at an address of the page answers 200."""
+        return _answers(self.local(address), path)
+
     def ready(self, *addresses: str, path: str = "/raft/readyz") -> None:
         """Wait until the nodes at these addresses of the page answer 200."""
         wait_until(
-            lambda: all(_answers(self.local(address), path) for address in addresses),
+            lambda: all(self.answers(address, path) for address in addresses),
             f"{path} of {addresses}",
         )
+
+    def clone(self, path: str) -> None:
+        """Copy what `pip install` needs of the repository to a path of the page."""
+        target = self.directory / self.local(path)
+        for name in ("src", "tools"):
+            shutil.copytree(ROOT / name, target / name)
+        for name in ("pyproject.toml", "README.md", "LICENSE"):
+            shutil.copy(ROOT / name, target)
 
     def healthy(self, voters: int, secret_file: str) -> None:
         """Wait until the cluster of 10.0.0.1:8101 has this many voters, and all are healthy."""

@@ -2,7 +2,8 @@
 
 import pytest
 
-from bench.peers import seats
+from bench import compare
+from bench.peers import seats, services
 from bench.peers.base import MissingPeerError
 
 
@@ -31,3 +32,27 @@ def test_the_newest_program_is_taken(install):
     install("redis-server", "7.4.1")
     newest = install("valkey-server", "10.0.0")
     assert seats.redis_program(needs_waitaof=True) == newest
+
+
+def test_redis_flushes_each_write_unless_the_title_says_that_it_has_no_persistence(
+    install, tmp_path, monkeypatch
+):
+    program, commands = install("redis-server", "7.4.1"), []
+    install("wrk", "4.1.0")
+    monkeypatch.setattr(services, "quiet", lambda command, *_: commands.append(command))
+    monkeypatch.setattr(seats, "HttpCluster", lambda *_: None)
+    in_memory = []
+    for number, table in enumerate(compare.TABLES):
+        if table.peer.name.startswith("Redis"):
+            (directory := tmp_path / str(number)).mkdir()
+            commands.clear()
+            table.peer.start(directory)
+            first, *words = commands[0]
+            options = dict(zip(words[::2], words[1::2], strict=True))
+            assert (first, options["--save"], options["--appendfsync"]) == (program, "", "always")
+            if options["--appendonly"] != "yes":
+                in_memory.append((table.title, options["--appendonly"]))
+    assert in_memory == [
+        ("Django's cache, `set`, against Redis without persistence", "no"),
+        ("`limits` on the cache, `hit`, against Redis without persistence", "no"),
+    ]

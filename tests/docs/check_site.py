@@ -62,6 +62,13 @@ def test_lists_and_tables_are_the_same_as_in_the_repository() -> None:
             assert article.count(tag) == expected.count(tag), f"{tag}> in {path}"
 
 
+def test_every_warning_is_a_box() -> None:
+    for path in (ROOT / "docs").rglob("*.md"):
+        built = SITE / path.relative_to(ROOT / "docs").with_suffix("") / "index.html"
+        boxes = built.read_text("utf-8").count('class="admonition warning"')
+        assert boxes == path.read_text("utf-8").count("> [!WARNING]"), path
+
+
 def test_the_home_page_shows_the_dashboard_in_light_and_dark(browser: Page) -> None:
     for scheme in ("light", "dark"):
         browser.emulate_media(color_scheme="dark" if scheme == "dark" else "light")

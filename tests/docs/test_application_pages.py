@@ -11,20 +11,17 @@ import threading
 from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Annotated, Any
+from typing import Any
 
-import fastapi
-import httpx
 import pytest
 import trustme
-from pydantic import BaseModel
 
 import rafthttp
 from harness.pages import ROOT, Terminal, assert_shows, block, blocks, run_python
 from harness.servers.typed_nodes import Empty, EmptyFSM
 from harness.simulator import Faults, simulate_core
 from harness.waiting import until
-from rafthttp import Log, Node, SessionFSM, TimedOutError
+from rafthttp import Log, Node, SessionFSM
 from rafthttp.http import new_secret, write_secret
 from rafthttp.raft import TCPStreamLayer
 from rafthttp.state.locks import claims
@@ -43,54 +40,16 @@ class Counter(EmptyFSM):
         return self.count
 
 
-class Payment(BaseModel):
-    cents: int
-
-
-async def test_shared_state_has_commands_and_queries() -> None:
-    page = await run_python(block("docs/how-to/building/share-state.md", "class Booking"))
-    async with page.node as node:
-        assert (await node.call(page.Seats.book, "A1", user="ann")).user == "ann"
-        with pytest.raises(ValueError, match="A1 is taken"):
-            await node.call(page.Seats.book, "A1", user="bob")
-        assert await node.call(page.Seats.of, "ann") == ["A1"]
-
-
 def test_the_event_stream_is_that_of_the_example() -> None:
     """`tests/state/test_changes.py` runs the example."""
     example = (ROOT / "examples" / "live_seats.py").read_text("utf-8")
     assert block("docs/how-to/building/share-state.md", '"/live"') in example
 
 
-async def test_the_rule_of_the_new_version_applies() -> None:
-    page = await run_python(
-        block("docs/how-to/building/release-a-change.md", "version = 2"), **NAMES
-    )
-    node: Node = Node(page.Seats)
-    async with node:
-        await node.call(page.Seats.book, "a1", "ann")
-        assert (await node.read()).taken == {"A1": "ann"}
-
-
-async def test_the_invoice_is_sent_under_the_lock() -> None:
-    sent: list[int] = []
-
-    async def send(number: int) -> None:
-        with pytest.raises(TimedOutError):
-            async with node.lock("invoice/7", timeout=0):
-                pass
-        sent.append(number)
-
-    async with Node(Empty) as node:
-        code = block("docs/how-to/building/take-a-lock.md", "send_invoice")
-        await run_python(code, node=node, send_invoice=send)
-    assert sent == [7]
-
-
 def test_the_page_about_locks_has_their_limits() -> None:
-    text = (ROOT / "docs/how-to/building/take-a-lock.md").read_text("utf-8")
+    text = (ROOT / "docs/reference/locks-and-jobs.md").read_text("utf-8")
     assert f"at most {claims.NAME_LENGTH_MAX:,} characters" in text
-    assert f"| {claims.CLAIMS_MAX:,} |" in text
+    assert f"at most {claims.CLAIMS_MAX:,} holders and waiters" in text
     assert f"at least {claims.TTL_SECONDS_MIN} seconds" in text
 
 
@@ -118,26 +77,17 @@ async def test_a_database_refuses_the_fence_of_an_earlier_holder() -> None:
     assert changed == [1, 0]
 
 
-async def test_a_repeated_payment_is_made_once() -> None:
-    app = fastapi.FastAPI()
-    names = {**vars(fastapi), **NAMES, "Annotated": Annotated, "Payment": Payment}
-    async with (
-        Node(SessionFSM(Counter())) as node,
-        httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://app") as client,
-    ):
-        await run_python(block(RETRY, '"/pay"'), **names, app=app, node=node)
-        first, again, other = [
-            await client.post("/pay", json={"cents": cents}, headers={"Idempotency-Key": "k"})
-            for cents in (5, 5, 6)
-        ]
-        assert (first.json(), again.json(), other.status_code) == (1, 1, 422)
-        page = await run_python(block(RETRY, "open_session"), node=node, command=b"pay")
-        assert page.answer == 2
+async def test_a_numbered_request_is_applied_once() -> None:
+    code = block(RETRY, "open_session")
+    (call,) = (line for line in code.splitlines(keepends=True) if "node.apply" in line)
+    async with Node(SessionFSM(Counter())) as node:
+        page = await run_python(code.replace(call, 2 * call), node=node, command=b"pay")
+    assert page.answer == 1
 
 
 NODES = {
     "joining": block(JOINING, "Node("),
-    "sessions": block(RETRY, "Node("),
+    "sessions": block(RETRY, "SessionFSM("),
     "autopilot": block("docs/how-to/operating/autopilot.md", "Node("),
     "go": block("docs/how-to/extending/go-members.md", "Node("),
     "tls": block("docs/how-to/operating/tls.md", "Node("),

@@ -53,11 +53,11 @@ def test_a_new_django_project_keeps_its_sessions_in_the_cache(tmp_path):
 @pytest.mark.slow
 @pytest.mark.process
 def test_the_flask_application_admits_three_requests(tmp_path):
-    view = '\napp.add_url_rule("/", "index", lambda: "welcome")\n'
-    (tmp_path / "shop.py").write_text(block(PAGE, "flask_limiter") + view)
+    (tmp_path / "shop.py").write_text(block(PAGE, "flask_limiter"))
     with Terminal(tmp_path) as terminal:
-        terminal.run("$ gunicorn shop:app --workers 2 --bind 127.0.0.1:8000")
-        terminal.ready("127.0.0.1:8000", path="/raft/healthz")
-        answers = [terminal.run("$ curl http://127.0.0.1:8000/") for _ in range(4)]
-    assert ["welcome" in one for one in answers] == [True, True, True, False]
-    assert "429 Too Many Requests" in answers[-1]
+        output = terminal.run(
+            block(PAGE, "$ gunicorn"),
+            started=lambda: terminal.ready("127.0.0.1:8000", path="/raft/healthz"),
+        )
+    assert output.count("welcome") == 3
+    assert "429 Too Many Requests" in output

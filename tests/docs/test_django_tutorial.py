@@ -29,9 +29,9 @@ def append(path: Path, text: str) -> None:
 def test_from_startproject_to_three_hosts(tmp_path: Path) -> None:
     state, wsgi, urls = blocks(PAGE, "python")
     create, develop, sell, start, book, go_on = blocks(PAGE, "console")
-    project = tmp_path / "project"
-    project.mkdir()
-    with Terminal(project, PORT) as terminal:
+    project = tmp_path / "theatre"
+    with Terminal(tmp_path, PORT) as terminal:
+        terminal.clone("~/raft-http")
         terminal.run(create)
         (project / "theatre/raft.py").write_text(state)
         (project / "theatre/urls.py").write_text(urls)
@@ -40,17 +40,22 @@ def test_from_startproject_to_three_hosts(tmp_path: Path) -> None:
         terminal.ready("127.0.0.1:8000", path="/raft/healthz")
         terminal.run(sell)
         terminal.servers[0].stop(signal.SIGINT)
+        terminal.run(develop)  # without a data directory, the booking is lost
+        terminal.ready("127.0.0.1:8000", path="/raft/healthz")
+        assert '"owner": "bob"' in terminal.run("$ curl -d user=bob http://127.0.0.1:8000/seats/A1")
+        terminal.servers[1].stop(signal.SIGINT)
 
         append(project / "theatre/settings.py", terminal.local(f"ALLOWED_HOSTS = {list(HOSTS)}"))
         terminal.run("$ rafthttp secret secret.txt")
         for host in HOSTS:
-            terminal.directory = shutil.copytree(project, tmp_path / host)
+            terminal.directory = tmp_path / host
+            copy = terminal.directory / "theatre"
+            shutil.copytree(project, copy, ignore=shutil.ignore_patterns(".venv"))
+            (copy / ".venv").symlink_to(project / ".venv")
             terminal.run(start.replace(HOSTS[0], host, 1))
-        for server in terminal.servers[1:]:
-            server.wait_for("Listening at")
-        terminal.run(book)
+        terminal.run(book)  # at once, so its first command has to wait for the port
         terminal.ready(*(f"{host}:8000" for host in HOSTS))
-        terminal.servers[1].stop(signal.SIGINT)
+        terminal.servers[2].stop(signal.SIGINT)
         terminal.run(go_on)
 
 

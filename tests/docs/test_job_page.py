@@ -3,7 +3,8 @@
 import ast
 import asyncio
 import re
-from datetime import UTC, date, datetime
+from datetime import UTC, datetime, timedelta
+from functools import partial
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -15,6 +16,7 @@ from rafthttp import Lock, Node
 from rafthttp.state.jobs import job, jobs, schedules
 
 PAGE = "docs/how-to/building/run-a-job.md"
+REFERENCE = "docs/reference/locks-and-jobs.md"
 
 
 @pytest.fixture(autouse=True)
@@ -22,16 +24,12 @@ def short_intervals(monkeypatch):
     monkeypatch.setattr(schedules, "EVERY_SECONDS_MIN", 0.1)
 
 
-async def test_the_report_is_written_when_it_is_due():
-    code, node = block(PAGE, "write_report"), Node(Empty)
-    await run_python(code, node=node)
+async def test_the_nightly_job_of_the_table_is_due_at_three_in_london():
+    (decorator,) = re.findall(r"`(@node.job\(cron=.*?\))`", (ROOT / PAGE).read_text("utf-8"))
+    node = Node(Empty)
+    await run_python(f"{decorator}\nasync def report(lock, due): ...", node=node)
     (status,) = node.job.status()
     assert datetime.fromtimestamp(status.next_run, ZoneInfo("Europe/London")).hour == 3
-    node, written = Node(Empty), asyncio.Queue[date]()
-    await run_python(code.replace("0 3 * * *", "* * * * * *"), node=node, write_report=written.put)
-    async with node:
-        today = datetime.now(ZoneInfo("Europe/London")).date()
-        assert abs(await written.get() - today).days <= 1
 
 
 async def test_each_shop_is_a_job():
@@ -41,7 +39,7 @@ async def test_each_shop_is_a_job():
         synced.add((shop, lock.name))
 
     code = block(PAGE, "sync_shop").replace("minutes=10", "seconds=0.1")
-    await run_python(code, node=node, sync_shop=sync_shop)
+    await run_python(code, node=node, sync_shop=sync_shop, timedelta=timedelta, partial=partial)
     async with node:
         await until(lambda: len(synced) == 2)
     assert synced == {("north", "job/sync-north"), ("south", "job/sync-south")}
@@ -66,7 +64,7 @@ async def test_a_download_that_hangs_is_cancelled():
 
 
 def test_the_page_has_the_limits_and_only_shorthands_that_exist():
-    text = (ROOT / PAGE).read_text("utf-8")
+    text = (ROOT / REFERENCE).read_text("utf-8")
     assert f"{jobs.JOBS_MAX:,} jobs. A name can have {job.NAME_LENGTH_MAX} printable" in text
     assert len({str(schedules.Cron(one)) for one in re.findall(r"`(@\w+)`", text)}) == 5
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import re
 import shutil
 import signal
@@ -11,12 +12,14 @@ from pathlib import Path
 import pytest
 
 from harness.pages import ROOT, Terminal, block, blocks, run_python
+from harness.waiting import TIMEOUT_SECONDS, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 CLUSTER = "docs/tutorial/cluster.md"
 APPLICATION = "docs/tutorial/application.md"
 HOSTS = "docs/tutorial/three-hosts.md"
+FLASK = "docs/tutorial/flask.md"
 
 
 def make_run(terminal: Terminal, code: str) -> None:
@@ -58,12 +61,9 @@ def test_your_own_application_from_a_new_environment_to_a_killed_process(tmp_pat
     state, test, program = blocks(APPLICATION, "python")
     install, alone, sell, first, second, third, book, go_on = blocks(APPLICATION, "console")
     asyncio.run(run_python(state + test)).test_a_seat_is_sold_once()
-    for name in ("src", "tools"):
-        shutil.copytree(ROOT / name, tmp_path / name)
-    for name in ("pyproject.toml", "README.md", "LICENSE"):
-        shutil.copy(ROOT / name, tmp_path)
     (tmp_path / "seats.py").write_text(program)
     with Terminal(tmp_path) as terminal:
+        terminal.clone(".")
         terminal.run(install)
         terminal.run(alone)
         terminal.ready("127.0.0.1:8000", path="/raft/healthz")
@@ -81,9 +81,47 @@ def test_your_own_application_from_a_new_environment_to_a_killed_process(tmp_pat
         assert '"C3":"bob"' in terminal.run("$ curl http://127.0.0.1:8001/seats")
 
 
-def test_three_hosts(tmp_path: Path) -> None:
+def test_flask_from_an_empty_directory_to_a_killed_process(tmp_path: Path) -> None:
+    install, start, sell, go_on = blocks(FLASK, "console")
+    keyboard, stdin = os.openpty()
+    with (
+        open(keyboard, "wb", 0) as keys,
+        open(stdin, "rb"),
+        Terminal(
+            tmp_path, {"dev seats:app --workers": "dev seats:app --port 8000 --workers"}
+        ) as terminal,
+    ):
+        terminal.stdin = stdin
+        terminal.clone("~/raft-http")
+        terminal.run(install)
+        (tmp_path / "tickets/seats.py").write_text(block(FLASK, "Flask(__name__)"))
+        terminal.run(start)
+        (dev,) = terminal.servers
+        dev.wait_for("stop all")
+        terminal.run(sell)
+
+        keys.write(b"1")
+        wait_until(lambda: not terminal.answers("127.0.0.1:8000", "/raft/healthz"), "n1 is dead")
+        terminal.run(go_on)
+        keys.write(b"1")
+        terminal.ready("127.0.0.1:8000")
+        assert '"B7":"bob"' in terminal.run("$ curl http://127.0.0.1:8000/seats")
+
+        secret = Path(re.findall(r"--secret-file (\S+)", dev.output())[0])
+        assert secret.exists()
+        keys.write(b"q")
+        assert dev.process.wait(TIMEOUT_SECONDS) == 0
+        assert not secret.parent.exists()
+
+
+@pytest.mark.parametrize("framework", ["FastAPI", "Flask"])
+def test_three_hosts(tmp_path: Path, framework: str) -> None:
     secret, start, check, wipe, read = blocks(HOSTS)
-    assert block("README.md", "ADDRESS=") == start
+    program = block(APPLICATION, "FastAPI()")
+    if framework == "Flask":
+        program = block(FLASK, "Flask(__name__)")
+        (server,) = re.findall("`(gunicorn .*?)`", (ROOT / FLASK).read_text("utf-8"))
+        start = f"{start.partition(' -- ')[0]} -- {server}\n"
     hosts = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
     with Terminal(tmp_path) as terminal:
         terminal.run(secret)
@@ -91,7 +129,7 @@ def test_three_hosts(tmp_path: Path) -> None:
             terminal.directory = tmp_path / host
             terminal.directory.mkdir()
             shutil.copy(tmp_path / "secret.txt", terminal.directory)
-            (terminal.directory / "seats.py").write_text(block(APPLICATION, "FastAPI()"))
+            (terminal.directory / "seats.py").write_text(program)
             terminal.run(start.replace(hosts[0], host, 1))
         terminal.ready(*(f"{host}:8000" for host in hosts))
         terminal.run(check)

@@ -81,8 +81,6 @@ async def test_celery_flask_django_and_fastapi_share_a_lock_and_a_counter(
 
     async with service(tmp_path, monkeypatch) as cluster, httpx.AsyncClient(timeout=60) as http:
         code = block(PAGE, "import Client")
-        for number in "123":
-            code = code.replace(f"10.0.0.{number}:8000", cluster.url(f"n{number}"))
         page = await asyncio.to_thread(asyncio.run, run_python(code))
         page.client.close()
         with Terminal(tmp_path) as terminal:

@@ -155,7 +155,7 @@ node = Node()
 def no_guess(monkeypatch):
     """Fail if a function of the folder `guesses` looks at a stack or at another library."""
     names = {
-        callers: ("_find_caller", "_is_plain_uvicorn", "is_in_django_test"),
+        callers: ("_find_caller", "is_run_without_tls", "is_in_django_test"),
         runners: ("_finds_runner", "is_under_test_runner"),
         stacks: ("is_running",),
     }

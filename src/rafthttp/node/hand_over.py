@@ -1,7 +1,7 @@
 """Hands over leadership as soon as the web server of the application begins to stop.
 
-Knows the web server's listening socket. How leadership is handed over is up to `Raft`. While the
-socket is open, a `DescriptorGuard` keeps its connections from taking all file descriptors.
+`PortWatcher` notices the stop, and `Raft` knows how to hand over. While the web server listens, a
+`DescriptorGuard` keeps its connections from taking all file descriptors.
 """
 
 from __future__ import annotations
@@ -10,36 +10,18 @@ import asyncio
 import logging
 import os
 from collections.abc import Callable
-from contextlib import closing, suppress
-from typing import Final
+from functools import partial
 
 from rafthttp.http.incoming.calls import CallServer
-from rafthttp.http.servers.descriptors.backlog import Backlog
 from rafthttp.http.servers.descriptors.guard import DescriptorGuard
-from rafthttp.http.servers.descriptors.listening_socket import Listening
 from rafthttp.http.streams.call_frames import SETTLE_SECONDS
 from rafthttp.node.forwarding.requests import LeaderClient
+from rafthttp.node.web_server import STOPPED_CHECK_SECONDS, PortWatcher
 from rafthttp.raft.raft import Raft
-from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.inputs import parse_switch
 from rafthttp.raft.types import ServerID, State
 
 _log = logging.getLogger("rafthttp.node")
-
-_CHECK_SECONDS: Final = 0.1
-"""Between two checks of a listening socket that was found. One check takes 30 µs."""
-
-_STOPPED_CHECK_SECONDS: Final = 0.5
-"""Between two checks once the socket is gone. Each check then searches for it, as the server may
-have been replaced."""
-
-_FIRST_SEARCH_SECONDS: Final = 0.01
-"""Between the first two searches for the socket; every later pause is twice as long. The first ones
-are short because a stop goes unnoticed if the socket was never found before."""
-
-_SEARCH_SECONDS_MAX: Final = 5.0
-"""Longest pause between two searches. Each search looks at all open files, and may never find a
-socket: behind a Unix socket, or if another process serves the endpoint."""
 
 
 def closes_silent_connections() -> bool:
@@ -55,7 +37,6 @@ async def hand_over_when_web_server_stops(
     port: Callable[[], int | None],
     seconds: float,
     end_streams: Callable[[], None],
-    backlog: Backlog,
     *,
     hands_over: bool = True,
     closes_silent: bool = True,
@@ -77,29 +58,12 @@ async def hand_over_when_web_server_stops(
             any listening socket of this process counts.
         seconds: for one attempt to hand over. It is repeated as long as this server leads.
         end_streams: ends the responses that the web server would wait for.
-        backlog: learns when connections arrive.
         hands_over: if false, a leader leads on until it is shut down.
         closes_silent: see `DescriptorGuard`.
     """
-    listening = Listening()
-
-    def is_listening(*, if_unknown: bool) -> bool:
-        try:
-            return listening.find(port())
-        except OSError:  # there is no free file descriptor to look with
-            return if_unknown
-
-    pauses = 0
-    while not is_listening(if_unknown=False):
-        await asyncio.sleep(backoff(_FIRST_SEARCH_SECONDS, _SEARCH_SECONDS_MAX, pauses))
-        pauses += 1
+    watcher = PortWatcher(port, guard=partial(DescriptorGuard, closes_silent=closes_silent))
     while True:
-        # An OSError means that no descriptor is free, or that the socket has just been closed.
-        with suppress(OSError):
-            await _guard_while_open(listening, port, backlog, closes_silent=closes_silent)
-        if is_listening(if_unknown=True):
-            await asyncio.sleep(_CHECK_SECONDS)
-            continue
+        await watcher.until_closed()
         end_streams()
         if hands_over and raft.state is State.LEADER:
             if not await settle_and_hand_over(raft, call_streams, seconds):
@@ -111,7 +75,7 @@ async def hand_over_when_web_server_stops(
             )
         if raft.leader_with_id() is None:
             await leader_client.find_leader(raft, seconds)
-        await asyncio.sleep(_STOPPED_CHECK_SECONDS)
+        await asyncio.sleep(STOPPED_CHECK_SECONDS)
 
 
 async def settle_and_hand_over(raft: Raft, call_streams: CallServer, seconds: float) -> bool:
@@ -126,16 +90,3 @@ async def settle_and_hand_over(raft: Raft, call_streams: CallServer, seconds: fl
 
     await call_streams.settle(SETTLE_SECONDS, is_silent)
     return await raft.hand_over(timeout=seconds)
-
-
-async def _guard_while_open(
-    listening: Listening, port: Callable[[], int | None], backlog: Backlog, *, closes_silent: bool
-) -> None:
-    """Keep descriptors free until the socket that was found last, if any, is closed."""
-    descriptor = listening.descriptor
-    if descriptor < 0:
-        return
-    with closing(DescriptorGuard(descriptor, backlog, closes_silent=closes_silent)) as guard:
-        while listening.find(port()) and listening.descriptor == descriptor:
-            guard.check()
-            await asyncio.sleep(_CHECK_SECONDS)

@@ -356,7 +356,6 @@ class Node(Generic[M]):
                 ),
                 self._first_request,
                 has_trust=lambda: bool(runner.settings.trust),
-                backlog=lambda: None if runner.running is None else runner.running.backlog,
             ),
         )
         return mounted

@@ -9,14 +9,13 @@ import asyncio
 import logging
 from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Final
 
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.layer import Layer
 from rafthttp.http.membership import handle_change_requests
-from rafthttp.http.servers.descriptors.backlog import Backlog
 from rafthttp.node.agreement import Agreement
 from rafthttp.node.coordination import Coordination
 from rafthttp.node.copies.own_copy import OwnCopy
@@ -79,7 +78,6 @@ class NodeParts:
     """How long the snapshot at a stop may take."""
     closes_silent: bool = True
     """Whether silent connections to the web server are closed when file descriptors run out."""
-    backlog: Backlog = field(default_factory=Backlog)
 
     @property
     def is_member(self) -> bool:
@@ -206,7 +204,6 @@ class NodeParts:
             lambda: self.handler.port or advertised_port,
             HAND_OVER_SECONDS,
             self._end_open_responses,
-            self.backlog,
             hands_over=self.hands_over,
             closes_silent=self.closes_silent,
         )

@@ -1,4 +1,4 @@
-"""What a worker can find out about its web server: where it listens, and when it stops."""
+"""What a process can find out about its web server: where it listens, and when it stops."""
 
 from __future__ import annotations
 
@@ -6,16 +6,25 @@ import asyncio
 import socket
 import sys
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, nullcontext, suppress
 from typing import Final
 
+from rafthttp.http.servers.descriptors.guard import DescriptorGuard
 from rafthttp.http.servers.descriptors.listening_socket import Listening, served_addresses
 from rafthttp.http.validation import split_address
 from rafthttp.raft.support.backoff import backoff
 
 _CHECK_SECONDS: Final = 0.1
+"""Between two checks of a listening socket that was found. One check takes 30 µs."""
+
+STOPPED_CHECK_SECONDS: Final = 0.5
+"""Between two checks once the socket is gone. Each check then searches for it, as the server may
+have been replaced."""
+
 _SEARCH_SECONDS: Final = (0.01, 5.0)
-"""The first and the longest pause between two searches. Each looks at all open files."""
+"""The first and the longest pause between two searches. The first ones are short, because a stop
+goes unnoticed if the socket was never found. Each search looks at all open files, and may never
+find a socket: behind a Unix socket, or if another process serves the endpoint."""
 
 
 def has_forking_server() -> bool:
@@ -39,6 +48,55 @@ def is_served_here(address: str) -> bool:
     return False
 
 
+class PortWatcher:
+    """Notices that the web server has closed its listening socket, as it does first when it stops.
+
+    Args:
+        port: returns the server's port, as far as is known now. Without one, any socket counts.
+        or_any: whether another listening socket counts until one with this port is found.
+        guard: creates the guard of a socket with this port, given its descriptor.
+    """
+
+    def __init__(
+        self,
+        port: Callable[[], int | None],
+        *,
+        or_any: bool = False,
+        guard: Callable[[int], DescriptorGuard] | None = None,
+    ) -> None:
+        self._port, self._or_any, self._guard = port, or_any, guard
+        self._own, self._other = Listening(), Listening()
+        self._was_open = False
+
+    async def until_closed(self) -> None:
+        """Return when a socket has been open, and none is now."""
+        now, other = asyncio.get_running_loop().time, self._other
+        searches, search_at = 0, 0.0
+        while True:
+            # An OSError means that no descriptor is free, or that the socket has just been closed.
+            with suppress(OSError):
+                if other.descriptor < 0 or now() >= search_at:
+                    search_at = now() + backoff(*_SEARCH_SECONDS, searches)
+                    searches += 1
+                    while self._own.find(self._port()):
+                        self._was_open, other.descriptor = True, -1
+                        await self._watch(self._own.descriptor)
+                may_be_other = other.descriptor >= 0 or (self._or_any and not self._was_open)
+                if may_be_other and other.find(None):
+                    self._was_open = True
+                elif self._was_open:
+                    return
+            await asyncio.sleep(_CHECK_SECONDS if self._was_open else search_at - now())
+
+    async def _watch(self, descriptor: int) -> None:
+        """Keep descriptors free until this socket is closed."""
+        with closing(self._guard(descriptor)) if self._guard else nullcontext() as guard:
+            while self._own.find(self._port()) and self._own.descriptor == descriptor:
+                if guard is not None:
+                    guard.check()
+                await asyncio.sleep(_CHECK_SECONDS)
+
+
 async def call_while_port_is_closed(port: int | None, end_streams: Callable[[], None]) -> None:
     """Call `end_streams` again and again once the web server has closed its listening socket.
 
@@ -46,21 +104,8 @@ async def call_while_port_is_closed(port: int | None, end_streams: Callable[[], 
         port: of the member's address. Behind a proxy no socket has it, and any other one counts.
         end_streams: ends the responses that the web server would wait for.
     """
-    advertised, other = Listening(), Listening()
-    now = asyncio.get_running_loop().time
-    searches, search_at, was_open = 0, 0.0, False
+    watcher = PortWatcher(lambda: port, or_any=True)
     while True:
-        with suppress(OSError):  # there is no free file descriptor to look with
-            if advertised.descriptor < 0 and now() >= search_at:
-                search_at = now() + backoff(*_SEARCH_SECONDS, searches)
-                searches += 1
-                if not advertised.find(port) and not was_open:
-                    other.find(None)
-            if advertised.descriptor >= 0:
-                other.descriptor, is_open = -1, advertised.find(port)
-            else:
-                is_open = other.descriptor >= 0 and other.find(None)
-            if was_open and not is_open:
-                end_streams()
-            was_open = was_open or is_open
-        await asyncio.sleep(_CHECK_SECONDS if was_open else min(_CHECK_SECONDS, search_at - now()))
+        await watcher.until_closed()
+        end_streams()
+        await asyncio.sleep(STOPPED_CHECK_SECONDS)

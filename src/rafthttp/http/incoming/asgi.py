@@ -1,8 +1,8 @@
 """The endpoint as an ASGI application, on any ASGI server.
 
 ASGI has no way to hand over a connection's socket, so streams use WebSocket (`asgi_websocket.py`),
-except under uvicorn (`asgi_uvicorn.py`). A server with an adapter puts a `Connection` into
-`scope["extensions"]` (`http/servers/uvicorn/protocol.py`).
+except under uvicorn (`http/servers/uvicorn/connection.py`). A server with an adapter puts a
+`Connection` into `scope["extensions"]` (`http/servers/uvicorn/protocol.py`).
 """
 
 from __future__ import annotations
@@ -13,9 +13,10 @@ from typing import Any, Final, Protocol, TypeAlias, TypeVar, cast
 from urllib.parse import quote
 
 from rafthttp.http.headers import HeaderFields, Headers, PeerCertificate, SocketAddress
-from rafthttp.http.incoming.asgi_uvicorn import Upgrade, find_config, keep_unparsed
 from rafthttp.http.incoming.asgi_websocket import AsgiStream
 from rafthttp.http.messages import Request, Response, encoded_headers, text_response
+from rafthttp.http.servers.uvicorn.connection import UvicornConnection
+from rafthttp.http.servers.uvicorn.server import prepare_for_upgrades
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.transport.socket_stream import TransportStream
@@ -110,7 +111,7 @@ async def serve(handle: Handle, scope: Scope, receive: Receive, send: Send) -> N
         answer = PendingResponse(request)
         connection.on_stop(answer.stop)
         response = await answer.wait(handle(request))
-    elif (upgrade := Upgrade.find(scope, receive)) is not None:
+    elif (upgrade := UvicornConnection.find_upgrade(scope, receive)) is not None:
         request.take = upgrade.take
         answer = PendingResponse(request)
         with upgrade.waiting(answer.stop):
@@ -141,7 +142,7 @@ async def serve_lifespan(
     Raises:
         Exception: What `start` raises, after the server got the reason.
     """
-    keep_unparsed(find_config(receive))
+    prepare_for_upgrades(receive)
     await receive()
     try:
         await start()

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import sys
-import traceback
 from contextlib import suppress
 from types import FrameType
 from typing import Final
 
 from rafthttp.http.servers.descriptors.listening_socket import served_addresses
+from rafthttp.http.servers.uvicorn.server import is_run_without_tls
 from rafthttp.node.guesses.runners import has_test_runner, is_in_django_test
 from rafthttp.node.role import Caller, Guesses, Occasion, given_role
 from rafthttp.raft.errors import ConfigError
@@ -41,7 +41,7 @@ def find_caller() -> Caller | None:
 
 def _may_block_uvicorn() -> bool:
     """Return whether an adapter's calls may block a uvicorn that could pass connections on."""
-    return (blocks_loop or _has_django_cache()) and _is_plain_uvicorn()
+    return (blocks_loop or _has_django_cache()) and is_run_without_tls()
 
 
 def _find_caller() -> Caller:
@@ -67,16 +67,6 @@ def _find_caller() -> Caller:
         return Caller.WEB_SERVER if served_addresses() else Caller.UNKNOWN
     except OSError:
         return Caller.WEB_SERVER
-
-
-def _is_plain_uvicorn() -> bool:
-    """Return whether uvicorn runs the current task without TLS, and so can pass connections on."""
-    for frame, _ in traceback.walk_stack(sys._getframe()):
-        if str(frame.f_globals.get("__name__")).startswith(("uvicorn.", "uvicorn_worker.")):
-            config = getattr(frame.f_locals.get("self"), "config", None)
-            if hasattr(config, "is_ssl"):
-                return config is not None and not config.is_ssl
-    return False
 
 
 def _has_django_cache() -> bool:

@@ -6,14 +6,12 @@ Members send several requests a second, which would bury the application's own l
 from __future__ import annotations
 
 import logging
-import sys
 from collections.abc import Generator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from types import FrameType
 from typing import Final
 
-from rafthttp.http.incoming.asgi_uvicorn import asks_for_stream
+from rafthttp.http.servers.uvicorn.server import logged_request
 from rafthttp.node.copies.reports import STATE
 from rafthttp.node.forwarding.format import APPLY, READ_INDEX
 from rafthttp.node.monitoring.poll import REPORT
@@ -35,9 +33,9 @@ def without_routine_requests(path: str) -> Generator[None]:
     routine += [("PUT", f"{path}?op={op}") for op in (APPLY, READ_INDEX, REPORT, STATE)]
 
     def is_logged(record: logging.LogRecord) -> bool:
-        match record.args:
+        match logged_request(record):
             # The target begins with uvicorn's `--root-path`.
-            case (_, method, str(target), _, 200) if path in target and any(
+            case (method, target, 200) if path in target and any(
                 method == own and target.endswith(ending) for own, ending in routine
             ):
                 return _log.isEnabledFor(logging.DEBUG)
@@ -62,22 +60,6 @@ def without_this_request() -> Generator[None]:
         yield
     finally:
         _is_passed.set(False)
-
-
-def drop_upgrade_warnings() -> None:
-    """Drop uvicorn's warning of an unsupported upgrade if the request asks for a stream."""
-    logging.getLogger("uvicorn.error").addFilter(_is_not_about_a_member)
-
-
-def _is_not_about_a_member(record: logging.LogRecord) -> bool:
-    if not str(record.msg).startswith(("Unsupported upgrade request", "No supported WebSocket")):
-        return True
-    # The line does not say which request it means. The protocol that logs it has the headers.
-    frame: FrameType | None = sys._getframe()
-    while frame is not None and frame.f_code.co_filename != record.pathname:
-        frame = frame.f_back
-    protocol = None if frame is None else frame.f_locals.get("self")
-    return not asks_for_stream(getattr(protocol, "headers", None) or ())
 
 
 def _is_not_passed(record: logging.LogRecord) -> bool:

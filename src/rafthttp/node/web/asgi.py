@@ -10,10 +10,10 @@ from collections.abc import Awaitable, Callable, MutableMapping
 from typing import Any, Protocol
 
 from rafthttp.http.incoming.asgi import Receive, Scope, Send, serve, serve_lifespan
-from rafthttp.http.incoming.asgi_uvicorn import find_config
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import NOTHING_DONE, Request, Response, text_response
 from rafthttp.http.probes import HEALTH, is_probe, probe_paths
+from rafthttp.http.servers.uvicorn.server import root_path_of
 from rafthttp.node.role import Role
 from rafthttp.node.runner import Runner
 from rafthttp.node.web.asgi_passing import AsgiPasser
@@ -80,8 +80,8 @@ class Endpoint:
     ) -> None:
         """Serve one ASGI connection."""
         if scope["type"] == "lifespan":
-            # uvicorn puts it in front of the path of every request. This scope does not have it.
-            if root := str(getattr(find_config(receive), "root_path", "")):
+            # uvicorn puts it in front of the path of every request.
+            if root := root_path_of(receive):
                 self._node.paths = (*self._own_paths, *(root + path for path in self._own_paths))
             await serve_lifespan(self._node.start, self._node.stop, receive, send)
             return
@@ -100,10 +100,10 @@ class Endpoint:
             self._is_silent = True
             await serve(handler.handle, scope, receive, send)
 
-    def check_server(self, config: Any) -> None:
+    def check_server(self, receive: Receive | None) -> None:
         """In a worker that has just started, do `AsgiPasser.check_server`."""
         if self._host.role in (Role.WORKER, Role.WORKER_WITHOUT_COPY):
-            self._passer.check_server(config)
+            self._passer.check_server(receive)
 
     async def _pass_on(self, scope: Scope, receive: Receive, send: Send) -> None:
         endpoint, health, readiness = self._own_paths

@@ -1,24 +1,16 @@
-"""Take the connection of a request away from uvicorn, and pass it to the member process.
-
-ASGI has no way to do that. This module uses the object of uvicorn that runs the application for one
-request or WebSocket, and only what that has had since 0.30.
-"""
+"""Pass the connection of a request from an ASGI worker to the member process."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
-import os
-import socket
-import sys
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 
 from rafthttp.http.incoming.asgi import Receive, Scope, Send, serve
-from rafthttp.http.incoming.asgi_uvicorn import find_cycle, unparsed
 from rafthttp.http.incoming.budgets import CallBudget, drain
 from rafthttp.http.messages import (
     NOTHING_DONE,
@@ -28,8 +20,14 @@ from rafthttp.http.messages import (
     text_response,
 )
 from rafthttp.http.probes import is_probe
+from rafthttp.http.servers.uvicorn.connection import (
+    NO_SOCKET,
+    UvicornConnection,
+    is_http_1,
+    why_never_detached,
+)
+from rafthttp.http.servers.uvicorn.server import drop_upgrade_warnings
 from rafthttp.node.settings import NO_ADDRESS
-from rafthttp.node.web.access_log import drop_upgrade_warnings
 from rafthttp.node.web_server import is_served_here
 from rafthttp.node.workers.passing import (
     PassedRequest,
@@ -56,12 +54,6 @@ _PASSED: Final = 202
 
 _TEST_CLIENTS: Final = ("starlette.testclient", "httpx")
 
-_USED_OF_CYCLE: Final = ("body", "disconnected", "message_event")
-
-_NO_SOCKET: Final = "its server shows no socket"
-_TLS: Final = "TLS ends in the worker"
-_OTHER_UVICORN: Final = "this version of uvicorn has other internals"
-
 
 class AsgiPasser:
     """The endpoint and the probes of a node in an ASGI worker."""
@@ -74,32 +66,33 @@ class AsgiPasser:
 
     async def serve(self, path: str, scope: Scope, receive: Receive, send: Send) -> None:
         """Pass on the connection of a request for the member's `path`, or refuse the request."""
-        owner = find_cycle(scope, receive)
-        cause, is_http = _why_not_taken(owner, scope), scope["type"] == "http"
-        if cause is not None and is_http and self._may_relay(path, scope, receive):
-            await self.relay(path, scope, receive, send)
-        elif cause is not None:
-            await serve(partial(_refuse, no_plain_socket(cause)), scope, receive, send)
-        elif scope["type"] == "websocket":
-            await self._pass_websocket(owner, path, scope)
+        connection, is_http = UvicornConnection.find(scope, receive), scope["type"] == "http"
+        cause = None if connection is None else connection.why_not_detached(scope)
+        if connection is None or cause is not None:
+            if is_http and self._may_relay(path, scope, receive):
+                await self.relay(path, scope, receive, send)
+            else:
+                await serve(
+                    partial(_refuse, no_plain_socket(cause or NO_SOCKET)), scope, receive, send
+                )
+        elif is_http:
+            await serve(partial(self._pass_request, connection, path), scope, receive, send)
         else:
-            is_direct = getattr(receive, "__self__", None) is owner
-            handle = partial(self._pass_request, owner, path, is_direct=is_direct)
-            await serve(handle, scope, receive, send)
+            await self._pass_websocket(connection, path, scope)
 
     def _may_relay(self, path: str, scope: Scope, receive: Receive) -> bool:
         if _is_test_client(scope, receive):
             return True
-        is_beside_http_1 = not _is_http_1(scope) and scope["scheme"] == "http"
+        is_beside_http_1 = not is_http_1(scope) and scope["scheme"] == "http"
         return is_probe(path) and (is_beside_http_1 or not self._passer.needs_connections())
 
-    def check_server(self, config: Any) -> None:
-        """Check at a worker's start that other members can connect. `config` is uvicorn's, or None.
+    def check_server(self, receive: Receive | None) -> None:
+        """Check at a worker's start that other members can connect. `receive` is the lifespan's.
 
         Raises:
             ConfigError: they cannot, and this server listens at the member's address.
         """
-        cause = _why_never_taken(config)
+        cause = why_never_detached(receive)
         if cause is not None and self._passer.needs_connections():
             settings = self._passer.host.meeting_settings()
             if len(settings.members or ()) > 1 and is_served_here(settings.address or NO_ADDRESS):
@@ -119,24 +112,20 @@ class AsgiPasser:
         await serve(handle, scope, receive, send)
 
     async def _pass_request(
-        self, owner: Any, path: str, request: Request, *, is_direct: bool
+        self, connection: UvicornConnection, path: str, request: Request
     ) -> Response:
         # The member reads the rest of a body, unless uvicorn decodes it or middleware may have it.
-        is_whole = not is_direct or "Transfer-Encoding" in request.headers
+        is_whole = not connection.is_direct or "Transfer-Encoding" in request.headers
         try:
-            body = await self._read_body(request) if is_whole else bytes(owner.body)
-            if owner.transport.is_closing() or owner.transport.get_write_buffer_size():
+            body = await self._read_body(request) if is_whole else connection.received_body()
+            if connection.is_closing() or connection.is_sending():
                 raise RequestRefusedError(503, "the connection is in use", headers=NOTHING_DONE)
         except RequestRefusedError as error:
             return await _refuse(_refusal(error), request)
         except ConnectionError:
             return text_response(400, "the connection is closed", close=True)
-        passed = _passed(request, path, body, is_whole, unparsed(owner))
-        # Now uvicorn sends and logs no response. With httptools, it would mark only the last of
-        # several pipelined requests.
-        owner.disconnected = True
-        owner.message_event.set()
-        return Response(await self._pass(owner, request.method, passed), close=True)
+        passed = _passed(request, path, body, is_whole, connection.unparsed())
+        return Response(await self._pass(connection, request.method, passed), close=True)
 
     async def _read_body(self, request: Request) -> bytes:
         async def keep(body: bytes) -> ForwardResponse:
@@ -149,7 +138,7 @@ class AsgiPasser:
             raise RequestRefusedError(413, f"the body is larger than {largest} bytes")
         return (await self._bodies.run(request, self._passer.timeout, keep)).body
 
-    async def _pass_websocket(self, owner: Any, path: str, scope: Scope) -> None:
+    async def _pass_websocket(self, connection: UvicornConnection, path: str, scope: Scope) -> None:
         fields = [
             (name.decode("latin-1"), text.decode("latin-1")) for name, text in scope["headers"]
         ]
@@ -159,29 +148,22 @@ class AsgiPasser:
         query = scope["query_string"].decode("latin-1")
         head = head_of("GET", f"{path}?{query}" if query else path, "1.1", fields)
         scheme = "https" if scope.get("scheme") == "wss" else "http"
-        if not owner.transport.is_closing():
-            await self._pass(owner, "GET", PassedRequest(head, scheme))
-        receive = getattr(owner, "asgi_receive", None) or owner.receive
-        while (await receive())["type"] != "websocket.disconnect":
-            pass  # from then on uvicorn expects no answer
-        if (started := getattr(owner, "handshake_started_event", None)) is not None:
-            # `--ws websockets` would log that the application has not answered.
-            owner.handler_task.cancel()
-            started.set()
+        if not connection.is_closing():
+            await self._pass(connection, "GET", PassedRequest(head, scheme))
+        await connection.end_websocket()
 
-    async def _pass(self, owner: Any, method: str, request: PassedRequest) -> int:
+    async def _pass(
+        self, connection: UvicornConnection, method: str, request: PassedRequest
+    ) -> int:
         """Take the connection now, before uvicorn reads more; return a status for middleware."""
-        transport = owner.transport
-        connection = socket.socket(fileno=os.dup(transport.get_extra_info("socket").fileno()))
-        transport.abort()  # closes uvicorn's descriptor, and shuts nothing down
-        arrived_at = time.monotonic()
+        detached, arrived_at = connection.detach(), time.monotonic()
 
         def pass_or_refuse() -> int:
-            with connection:
-                refusal = self._passer.pass_on(connection, request, arrived_at)
+            with detached:
+                refusal = self._passer.pass_on(detached, request, arrived_at)
                 if refusal is None:
                     return _PASSED
-                refuse(connection, method, refusal)
+                refuse(detached, method, refusal)
                 return refusal.status
 
         return await self._on_thread(pass_or_refuse)
@@ -189,37 +171,6 @@ class AsgiPasser:
     async def _on_thread(self, function: Callable[..., _T], *args: object) -> _T:
         """Call a function, also if the request is cancelled meanwhile: it may own a connection."""
         return await asyncio.shield(asyncio.wrap_future(self._threads.submit(function, *args)))
-
-
-def _why_not_taken(owner: Any, scope: Scope) -> str | None:
-    """Return why the connection of a request cannot be passed on, or None."""
-    if owner is None:
-        return _NO_SOCKET
-    if owner.transport.get_extra_info("sslcontext") is not None:
-        return _TLS
-    if not _is_http_1(scope):
-        return "the request is not HTTP/1"  # other requests use the same connection
-    if scope["type"] == "http" and not all(hasattr(owner, name) for name in _USED_OF_CYCLE):
-        return _OTHER_UVICORN
-    return None
-
-
-def _why_never_taken(config: Any) -> str | None:
-    """Return why no connection of this process's server can be passed on, if that is known."""
-    if config is None:
-        return None if "uvicorn.server" in sys.modules else _NO_SOCKET
-    if getattr(config, "is_ssl", False):
-        return _TLS
-    for protocol in getattr(getattr(config, "http_protocol_class", None), "__mro__", ()):
-        if cycle := getattr(sys.modules.get(protocol.__module__), "RequestResponseCycle", None):
-            names = cycle.__init__.__code__.co_names
-            is_known = hasattr(cycle, "run_asgi") and {"transport", *_USED_OF_CYCLE} <= {*names}
-            return None if is_known else _OTHER_UVICORN
-    return None
-
-
-def _is_http_1(scope: Scope) -> bool:
-    return str(scope.get("http_version", "1.1")).startswith("1")
 
 
 def _is_test_client(scope: Scope, receive: Receive) -> bool:

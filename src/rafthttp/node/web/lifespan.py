@@ -13,7 +13,6 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontext
 from typing import Any, Protocol, TypeAlias
 
 from rafthttp.http.incoming.asgi import Application, Receive, Scope, Send
-from rafthttp.http.incoming.asgi_uvicorn import find_config
 from rafthttp.node.runner import Runner
 from rafthttp.node.web.access_log import without_routine_requests
 from rafthttp.node.web.first_request import FirstRequest
@@ -46,7 +45,7 @@ class Lifespan:
         runner: Runner,
         first_request: FirstRequest,
         begin_start_up: Callable[[Callable[[], bool]], None],
-        check_server: Callable[[Any], None],
+        check_server: Callable[[Receive | None], None],
     ) -> None:
         self._begin_start_up = begin_start_up
         self._check_server = check_server
@@ -88,7 +87,7 @@ class Lifespan:
 
         try:
             async with AsyncExitStack() as running:
-                jobs = await running.enter_async_context(self._running(find_config(receive)))
+                jobs = await running.enter_async_context(self._running(receive))
                 await running.enter_async_context(serving)
                 try:
                     await app(scope, receive_next, send_next)
@@ -112,12 +111,12 @@ class Lifespan:
             raise
 
     @asynccontextmanager
-    async def _running(self, config: Any) -> AsyncGenerator[_Context]:
+    async def _running(self, receive: Receive | None) -> AsyncGenerator[_Context]:
         """Run the node, and yield what the caller enters once the application has started."""
         node, runner = self._node, self._runner
         if not runner.mount_has_copy:
             runner.attach_without_copy()
-            self._check_server(config)
+            self._check_server(receive)
             with without_routine_requests(node.path):
                 yield nullcontext()
             return
@@ -140,7 +139,7 @@ class Lifespan:
             await node.start()
             stack.callback(self._first_request.resume_on_other_loops)
             stack.push_async_callback(node.stop)
-            self._check_server(config)
+            self._check_server(receive)
             self._begin_start_up(lambda: is_over)
             try:
                 yield jobs()

@@ -11,9 +11,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from rafthttp.http.incoming.asgi import Application, Receive, Scope, Send
-from rafthttp.http.incoming.asgi_uvicorn import find_config, keep_unparsed
 from rafthttp.http.probes import probe_paths
-from rafthttp.http.servers.descriptors.backlog import Backlog
+from rafthttp.http.servers.uvicorn.server import prepare_for_upgrades
 from rafthttp.node.web.error_answers import ErrorAnswers, answer_error
 from rafthttp.node.web.first_request import FirstRequest
 from rafthttp.node.web.lifespan import Lifespan
@@ -41,7 +40,6 @@ class Mount:
         lifespan: runs the node if the web server sends lifespan events.
         first_request: starts it otherwise.
         has_trust: returns whether hosts are admitted without a signature.
-        backlog: returns that of the web server, if the member runs in this process.
     """
 
     path: str
@@ -50,7 +48,6 @@ class Mount:
     lifespan: Lifespan
     first_request: FirstRequest
     has_trust: Callable[[], bool]
-    backlog: Callable[[], Backlog | None]
 
     @property
     def paths(self) -> frozenset[str]:
@@ -80,7 +77,7 @@ class Front:
         """Serve one ASGI connection."""
         mount = self._mount
         if scope["type"] == "lifespan":
-            keep_unparsed(find_config(receive))
+            prepare_for_upgrades(receive)
             await mount.lifespan.serve(self.app, scope, receive, send)
             return
         if mount.first_request.check_due():
@@ -88,8 +85,6 @@ class Front:
         if scope.get("path", "").endswith(self._endings) and self._serves(scope):
             await mount.endpoint(scope, receive, send)
             return
-        if (backlog := mount.backlog()) is not None and backlog.is_draining:
-            await backlog.drained()
         await self.app(scope, receive, send)
 
     def _serves(self, scope: Scope) -> bool:

@@ -8,9 +8,9 @@ import sys
 from typing import Any, Final
 
 import uvicorn
-from uvicorn.supervisors import multiprocess
 
 from rafthttp.http import raft_protocol
+from rafthttp.http.servers.uvicorn.server import keep_paused_workers, logged_request
 from rafthttp.testing.hosts import copies, preparation, reporting, roles
 from rafthttp.testing.hosts.loading import load
 
@@ -28,9 +28,7 @@ def serve_alone(app: Any, port: int) -> None:
 def serve_in_workers(target: str, port: int, workers: int) -> None:
     """Be the master of several workers until SIGTERM."""
     os.environ[_TARGET] = target
-    # uvicorn kills a worker that does not answer within 5 s, and a pause may be longer. It still
-    # replaces a worker that has ended.
-    vars(multiprocess)["Process"].ping = lambda *_, **__: True
+    keep_paused_workers()
     uvicorn.run(f"{__name__}:load_in_worker", factory=True, workers=workers, **_options(port))
 
 
@@ -61,6 +59,5 @@ def _served(app: Any) -> Any:
 
 
 def _is_logged(record: logging.LogRecord) -> bool:
-    if not isinstance(record.args, tuple) or len(record.args) < 3:
-        return True
-    return str(record.args[2]).partition("?")[0] not in reporting.PATHS_OF_MEMBERS
+    request = logged_request(record)
+    return request is None or request[1].partition("?")[0] not in reporting.PATHS_OF_MEMBERS

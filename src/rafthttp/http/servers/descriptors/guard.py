@@ -21,7 +21,6 @@ from pathlib import Path
 from typing import Final
 
 from rafthttp.http.servers.descriptors.accepting import HEAD_SECONDS, NODE_SHARE, descriptors_max
-from rafthttp.http.servers.descriptors.backlog import Backlog
 from rafthttp.http.servers.descriptors.listening_socket import borrowed, has_port
 
 log: Final = logging.getLogger("rafthttp.http")
@@ -53,18 +52,16 @@ class DescriptorGuard:
 
     Args:
         listening: The descriptor of the web server's listening socket.
-        backlog: Learns when connections arrive.
         closes_silent: If false, it only warns, and closes nothing.
 
     Raises:
         OSError: The socket is closed, or no descriptor is free.
     """
 
-    def __init__(self, listening: int, backlog: Backlog, *, closes_silent: bool = True) -> None:
+    def __init__(self, listening: int, *, closes_silent: bool = True) -> None:
         self._closes_silent = closes_silent
         self._loop = asyncio.get_running_loop()
         self._listening = listening
-        self._backlog = backlog
         self._next_descriptor = self._in_use = 0
         self._sweep_at = self._warn_at = -math.inf
         with borrowed(listening) as opened:
@@ -74,8 +71,6 @@ class DescriptorGuard:
             # the socket, this reports new connections without keeping the port open.
             self._arrivals = select.epoll()
             self._arrivals.register(listening, select.EPOLLIN | select.EPOLLET)
-            self._queue = select.poll()
-            self._queue.register(listening, select.POLLIN)
             self._loop.add_reader(self._arrivals.fileno(), self.check)
 
     def close(self) -> None:
@@ -87,8 +82,7 @@ class DescriptorGuard:
     def check(self) -> None:
         """Make room if necessary. Also call this regularly: a full queue reports no arrivals."""
         if sys.platform == "linux":
-            if self._arrivals.poll(0, 1):
-                self._backlog.drain(self._connections_wait)
+            self._arrivals.poll(0, 1)  # otherwise the event loop reports this arrival again
             limit, before = descriptors_max(), self._in_use
             self._in_use = _count_in_use()
             if self._in_use != before:
@@ -100,9 +94,6 @@ class DescriptorGuard:
             are_scarce = limit - self._in_use <= limit // (2 * NODE_SHARE)
             if are_scarce and self._loop.time() >= self._sweep_at:
                 self._sweep(limit)
-
-    def _connections_wait(self) -> bool:
-        return sys.platform == "linux" and self._queue.poll(0) == [(self._listening, select.POLLIN)]
 
     def _sweep(self, limit: int) -> None:
         count, first = min(limit, _EXAMINED_MAX), self._next_descriptor

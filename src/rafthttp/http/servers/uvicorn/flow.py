@@ -1,18 +1,14 @@
-"""When the bytes of a uvicorn connection are parsed, and when they are written.
+"""When the bytes of a uvicorn connection are parsed.
 
 `PacedFlow` lets the event loop do other work between the slices of a request body. uvicorn parses
 all that one read returns: 256 kB, or 40,000 chunks of one byte. That takes h11 0.4 s, in which a
 leader sends no heartbeat.
-
-`JoinedWrites` sends the head of a response and a small body in one packet. uvicorn writes them one
-by one. The second system call, and the second time that the client wakes up, cost more than a small
-request itself.
 """
 
 from __future__ import annotations
 
 import asyncio
-from typing import Any, Final, cast
+from typing import Final, cast
 
 from uvicorn.protocols.http.flow_control import FlowControl
 
@@ -21,9 +17,6 @@ PARSE_SECONDS: Final = 0.001
 
 _SLICE_LINES: Final = 256
 """A chunk has two line ends (RFC 9112 §7.1), and h11 parses 128 chunks in about 2 ms."""
-
-_BODY_SIZE_BYTES_MAX: Final = 32 << 10
-"""To copy a larger body would cost about as much as the system call."""
 
 
 def slice_size(data: bytes) -> int:
@@ -67,37 +60,3 @@ class PacedFlow(FlowControl):
     def _read_if_allowed(self) -> None:
         if self.postponed is None and not self.read_paused and not self._transport.is_closing():
             self._transport.resume_reading()
-
-
-class JoinedWrites:
-    """A transport that keeps the head of a 200 until the next write or event-loop iteration."""
-
-    __slots__ = ("_head", "_loop", "_transport")
-
-    def __init__(self, transport: asyncio.Transport, loop: asyncio.AbstractEventLoop) -> None:
-        self._transport = transport
-        self._loop = loop
-        self._head = b""
-
-    def __getattr__(self, name: str) -> Any:
-        self.flush()  # before `close`, for example
-        return getattr(self._transport, name)
-
-    def write(self, data: bytes) -> None:
-        """Write bytes, behind all that were written before."""
-        if not self._head:
-            if data[:12] == b"HTTP/1.1 200":
-                self._head = bytes(data)
-                self._loop.call_soon(self.flush)  # the body of a stream may come much later
-                return
-        elif len(data) <= _BODY_SIZE_BYTES_MAX:
-            data, self._head = self._head + data, b""
-        else:
-            self.flush()
-        self._transport.write(data)
-
-    def flush(self) -> None:
-        """Write the head, if one is kept."""
-        if self._head and not self._transport.is_closing():
-            self._transport.write(self._head)
-        self._head = b""

@@ -16,9 +16,9 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from rafthttp.http.headers import PeerCertificate, SocketAddress
 from rafthttp.http.incoming.asgi import EXTENSION
-from rafthttp.http.incoming.asgi_uvicorn import take_over
 from rafthttp.http.servers.descriptors.accepting import AcceptedConnection
-from rafthttp.http.servers.uvicorn.flow import PARSE_SECONDS, JoinedWrites, PacedFlow, slice_size
+from rafthttp.http.servers.uvicorn.connection import take_over
+from rafthttp.http.servers.uvicorn.flow import PARSE_SECONDS, PacedFlow, slice_size
 from rafthttp.http.streams.handshake import RAFT_PROTOCOL
 from rafthttp.http.streams.websocket_frames import WEBSOCKET
 from rafthttp.raft.transport.socket_stream import (
@@ -76,9 +76,7 @@ class HandOver(_Base):
         self._on_stop: Callable[[], object] | None = None
 
     def _run_application(self, scope: Any, receive: Any, send: Any) -> Any:
-        scope.setdefault("extensions", {})[EXTENSION] = _UvicornConnection(self)
-        cycle: Any = self.cycle
-        cycle.transport = self._writes
+        scope.setdefault("extensions", {})[EXTENSION] = _Extension(self)
         if self._is_parsing:
             return self._run_after_parsing(scope, receive, send)
         return self._application(scope, receive, send)
@@ -95,7 +93,6 @@ class HandOver(_Base):
         super().connection_made(transport)
         send_at_once(transport)
         self.flow = self._paced = PacedFlow(transport)
-        self._writes = JoinedWrites(transport, self.loop)
         self._client = AcceptedConnection(transport.abort)
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -207,7 +204,6 @@ class HandOver(_Base):
 
     def on_response_complete(self) -> None:
         """Continue with the bytes kept, if the application refused an upgrade."""
-        self._writes.flush()
         self._is_parsing = True  # uvicorn goes on with a pipelined request
         try:
             super().on_response_complete()
@@ -231,7 +227,7 @@ class HandOver(_Base):
         """The bytes that were read from the connection, and kept from uvicorn's parser."""
         return bytes(self._held or b"") + (self._paced.postponed or b"")
 
-    def take(self, connection: _UvicornConnection, head: bytes) -> TransportStream:
+    def take(self, connection: _Extension, head: bytes) -> TransportStream:
         """Hand over the connection of the upgrade request with this extension.
 
         Raises:
@@ -376,7 +372,7 @@ class RaftH11Protocol(HandOver, H11Protocol):
         return len(kept) > PIPELINED_SIZE_BYTES_MAX or kept.count(b"\r\n") > _PIPELINED_LINES_MAX
 
 
-class _UvicornConnection:
+class _Extension:
     """The object in `scope["extensions"]`; implements `asgi.Connection`.
 
     It has no reference to the scope that contains it. Otherwise each request would leave a

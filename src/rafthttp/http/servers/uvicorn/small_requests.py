@@ -24,6 +24,9 @@ AnswerSmall: TypeAlias = Callable[[dict[str, Any], bytes], Awaitable[Response] |
 SIZE_BYTES_MAX: Final = 4096
 """Of head and body together. A larger request rarely arrives in one piece."""
 
+_JOINED_SIZE_BYTES_MAX: Final = 32 << 10
+"""To copy a larger body would cost about as much as the system call."""
+
 _BODY_SECONDS: Final = 0.01
 """How long a head waits for its body. httpx and http.client send them one after the other."""
 
@@ -54,6 +57,44 @@ def parse_fields(lines: bytes) -> tuple[Headers, int] | None:
     return list(fields.items()), int(length)
 
 
+class JoinedWrites:
+    """A transport that keeps the head of a 200 until the next write or event-loop iteration.
+
+    uvicorn writes head and body one by one. The second system call, and the second time that the
+    client wakes up, cost more than a small request itself.
+    """
+
+    __slots__ = ("_head", "_loop", "_transport")
+
+    def __init__(self, transport: asyncio.Transport, loop: asyncio.AbstractEventLoop) -> None:
+        self._transport = transport
+        self._loop = loop
+        self._head = b""
+
+    def __getattr__(self, name: str) -> Any:
+        self.flush()  # before `close`, for example
+        return getattr(self._transport, name)
+
+    def write(self, data: bytes) -> None:
+        """Write bytes, behind all that were written before."""
+        if not self._head:
+            if data[:12] == b"HTTP/1.1 200":
+                self._head = bytes(data)
+                self._loop.call_soon(self.flush)  # the body of a stream may come much later
+                return
+        elif len(data) <= _JOINED_SIZE_BYTES_MAX:
+            data, self._head = self._head + data, b""
+        else:
+            self.flush()
+        self._transport.write(data)
+
+    def flush(self) -> None:
+        """Write the head, if one is kept."""
+        if self._head and not self._transport.is_closing():
+            self._transport.write(self._head)
+        self._head = b""
+
+
 class SmallRequests(HandOver):
     """A base class before one of `raft_protocol`, whose subclass sets `answer_small`.
 
@@ -72,6 +113,21 @@ class SmallRequests(HandOver):
     # The header fields of the last request, and what they mean. Clients mostly repeat them.
     _lines = b""
     _fields: tuple[Headers, int] | None = None
+
+    def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # theirs
+        """Prepare to join the writes of the responses that uvicorn sends."""
+        super().connection_made(transport)
+        self._writes = JoinedWrites(transport, self.loop)
+
+    def _run_application(self, scope: Any, receive: Any, send: Any) -> Any:
+        cycle: Any = self.cycle
+        cycle.transport = self._writes
+        return super()._run_application(scope, receive, send)
+
+    def on_response_complete(self) -> None:
+        """Send the head of a response without a body."""
+        self._writes.flush()
+        super().on_response_complete()
 
     def data_received(self, data: bytes) -> None:
         """Answer `data` if it is exactly one small request, and otherwise pass it on."""

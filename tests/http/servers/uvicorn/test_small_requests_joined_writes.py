@@ -3,7 +3,7 @@
 import asyncio
 import socket
 
-from rafthttp.http.servers.uvicorn.flow import JoinedWrites
+from rafthttp.http.servers.uvicorn.small_requests import JoinedWrites
 
 HEAD = b"HTTP/1.1 200 OK\r\n\r\n"
 

@@ -11,7 +11,7 @@ from typing import Final
 
 from rafthttp import RaftHttpError
 from rafthttp.cli.output import CommandFailedError, ExitCode, out, print_error
-from rafthttp.cli.table import COMMANDS, INSTALL, WITHOUT_LIST, parser_of, words_below
+from rafthttp.cli.table import COMMANDS, INSTALL, began_without_list, parser_of, words_below
 
 # What only the first release has: commands, flags, and a URL without `--url`.
 _OLD_COMMANDS: Final = ("simulate", "kv import", "kv export")
@@ -62,7 +62,7 @@ def _run(name: str, arguments: list[str]) -> int:
     parser = parser_of(name)
     if name in COMMANDS:
         options = parser.read(arguments)
-        if name == "serve" and options.data_dir and os.path.exists(options.data_dir / WITHOUT_LIST):
+        if name == "serve" and began_without_list(options):
             from rafthttp.compat.commands.serve import serve_again
 
             return serve_again(options)

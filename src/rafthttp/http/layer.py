@@ -18,6 +18,7 @@ from rafthttp.http.outgoing.foreign_answer import ForeignAnswerLog
 from rafthttp.http.outgoing.requests import MemberClient
 from rafthttp.http.outgoing.spares import Spares, Target
 from rafthttp.http.security.access import HeadersFactory
+from rafthttp.http.security.identity import Identity
 from rafthttp.http.streams.call_frames import QUERY
 from rafthttp.http.streams.carriers import CARRIERS, CarrierMemory, OwnStream
 from rafthttp.http.streams.handshake import ClientHandshake
@@ -107,6 +108,11 @@ class Layer:
     def path(self) -> str:
         """The endpoint's path."""
         return self._client.path
+
+    @property
+    def identity(self) -> Identity | None:
+        """The handler's identity, with which this server signs; None if it does not sign."""
+        return self._handler.identity
 
     @property
     def cluster_id(self) -> str | None:

@@ -135,6 +135,9 @@ class _Owner(Protocol):
     initial_state: SavedInitialState
     running: NodeParts | None
 
+    @property
+    def keeps_data(self) -> bool: ...
+
     def parts(self) -> NodeParts: ...
 
     def publish(self, parts: NodeParts, stack: AsyncExitStack) -> None: ...
@@ -250,7 +253,6 @@ class Assembly:
         """Check that this program fits the stored log, or shut the server down."""
         typed, data_dir = self._typed, self._owner.settings.data_dir
         assert typed is not None, "nothing is read for an FSM"
-        keeps_data = data_dir is not None or self._owner.arguments.stores is not None
         try:
             check_marks(typed.fsm, stored.marks, raft.commit_index, is_durable=stored.is_durable)
             copy = OwnCopy.of(
@@ -260,7 +262,7 @@ class Assembly:
                 transport.address_of,
                 stored.checkpoints,
                 data_dir,
-                keeps_data=keeps_data,
+                keeps_data=self._owner.keeps_data,
             )
             stack.callback(copy.guard.close)
             await copy.guard.check_alone()

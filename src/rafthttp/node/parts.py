@@ -22,7 +22,6 @@ from rafthttp.node.copies.own_copy import OwnCopy
 from rafthttp.node.forwarding.requests import LeaderClient, Requests
 from rafthttp.node.hand_over import hand_over_when_web_server_stops, settle_and_hand_over
 from rafthttp.node.membership.autopilot import Autopilot
-from rafthttp.node.membership.discovery import is_only_voter
 from rafthttp.node.membership.health import ClusterHealth
 from rafthttp.node.membership.member import Membership
 from rafthttp.node.monitoring.overview import Overview
@@ -31,7 +30,7 @@ from rafthttp.node.monitoring.readiness import why_not_healthy, why_not_ready
 from rafthttp.node.monitoring.status_page import status_page
 from rafthttp.node.serving import Standing
 from rafthttp.node.settings import NO_ADDRESS
-from rafthttp.raft.raft import Raft
+from rafthttp.raft.raft import Raft, is_only_voter
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import Leader, ServerAddress, ServerID, State
 from rafthttp.state.log_clock import LogClock

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterable, Callable
 from rafthttp.raft.errors import LeadershipLostError, ShutdownError
 from rafthttp.raft.runtime.driver import Driver
 from rafthttp.raft.runtime.log.writes import Values
-from rafthttp.raft.runtime.snapshots.repair import StateCopy, capture_copy, replace_state
+from rafthttp.raft.runtime.snapshots.repair import CapturedState, capture_copy, replace_state
 from rafthttp.raft.storage.protocols import SnapshotMeta
 from rafthttp.raft.types import Index
 
@@ -98,7 +98,7 @@ class CopyControl:
         """Let the shutdown take a snapshot within these seconds, after the last entry."""
         self._driver.last_snapshot = (seconds, when)
 
-    async def capture(self) -> StateCopy:
+    async def capture(self) -> CapturedState:
         """Write the present state to a file that is no snapshot, also if the copy is withheld.
 
         Raises:

@@ -724,6 +724,11 @@ def applied_reader(raft: Raft) -> AppliedReader:
     return AppliedReader(raft._driver)
 
 
+def is_only_voter(raft: Raft) -> bool:
+    """Return whether this server commits entries without any other."""
+    return [server.id for server in raft.get_configuration().configuration.voters] == [raft.id]
+
+
 def copy_control(raft: Raft) -> CopyControl:
     """Return what guards the state of a server. It is for this package only."""
     return CopyControl(raft._driver)

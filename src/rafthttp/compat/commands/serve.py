@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final
 from rafthttp.cli.output import CommandFailedError, out
 from rafthttp.cli.parser import Parser
 from rafthttp.cli.service.serve import run_node
-from rafthttp.cli.table import WITHOUT_LIST, parser_of
+from rafthttp.cli.table import WITHOUT_LIST, began_without_list, parser_of
 from rafthttp.compat.commands.warning import warn
 from rafthttp.disk_flush import flush
 from rafthttp.http import Authorize, allow_everybody, bearer_token
@@ -54,8 +54,7 @@ def serve(options: Namespace) -> int:
     if options.bootstrap and options.join:
         raise CommandFailedError("--bootstrap begins a cluster, --join enters one: give only one")
     if not options.bootstrap and not options.join:
-        is_marked = options.data_dir and os.path.exists(options.data_dir / WITHOUT_LIST)
-        return serve_again(options) if is_marked else run_node(options)
+        return serve_again(options) if began_without_list(options) else run_node(options)
     flag = "--bootstrap" if options.bootstrap else "--join"
     warn(flag, _LIST)
     if options.members:

@@ -17,7 +17,7 @@ from rafthttp.node.copies.reports import Condition, Question, Start, StateReport
 from rafthttp.node.copies.witness import FirstRun, objection
 from rafthttp.node.given_state import TypedState, Withheld
 from rafthttp.raft.errors import ReplicaFailedError, ShutdownError
-from rafthttp.raft.raft import Raft, applied_reader, copy_control
+from rafthttp.raft.raft import Raft, applied_reader, copy_control, is_only_voter
 from rafthttp.raft.types import Index
 from rafthttp.state.replica.replay import CHECKPOINTS, Checkpoint, Difference, ReplayCheck, Stored
 
@@ -37,7 +37,7 @@ class CopyGuard:
         raft: the server of this node.
         typed: has the copy.
         stored: the value of `CHECKPOINTS` in the log store.
-        keeps_data: whether the log store outlives this process.
+        keeps_data: whether the next start finds this log: in a data directory, or in given stores.
 
     Attributes:
         is_news: whether the copy was withheld after it had been in use, and has no backup yet.
@@ -68,9 +68,8 @@ class CopyGuard:
         self._difference: Difference | None = None
         self.is_news = False
         self.keeps_data = keeps_data
-        configuration = raft.get_configuration().configuration
-        self._is_confirmed = len(configuration.servers) <= 1
-        self._is_only_voter = [one.id for one in configuration.voters] == [raft.id]
+        self._is_confirmed = len(raft.get_configuration().configuration.servers) <= 1
+        self._is_only_voter = is_only_voter(raft)
         self._fsm.replay = self._check
         typed.withheld = self.withheld
         control.take_no_snapshot_before(self._check.until)

@@ -47,7 +47,7 @@ class OwnCopy:
         return cls(
             guard,
             Repairs(raft, typed.fsm, guard, send, lambda: layer.cluster_id, data_dir),
-            SnapshotTimes(raft, typed.fsm, guard, keeps_data=keeps_data),
+            SnapshotTimes(raft, typed.fsm, guard),
         )
 
     def start(self, tasks: Supervisor) -> None:

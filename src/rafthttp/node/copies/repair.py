@@ -27,7 +27,7 @@ from rafthttp.raft.errors import Outcome, RaftError, SnapshotError
 from rafthttp.raft.offline.backup_file import BackupInfo, write_backup
 from rafthttp.raft.offline.backup_info import describe, meta_of
 from rafthttp.raft.raft import Raft, copy_control
-from rafthttp.raft.runtime.snapshots.repair import StateCopy
+from rafthttp.raft.runtime.snapshots.repair import CapturedState
 from rafthttp.raft.storage.private_files import make_directory, sync_directory
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import Index, Server, ServerID
@@ -133,7 +133,7 @@ class Repairs:
         tasks.start("repairs the copy for an operator", repair())
         return result
 
-    async def serve(self, wanted: Wanted) -> StateCopy:
+    async def serve(self, wanted: Wanted) -> CapturedState:
         """Write this member's state for another one. The caller closes it.
 
         Raises:
@@ -317,7 +317,7 @@ class Repairs:
         return path
 
 
-async def _write_backup(copy: StateCopy, cluster_id: str | None, data_dir: Path | None) -> Path:
+async def _write_backup(copy: CapturedState, cluster_id: str | None, data_dir: Path | None) -> Path:
     """Write a file that only this user can read. It gets its name once all of it is on disk."""
 
     async def pieces() -> AsyncIterator[bytes]:

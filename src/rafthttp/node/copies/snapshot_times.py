@@ -38,23 +38,19 @@ class SnapshotTimes:
     Args:
         raft: the server of this node.
         fsm: has the copy.
-        guard: knows whether the copy may be kept.
-        keeps_data: whether a snapshot outlives this process.
+        guard: knows whether the copy may be kept, and whether the next start finds a snapshot.
     """
 
-    def __init__(
-        self, raft: Raft, fsm: TypedFSM[Any], guard: CopyGuard, *, keeps_data: bool
-    ) -> None:
+    def __init__(self, raft: Raft, fsm: TypedFSM[Any], guard: CopyGuard) -> None:
         self._raft, self._fsm, self._guard = raft, fsm, guard
         self._control = copy_control(raft)
-        self._keeps_data = keeps_data
         self._tried: Index = 0
         self._control.send_fresh_snapshots(self._has_past)
         self._control.stop_if_snapshot_is_refused(lambda: not fsm.history.index)
 
     def take_at_shutdown(self, seconds: float) -> None:
         """Let the server take a snapshot behind its last entry. Call this for a clean stop."""
-        if self._keeps_data:
+        if self._guard.keeps_data:
             self._control.take_last_snapshot(seconds, self._is_due_at_shutdown)
 
     async def run(self) -> None:
@@ -66,7 +62,10 @@ class SnapshotTimes:
                     await self._fsm.cluster_waiters.until(self._has_new_rules)
             if self._has_new_rules():
                 await self._take("a release has taken effect")
-            elif not self._keeps_data or self._fsm.changed_index <= self._control.snapshot_index:
+            elif (
+                not self._guard.keeps_data
+                or self._fsm.changed_index <= self._control.snapshot_index
+            ):
                 due_at = math.inf
             elif due_at == math.inf:
                 seconds = max(AGE_SECONDS, _PAUSE_FACTOR * self._control.snapshot_seconds)

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, Final
 
 from rafthttp.raft.errors import Outcome, TimedOutError
@@ -22,7 +22,7 @@ from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions import answers
 from rafthttp.state.sessions.envelope import is_numbered, request_head
 
-LARGE_SIZE_BYTES: Final = 64 << 10
+_LARGE_SIZE_BYTES: Final = 64 << 10
 
 _PROPOSED_MAX: Final = 4096
 """So many large commands fit into the default `pending_bytes_max`."""
@@ -52,9 +52,17 @@ class Proposer:
         self._released: asyncio.Event | None = None
         """While commands are held back. They go on in the order in which they came."""
 
-    def checks_all(self) -> bool:
-        """Return whether small commands, too, must go through `apply`."""
-        return self.typed is not None and (self.typed.rules.differ or self._released is not None)
+    def apply_all(
+        self, raft: Raft, commands: Iterable[tuple[bytes, float]]
+    ) -> list[Awaitable[Any]]:
+        """Do `apply` for each command and its timeout. Small ones usually skip that call."""
+        is_plain = self.typed is None or not (self.typed.rules.differ or self._released)
+        return [
+            raft.apply(data, timeout=timeout)
+            if is_plain and len(data) < _LARGE_SIZE_BYTES
+            else self.apply(raft, data, timeout)
+            for data, timeout in commands
+        ]
 
     def apply(self, raft: Raft, data: bytes, timeout: float) -> Awaitable[Any]:
         """Do the same as `Raft.apply`."""
@@ -68,7 +76,7 @@ class Proposer:
                 return self._apply_later(raft, self._released, data, timeout)
             if typed.rules.is_too_old:
                 return self._apply_checked(raft, typed, data, timeout)
-        is_large = len(data) >= LARGE_SIZE_BYTES
+        is_large = len(data) >= _LARGE_SIZE_BYTES
         if is_large and raft.state is State.LEADER and (head := request_head(data)):
             return self._apply_once(raft, head, data, timeout)
         return raft.apply(data, timeout=timeout)

@@ -27,9 +27,9 @@ import msgspec
 
 from rafthttp.node.member_process.application import (
     DjangoUnpreparedError,
-    describe_failure,
     import_node,
     where,
+    why_not_started,
 )
 from rafthttp.node.member_process.automatic import AutomaticMember
 from rafthttp.node.member_process.log_relay import LogRelay
@@ -93,7 +93,7 @@ def main() -> NoReturn:
         if not isinstance(error, RaftHttpError | SystemExit):
             with suppress(OSError):
                 traceback.print_exception(error)
-        starter.fail(f"{_FAILED}: {describe_failure(error, order)}")
+        starter.fail(f"{_FAILED}: {why_not_started(error, order)}")
         _exit(1)
     _exit(0)
 

@@ -108,7 +108,7 @@ def _import_target(supervision: Supervision) -> ServedNode:
     return found
 
 
-def describe_failure(error: BaseException, order: Order) -> str:
+def why_not_started(error: BaseException, order: Order) -> str:
     """Return why a member did not start, with the application's file and line."""
     at = where(traceback.extract_tb(error.__traceback__))
     if isinstance(error, SyntaxError):

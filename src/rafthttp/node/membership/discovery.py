@@ -25,7 +25,7 @@ from rafthttp.node.membership.formation import (
     Stage,
 )
 from rafthttp.raft.errors import PeerUnreachableError
-from rafthttp.raft.raft import Raft
+from rafthttp.raft.raft import Raft, is_only_voter
 from rafthttp.raft.types import ServerAddress, ServerID
 
 ANSWER_SECONDS: Final = 2.0
@@ -77,11 +77,6 @@ async def find_cluster(
             reason += f"; it cannot reach its own address ({itself.result()})"
         on_wait(reason)
         await asyncio.sleep(PAUSE_SECONDS * random.uniform(0.5, 1.5))  # noqa: S311 - no secret
-
-
-def is_only_voter(raft: Raft) -> bool:
-    """Return whether this server commits entries without any other."""
-    return [server.id for server in raft.get_configuration().configuration.voters] == [raft.id]
 
 
 async def wait_until_empty(

@@ -21,7 +21,6 @@ from rafthttp.node.membership.discovery import (
     WARN_SECONDS,
     announce,
     find_cluster,
-    is_only_voter,
     wait_until_empty,
 )
 from rafthttp.node.membership.find_members import ON_THE_MOVE, MemberFinder
@@ -34,7 +33,7 @@ from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ConfigurationChangeError, DataDirectoryError, MembershipError
 from rafthttp.raft.offline.bootstrap import bootstrap_cluster, has_existing_state
 from rafthttp.raft.offline.cluster_id import CLUSTER_ID, RESTORE, RESTORE_BEGUN, finish_recovery
-from rafthttp.raft.raft import Raft
+from rafthttp.raft.raft import Raft, is_only_voter
 from rafthttp.raft.status import LatestConfiguration
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.transport.network import NetworkTransport
@@ -159,7 +158,7 @@ class Membership:
         self._raft, self._layer, self._transport, self._timeout = raft, layer, transport, timeout
         self._tasks = tasks
         self.notes.write_through(raft)
-        if layer._handler.identity is not None:  # only members that sign can ask who another is
+        if layer.identity is not None:  # only members that sign can ask who another is
             self._finder = MemberFinder(raft, layer, transport, introduction, self.takes_part)
             tasks.keep("looks for the other members", self._finder.run, is_needed=False)
         latest = raft.get_configuration()

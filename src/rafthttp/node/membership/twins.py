@@ -23,7 +23,7 @@ async def original_answers(layer: Layer, transport: NetworkTransport, known: Ser
             return False
         return header.id == known.id and header.address != layer.address
     # A cloned machine has the same settings, so only the run id differs.
-    identity = layer._handler.identity
+    identity = layer.identity
     if identity is None:
         return False
     before = identity.run_id

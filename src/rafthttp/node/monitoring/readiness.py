@@ -5,10 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from rafthttp.node.forwarding.requests import Requests
-from rafthttp.node.membership.discovery import is_only_voter
 from rafthttp.node.membership.member import Membership
 from rafthttp.raft.errors import NotLeaderError, RaftError, describe_failure
-from rafthttp.raft.raft import Raft
+from rafthttp.raft.raft import Raft, is_only_voter
 from rafthttp.raft.types import State
 
 READ_SECONDS: Final = 1.0

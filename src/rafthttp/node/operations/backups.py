@@ -30,7 +30,7 @@ from rafthttp.raft.errors import (
     SnapshotError,
 )
 from rafthttp.raft.offline.backup_info import describe
-from rafthttp.raft.runtime.snapshots.repair import StateCopy
+from rafthttp.raft.runtime.snapshots.repair import CapturedState
 from rafthttp.raft.runtime.worker import Worker
 from rafthttp.raft.storage.protocols import SnapshotMeta, SnapshotStore
 from rafthttp.raft.support.supervisor import Supervisor
@@ -46,7 +46,7 @@ _T = TypeVar("_T")
 
 @dataclass(slots=True)
 class _OpenBackup:
-    file: BinaryIO | StateCopy
+    file: BinaryIO | CapturedState
     left_bytes: int
     expiry: asyncio.TimerHandle
 
@@ -164,7 +164,7 @@ class Backups:
         return self._offer(meta, file, cluster_id)
 
     def _offer(
-        self, meta: SnapshotMeta, file: BinaryIO | StateCopy, cluster_id: str | None
+        self, meta: SnapshotMeta, file: BinaryIO | CapturedState, cluster_id: str | None
     ) -> ForwardResponse:
         if len(self._open) >= _OPEN_MAX:
             self._close(next(iter(self._open)))  # the one that was not read for longest
@@ -187,7 +187,7 @@ class Backups:
             self._keep(key, opened.file, left_bytes)
         return piece
 
-    def _keep(self, key: str, file: BinaryIO | StateCopy, left_bytes: int) -> None:
+    def _keep(self, key: str, file: BinaryIO | CapturedState, left_bytes: int) -> None:
         if left_bytes <= 0:
             file.close()
             return

@@ -22,7 +22,6 @@ from rafthttp.node.copies.repair import COPY
 from rafthttp.node.copies.reports import STATE
 from rafthttp.node.forwarding import format as messages
 from rafthttp.node.forwarding.format import APPLY, READ_INDEX
-from rafthttp.node.forwarding.proposer import LARGE_SIZE_BYTES
 from rafthttp.node.forwarding.requests import LeaderClient
 from rafthttp.node.given_state import TypedState
 from rafthttp.node.membership.member import Membership
@@ -147,14 +146,8 @@ async def answer_member(
 
 async def apply(parts: AnsweringParts, request: ForwardRequest) -> ForwardResponse:
     """Replicate commands, and return the result or the error of each."""
-    raft, commands = parts.raft, messages.decode_commands(request.body)
-    checks_all = parts.leader_client.proposer.checks_all()
-    calls = [
-        raft.apply(data, timeout=timeout)
-        if len(data) < LARGE_SIZE_BYTES and not checks_all
-        else parts.leader_client.proposer.apply(raft, data, timeout)
-        for data, timeout in commands
-    ]
+    commands = messages.decode_commands(request.body)
+    calls = parts.leader_client.proposer.apply_all(parts.raft, commands)
     if len(calls) == 1:
         # `gather` would add a task and three event-loop iterations (`bench/lone_command.py`).
         answers = [await _result_or_error(calls[0])]

@@ -87,7 +87,7 @@ def checks_of(annotation: Any, limits: Sequence[Any]) -> list[Callable[[Any], ob
     return checks
 
 
-def describe_failure(error: Exception) -> str:
+def why_refused(error: Exception) -> str:
     """Return why a check has refused a value, without the value, which may be a secret."""
     errors = getattr(error, "errors", None)
     return "; ".join(line["msg"] for line in errors()) if callable(errors) else str(error)

@@ -19,7 +19,7 @@ from rafthttp.raft.runtime.snapshots.take import Snapshots
 from rafthttp.raft.storage.protocols import SnapshotMeta
 
 
-class StateCopy:
+class CapturedState:
     """A state on the disk that no start will find. `close` deletes it."""
 
     def __init__(self, target: Target, file: BinaryIO) -> None:
@@ -36,7 +36,7 @@ class StateCopy:
         self._target.cancel()
 
 
-async def capture_copy(snapshots: Snapshots) -> StateCopy:
+async def capture_copy(snapshots: Snapshots) -> CapturedState:
     """Write the present state; see `CopyControl.capture`."""
     worker = snapshots.workers.start("rafthttp-copy")
     left = ExitStack()  # only the worker closes it, after the job that may still be running
@@ -49,7 +49,7 @@ async def capture_copy(snapshots: Snapshots) -> StateCopy:
         raise
     finally:
         worker.finish()
-    return StateCopy(target, file)
+    return CapturedState(target, file)
 
 
 async def replace_state(

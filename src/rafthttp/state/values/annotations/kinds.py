@@ -132,7 +132,7 @@ class Kind:
         except AttributeError as error:  # format 1 takes each class that it lacks for a model
             raise MisfitError(text) from error
         except Exception as error:
-            raise MisfitError(limits.describe_failure(error)) from error
+            raise MisfitError(limits.why_refused(error)) from error
         if not self.accepts(converted):
             raise MisfitError(text)
         in_converted, check.in_converted = check.in_converted, True
@@ -342,7 +342,7 @@ class LimitedKind(Kind):
             try:
                 function(list(value) if kind is list else value)
             except Exception as error:
-                raise MisfitError(limits.describe_failure(error)) from error
+                raise MisfitError(limits.why_refused(error)) from error
         return value
 
 

@@ -45,6 +45,20 @@ _SNAPSHOT_MAGIC: Final = b"\xf7RHSTA"
 _T = TypeVar("_T")
 
 
+def administer(secret: str, request: Callable[[Administrator], Awaitable[_T]]) -> _T | None:
+    """Send a request of an administrator. Return None after a refusal, as during an election."""
+
+    async def send() -> _T:
+        async with Administrator([secret], dial_tcp()) as administrator:
+            return await request(administrator)
+
+    try:
+        return asyncio.run(send())
+    except RaftHttpError as error:
+        print(error)  # shown on a failure
+        return None
+
+
 class Cluster(ABC):
     """Members on loopback ports. The end of its `with` block kills them, and prints their logs.
 
@@ -156,7 +170,7 @@ class Cluster(ABC):
         """Have a member take a snapshot with all acknowledged writes."""
         self.request("GET", "/raft/readyz", member)
         wait_until(
-            lambda: self._administer(lambda one: one.snapshot(member, TIMEOUT_SECONDS)),
+            lambda: administer(self._secret, lambda one: one.snapshot(member, TIMEOUT_SECONDS)),
             f"{member} takes a snapshot",
         )
 
@@ -164,7 +178,7 @@ class Cluster(ABC):
         """Give a member the state of another."""
         name = self.id(source)
         wait_until(
-            lambda: self._administer(lambda one: one.repair(member, name, TIMEOUT_SECONDS)),
+            lambda: administer(self._secret, lambda one: one.repair(member, name, TIMEOUT_SECONDS)),
             f"{member} is repaired",
         )
 
@@ -179,23 +193,10 @@ class Cluster(ABC):
         def leads() -> bool:
             if self.request("GET", "/status", member).json()["state"] == "leader":
                 return True
-            self._administer(lambda one: one.transfer(member, target, TIMEOUT_SECONDS))
+            administer(self._secret, lambda one: one.transfer(member, target, TIMEOUT_SECONDS))
             return False
 
         wait_until(leads, f"{member} leads")
-
-    def _administer(self, request: Callable[[Administrator], Awaitable[_T]]) -> _T | None:
-        """Return None after a refusal, as during an election or a change of the members."""
-
-        async def send() -> _T:
-            async with Administrator([self._secret], dial_tcp()) as administrator:
-                return await request(administrator)
-
-        try:
-            return asyncio.run(send())
-        except RaftHttpError as error:
-            print(error)  # shown on a failure
-            return None
 
     # -- writes and reads
 
@@ -293,7 +294,7 @@ class Cluster(ABC):
     def _format(self, member: str) -> int:
         def backup() -> bytes | None:
             file = io.BytesIO()
-            done = self._administer(lambda one: one.backup(member, file, TIMEOUT_SECONDS))
+            done = administer(self._secret, lambda one: one.backup(member, file, TIMEOUT_SECONDS))
             return file.getvalue() if done else None
 
         return format_of(wait_until(backup, f"{member} writes a backup"))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
@@ -12,11 +11,11 @@ from typing import Any, Final, Self, TypeVar
 from harness.hosts.host import Host
 from harness.hosts.processes import guarded
 from harness.hosts.servers import TODAY, Server
-from harness.release_clusters import APPLICATIONS
+from harness.release_clusters import APPLICATIONS, administer
 from harness.servers.ports import free_ports
 from harness.waiting import wait_until
-from rafthttp import RaftHttpError, form_cluster
-from rafthttp.http import Administrator, dial_tcp, new_secret
+from rafthttp import form_cluster
+from rafthttp.http import Administrator, new_secret
 from rafthttp.http.security.secret_files import write_secret
 
 _ASK_SECONDS: Final = 5.0
@@ -182,13 +181,4 @@ class Hosts:
 
     def administer(self, request: Callable[[Administrator], Awaitable[_T]]) -> _T | None:
         """Send a request of an administrator. Return None if it fails."""
-
-        async def send() -> _T:
-            async with Administrator([self._secret], dial_tcp()) as administrator:
-                return await request(administrator)
-
-        try:
-            return asyncio.run(send())
-        except RaftHttpError as error:
-            print(error)  # shown on a failure
-            return None
+        return administer(self._secret, request)

@@ -5,7 +5,6 @@ Every error is printed as one line on stderr, and the exit code is then not 0.
 
 from __future__ import annotations
 
-import os
 import sys
 from typing import Final
 

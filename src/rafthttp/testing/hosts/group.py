@@ -16,6 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, Self
 
+from rafthttp.node.member_process import guard as guard_program
 from rafthttp.raft.storage.private_files import make_directory
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.testing.hosts import roles
@@ -26,7 +27,9 @@ _POLL_SECONDS: Final = 0.01
 
 
 class ProcessGroup:
-    """A web server with all processes that it starts, and their guard (guard.py).
+    """A web server with all processes that it starts, and their guard.
+
+    The guard is that of a member process. It ends the group once the test's process has gone.
 
     Attributes:
         server: the first process of the web server.
@@ -51,32 +54,32 @@ class ProcessGroup:
     ) -> Self:
         """Run Python with these arguments. Its processes note their roles in `directory`."""
         make_directory(directory)
-        watched, held = os.pipe()
+        guard = await asyncio.create_subprocess_exec(
+            *(
+                sys.executable,
+                "-I",
+                "-S",
+                guard_program.__file__,
+                "0",
+            ),  # it leads the group that it ends
+            stdin=PIPE,  # closes with this process
+            stdout=DEVNULL,
+            stderr=DEVNULL,  # it may outlive this process by seconds
+            process_group=0,  # Ctrl-C is for this process
+        )
         try:
-            guard = await asyncio.create_subprocess_exec(
-                *(sys.executable, "-I", "-S", Path(__file__).with_name("guard.py"), str(watched)),
-                stdin=PIPE,  # closes with this process
-                stdout=DEVNULL,
-                pass_fds=[watched],
-                process_group=0,  # Ctrl-C is for this process
+            server = await asyncio.create_subprocess_exec(
+                *(sys.executable, *arguments),
+                env={**environment, roles.DIRECTORY: str(directory)},
+                stdin=DEVNULL,
+                stdout=PIPE,
+                stderr=STDOUT,
+                process_group=guard.pid,
             )
-            try:
-                server = await asyncio.create_subprocess_exec(
-                    *(sys.executable, *arguments),
-                    env={**environment, roles.DIRECTORY: str(directory)},
-                    stdin=DEVNULL,
-                    stdout=PIPE,
-                    stderr=STDOUT,
-                    pass_fds=[held],
-                    process_group=guard.pid,
-                )
-            except BaseException:
-                os.killpg(guard.pid, signal.SIGKILL)
-                await guard.communicate()
-                raise
-        finally:
-            os.close(watched)
-            os.close(held)
+        except BaseException:
+            os.killpg(guard.pid, signal.SIGKILL)
+            await guard.communicate()
+            raise
         return cls(guard, server, directory, on_line)
 
     def running(self, role: Role) -> list[int]:

@@ -240,3 +240,13 @@ async def test_with_trust_a_gate_around_the_application_stays_in_front(has_route
         admitted = await client.patch("/raft", headers={"X-Key": "1"})
     assert admitted.status_code == (405 if has_routes else 404)
     assert caplog.text.count("node.asgi yourself") == (not has_routes)
+
+
+@pytest.mark.parametrize("serves_wrapper", [True, False])
+async def test_a_wrapped_application_has_the_probes_in_front_inside_and_outside(serves_wrapper):
+    node, app = Node(Count), FastAPI()
+    login(app)
+    wrapper = node.mount(TrustedHostMiddleware(app, allowed_hosts=["shop.example"]))
+    async with node, client_of(wrapper if serves_wrapper else app) as client:
+        assert (await client.get("/raft/healthz")).status_code == 200
+        assert (await client.get("/")).status_code == (400 if serves_wrapper else 401)

@@ -127,6 +127,7 @@ def mount(app: Any, new: Mount) -> Any:
         _add_to_starlette(starlette, new)
     if starlette is not app:
         _check_asgi(app)
+        # A wrapped Starlette application keeps its own `Front`: a program may still serve it.
         app = Front(ErrorAnswers(app), new, has_routes=starlette is not None)
     setattr(app, _MOUNTS, (*mounts, new))
     return app

@@ -55,7 +55,8 @@ def missing_proxies() -> list[str]:
     return [name for name in ("nginx", "haproxy") if shutil.which(name, path=path) is None]
 
 
-def _program(name: str) -> str:
+def program_path(name: str) -> str:
+    """Return the file of an installed proxy."""
     path = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/usr/local/sbin"
     found = shutil.which(name, path=path)
     assert found is not None, f"{name} is not installed"
@@ -117,10 +118,10 @@ class Proxy:
         """Start it, and wait until it listens."""
         directory = str(self._directory)
         if self.kind == "nginx":
-            arguments = [_program("nginx"), "-p", directory, "-e", str(self.log)]
+            arguments = [program_path("nginx"), "-p", directory, "-e", str(self.log)]
             arguments += ["-c", f"{directory}/nginx.conf", "-g", "daemon off;"]
         else:
-            arguments = [_program("haproxy"), "-W", "-f", f"{directory}/haproxy.cfg"]
+            arguments = [program_path("haproxy"), "-W", "-f", f"{directory}/haproxy.cfg"]
             arguments += ["-f", f"{directory}/conf.d"]
             for section in (self._directory / "conf.d").glob("*.conf"):
                 section.rename(section.with_suffix(".cfg"))  # it reads no other suffix

@@ -1,8 +1,10 @@
-"""Report that the tests behind real proxies cannot run if nginx or haproxy is missing."""
+"""nginx and haproxy run. If one is missing, report that the tests behind them cannot run."""
+
+import subprocess
 
 import pytest
 
-from harness.servers.proxies import missing_proxies
+from harness.servers.proxies import missing_proxies, program_path
 
 pytestmark = pytest.mark.proxy
 
@@ -13,3 +15,8 @@ def test_nginx_and_haproxy_are_installed() -> None:
         pytest.skip(
             f"NOT TESTED BEHIND REAL PROXIES: {missing} not installed (.ci/run installs them)"
         )
+    for name, banner in (("nginx", "nginx version"), ("haproxy", "haproxy version")):
+        done = subprocess.run(
+            [program_path(name), "-v"], capture_output=True, text=True, check=True
+        )
+        assert banner in (done.stdout + done.stderr).lower().replace("ha-proxy", "haproxy")

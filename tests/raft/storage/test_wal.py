@@ -168,7 +168,10 @@ def test_maintain_does_nothing_on_a_closed_store(tmp_path: Path) -> None:
     while not store._wal.due:
         append(store, count=30)
     store.close()
+    files = {path: path.read_bytes() for path in tmp_path.iterdir()}
     store.maintain()
+    assert store._wal.due, "no checkpoint was tried"
+    assert {path: path.read_bytes() for path in tmp_path.iterdir()} == files
 
 
 def test_sqlite_does_no_automatic_checkpoints(tmp_path: Path) -> None:

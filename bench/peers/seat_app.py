@@ -15,7 +15,6 @@ from itertools import count
 from typing import Any
 
 from fastapi import FastAPI, HTTPException
-from redis.asyncio import Redis
 
 from bench.peers.base import Sample
 from bench.peers.seat_state import Seats
@@ -53,6 +52,8 @@ class InRedis:
     """The same, kept by Redis."""
 
     def __init__(self, port: int, replicas: int) -> None:
+        from redis.asyncio import Redis  # a member runs without this package
+
         self._redis: Any = Redis(host="127.0.0.1", port=port, decode_responses=True)
         self._replicas = replicas
 

@@ -1,6 +1,6 @@
 """A small process that ends a process group behind its owner, whatever blocks that group.
 
-    python -I -S guard.py -GROUP     # as for kill(1); a positive number is one process, 0 its own group
+    python -I -S guard.py -GROUP     # as for kill(1): a positive number is one process, 0 its group
 
 When its standard input ends, it sends the group SIGTERM, and later SIGKILL. Each line there names
 the processes of a web server: once all of them have gone, the group has `END_SECONDS` to end by

@@ -5,8 +5,9 @@ import shutil
 
 import pytest
 
-from harness.pages import ROOT, Terminal, assert_shows, block
+from harness.pages import ROOT, Terminal, assert_shows, block, run_python
 from harness.waiting import wait_until
+from rafthttp import Node, StateMachine, command
 
 CLIENT = "docs/how-to/building/use-a-client.md"
 JOB = "docs/how-to/building/run-a-job.md"
@@ -40,6 +41,17 @@ def test_a_page_begins_with_a_program_and_its_output_and_has_no_bold_text(page):
     assert "**" not in text
 
 
+async def test_a_model_is_validated_when_it_is_created_and_not_again():
+    code = block(STATE, "BaseModel") + "    orders = (await node.read()).orders\n"
+    page = await run_python(code, Node=Node, StateMachine=StateMachine, command=command)
+    assert page.orders == [page.Order(item="tea", count=2)]
+    with pytest.raises(ValueError, match="greater than 0"):
+        page.Order(item="tea", count=0)
+    async with Node(page.Shop) as node:
+        await node.call(page.Shop.place, page.Order.model_construct(item="tea", count=0))
+        assert (await node.read()).orders[0].count == 0
+
+
 @pytest.mark.slow
 @pytest.mark.process
 class TestPrograms:
@@ -64,9 +76,9 @@ class TestPrograms:
         old = re.sub(r".*# new\n", "", new)
         steps = re.findall(r"(\$ .*\n)(.*\n)", block(RELEASE, "$ python"))
         with Terminal(tmp_path) as terminal:
-            for program, (command, shown) in zip((old, new), steps, strict=True):
+            for program, (line, shown) in zip((old, new), steps, strict=True):
                 (tmp_path / "release.py").write_text(terminal.local(program))
-                assert shown in terminal.run(command)
+                assert shown in terminal.run(line)
 
     def test_the_first_test_passes(self, tmp_path):
         shutil.copy(ROOT / "examples" / "seats.py", tmp_path)
@@ -76,9 +88,9 @@ class TestPrograms:
 
     def test_three_processes_print_each_report_once(self, tmp_path):
         (tmp_path / "reports.py").write_text(block(JOB, "report for"))
-        command, _, shown = block(JOB, "$ rafthttp dev").partition("\n")
+        line, _, shown = block(JOB, "$ rafthttp dev").partition("\n")
         with Terminal(tmp_path) as terminal:
-            server = terminal.start(f"{command.removeprefix('$ ')} --port 8000")
+            server = terminal.start(f"{line.removeprefix('$ ')} --port 8000")
             wait_until(lambda: server.output().count("report for") > 2, "three reports")
             output = server.output()
         assert_shows(shown, output)

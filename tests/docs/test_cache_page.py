@@ -10,6 +10,15 @@ from rafthttp import Node
 
 PAGE = "docs/how-to/building/replace-redis.md"
 
+FASTAPI_APP = """
+import rafthttp.contrib.limits
+from fastapi import FastAPI, HTTPException, Request
+from rafthttp import Node
+
+node = Node()
+app = node.mount(FastAPI())
+"""
+
 DJANGO_VIEW = """
 from django.http import HttpResponse
 
@@ -30,6 +39,17 @@ async def test_the_calls_return_what_their_comments_say():
         )
         await run_python(noting, node=node, timedelta=timedelta, results=results)
     assert results == [None, "hello", 1, True, {"/": b"<html>"}]
+
+
+@pytest.mark.slow
+@pytest.mark.process
+def test_the_fastapi_application_admits_three_requests(tmp_path):
+    (tmp_path / "shop.py").write_text(FASTAPI_APP + block(PAGE, "limiter.hit"))
+    with Terminal(tmp_path) as terminal:
+        terminal.run("$ uvicorn shop:app")
+        terminal.ready("127.0.0.1:8000", path="/raft/healthz")
+        output = terminal.run("$ curl -s 'http://127.0.0.1:8000/?[1-4]'")
+    assert 'nullnullnull{"detail":"Too Many Requests"}' in output
 
 
 @pytest.mark.slow

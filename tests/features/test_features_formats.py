@@ -1,0 +1,129 @@
+"""The bytes that the cache, locks and jobs store and send. Other releases read them."""
+
+import json
+from io import BytesIO
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from harness.servers.typed_nodes import Empty, EmptyFSM
+from harness.servers.worker_nodes import WorkerNode
+from harness.waiting import until
+from rafthttp import Log, Node, StateMachine
+from rafthttp.cache.requests import Requests
+from rafthttp.node.operations import client_format as locks
+from rafthttp.node.operations.client_format import UseCache
+from rafthttp.node.workers import questions, worker_parts
+from rafthttp.raft.types import LogType
+from rafthttp.state.builtin.state import ClusterState
+from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.sessions.envelope import SessionRequest
+
+SNAPSHOT = Path(__file__).with_name("cluster.snapshot")
+QUESTION = b'{"seconds": null, "to": null, "must_be_ready": false, "commands": 0, "failures": {}, '
+
+
+def snapshot_of(fsm):
+    sink = BytesIO()
+    fsm.snapshot().persist(sink)
+    return sink.getvalue()
+
+
+def used_state():
+    fsm = TypedFSM(StateMachine)
+    fsm.apply(Log(1, 1, LogType.COMMAND, fsm.activation(), appended_at_ns=10**18))
+    calls = [
+        (ClusterState.acquire, "job/a", "n1", "r1", 10.0),
+        (ClusterState.acquire, "job/a", "n2", "r2", 10.0),
+        (ClusterState.withdraw, "b", "r3"),
+        (ClusterState.declare, {"job/a": "once"}, []),
+        (ClusterState.change_cache, 0, Requests().store("key", "value", 60, True).data),
+    ]
+    for index, (function, *args) in enumerate(calls, 2):
+        _, entry = fsm.encode(function, args, {})
+        fsm.apply(Log(index, 1, LogType.COMMAND, entry, appended_at_ns=10**18 + index))
+    return fsm
+
+
+def test_the_schema_has_its_digest_and_its_commands():
+    assert TypedFSM(StateMachine).digest.hex() == "b26ea22d72ade266cf939d11875c93a1"
+    names = """acquire activate begin begin_attempt change_cache compare declare end end_attempt
+        expire expire_all find_holders release renew trim_cache withdraw"""
+    assert sorted(ClusterState._define().commands()) == [f"raft.{one}" for one in names.split()]
+
+
+def test_a_snapshot_has_its_bytes_and_is_restored():
+    used, restored = used_state(), TypedFSM(StateMachine)
+    assert snapshot_of(used) == SNAPSHOT.read_bytes()
+    restored.restore(BytesIO(SNAPSHOT.read_bytes()))
+    assert vars(restored.cluster) == vars(used.cluster)
+    assert restored.cluster.queues == {"job/a": [2, 3]}
+
+
+@pytest.mark.parametrize(
+    ("request_", "plain"),
+    [
+        (UseCache(b"op", None, True), ["usecache", b"op", None, True]),
+        (
+            UseCache(b"op", SessionRequest(b"s", 2, 1), False),
+            ["usecache", b"op", [b"s", 2, 1], False],
+        ),
+        (locks.Acquire("a", "r", 1.0, 0.5), ["acquire", "a", "r", 1.0, 0.5]),
+        (locks.Renew(7), ["renew", 7]),
+        (locks.Release("a", "r"), ["release", "a", "r"]),
+        (locks.Change([locks.Release("a", "r")]), ["change", [["release", "a", "r"]]]),
+        (locks.RenewAll([7]), ["renewall", [7]]),
+        (locks.Wait([7], 0.5), ["wait", [7], 0.5]),
+        (locks.Look("a", 7, True), ["look", "a", 7, True]),
+    ],
+)
+def test_a_request_of_a_client_has_its_bytes(request_, plain):
+    assert msgspec.msgpack.encode(request_) == msgspec.msgpack.encode(plain)
+
+
+async def test_the_questions_of_a_worker_have_their_bytes(monkeypatch):
+    empty = QUESTION + b'"jobs": [], "reads": {}}'
+    assert questions.encode(questions.Question()) == empty
+    monkeypatch.setattr(worker_parts, "_REPORT_SECONDS", 0.05)
+    sent = []
+    async with WorkerNode(Empty) as node:
+        link = node._runner.worker._link
+        call = link.call
+        monkeypatch.setattr(link, "call", lambda *args: sent.append(args[:2]) or call(*args))
+        await node.cache.get("a")
+        await until(lambda: sent, "the worker reports")
+        assert sent == [("report", QUESTION + b'"jobs": [], "reads": {"default": [0, 1]}}')]
+        await node.job.stop()
+        node.job(once=True, name="a")(lambda _: None)
+        await until(lambda: len(sent) >= 3, "the worker reports its job")
+    job = (
+        b'{"name": "a", "schedule": "once", "runs_on": null, "last_run": null, "last_on": null,'
+        b' "outcome": null, "error": null, "failures": 0, "next_run": null, "is_overdue": false}'
+    )
+    report = QUESTION + b'"jobs": [' + job + b'], "reads": {}}'
+    assert sent[1:3] == [("job_names", empty), ("report", report)]
+
+
+async def test_a_report_and_an_overview_have_their_fields():
+    async with Node() as node:
+        await node.cache.set("a", 1)
+        await node.cache.get("a")
+        async with node.lock("a"):
+            overview = msgspec.json.encode(await node.overview())
+        report = node._runner.running.monitor.answer().body
+    assert list(json.loads(report)) == ["report", "health", "clock", "terms", "reads"]
+    assert report.endswith(b'"reads": {"default": [1, 0]}}')
+    assert overview.endswith(
+        b'}],"jobs":{"total":0,"failing":0,"overdue":0,"listed":[]},'
+        b'"locks":{"held":1,"awaited":0,"waiters":0,"listed":[]},'
+        b'"stale_warning":null,'
+        b'"cache":{"total":1,"keys":1,"size_bytes":209,"evictions":0,"listed":[{"name":"default",'
+        b'"keys":1,"size_bytes":209,"size_bytes_max":67108864,"hits":1,"misses":0,"evictions":0}]}}'
+    )
+
+
+async def test_an_overview_of_an_fsm_has_the_same_fields():
+    async with Node(EmptyFSM()) as node:
+        overview = msgspec.json.encode(await node.overview())
+    assert overview.endswith(b'],"jobs":null,"locks":null,"stale_warning":null,"cache":null}')

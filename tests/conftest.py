@@ -49,7 +49,7 @@ ALWAYS: Final = (
 NEXT: Final = (
     *("tests/release/test_upgrade.py", "tests/process/test_hosts_upgrade_workers.py"),
     *("tests/process/test_member_", "tests/node/", "tests/state/", "tests/compat/"),
-    *("tests/cache/", "tests/cli/", "tests/client/", "tests/contrib/", "tests/kv/"),
+    *("tests/features/", "tests/cli/", "tests/client/", "tests/contrib/", "tests/kv/"),
 )
 _UNTIL: Final = "RAFTHTTP_BEGIN_UNTIL"
 _NO_TIME: Final = "there was no time left for it"

@@ -76,7 +76,7 @@ async def report() -> dict[str, Any]:
     """Describe this member and the namespace `default`, once it has applied what is committed."""
     await node.read()
     assert node._typed is not None
-    space = node._typed.cache.state.namespaces.get("default")
+    space = node._typed.cluster.state.namespaces.get("default")
     return {
         "leads": node.raft.state.value == "leader",
         "term": node.raft.current_term,

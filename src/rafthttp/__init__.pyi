@@ -1,5 +1,6 @@
 from rafthttp.client.client import AsyncClient as AsyncClient
 from rafthttp.client.client import Client as Client
+from rafthttp.features.locks.lock import Lock as Lock
 from rafthttp.node.membership.autopilot import AutopilotConfig as AutopilotConfig
 from rafthttp.node.membership.form_cluster import form_cluster as form_cluster
 from rafthttp.node.membership.health import ClusterHealth as ClusterHealth
@@ -36,7 +37,6 @@ from rafthttp.raft.types import ServerID as ServerID
 from rafthttp.raft.types import State as State
 from rafthttp.raft.types import Suffrage as Suffrage
 from rafthttp.state.changes import Change as Change
-from rafthttp.state.locks.lock import Lock as Lock
 from rafthttp.state.machine import StateMachine as StateMachine
 from rafthttp.state.machine import command as command
 from rafthttp.state.machine import query as query

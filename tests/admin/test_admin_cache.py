@@ -14,12 +14,13 @@ from harness.servers.typed_nodes import Empty, EmptyFSM, TypedNodes
 from harness.servers.worker_nodes import WorkerNode
 from harness.waiting import until
 from rafthttp import Node
-from rafthttp.cache import member
 from rafthttp.cli.commands.status import describe
+from rafthttp.features.cache import evictions
+from rafthttp.features.cache import feature as member
+from rafthttp.features.cache.namespace import Namespace
+from rafthttp.features.cache.report import NamespaceFigures, figures_of, summarize_cache
 from rafthttp.node.monitoring import poll
-from rafthttp.node.monitoring.namespaces import NamespaceFigures, figures_of, summarize_cache
 from rafthttp.node.workers import worker_parts
-from rafthttp.state.builtin.cache.namespace import Namespace
 
 ODD = '<b>"a\\b"\nforged\x1b[2J\u202e'
 ESCAPED = r'<b>"a\b"\nforged\x1b[2J\u202e'
@@ -29,7 +30,7 @@ LABEL = r'<b>"a\\b"\nforged\x1b[2J\u202e'
 @pytest.fixture(autouse=True)
 def _without_waits(monkeypatch):
     monkeypatch.setattr(poll, "_SHARED_SECONDS", -1)
-    monkeypatch.setattr(poll, "SAMPLE_SECONDS", 0.01)
+    monkeypatch.setattr(evictions, "_LOOK_SECONDS", 0.01)
 
 
 def metrics(node, label):
@@ -48,6 +49,10 @@ async def overfill(node, name):
     for key in "abc":
         await cache.set(key, "secret")
     return cache
+
+
+def watch_of(node):
+    return node._runner.running.features.by_name["cache"]._evictions
 
 
 def warnings(caplog):
@@ -122,10 +127,10 @@ async def test_the_member_counts_each_read_of_a_worker_once(monkeypatch):
 
 
 async def test_a_new_node_warns_of_evictions_before_its_first_look(monkeypatch, caplog):
-    monkeypatch.setattr(poll, "SAMPLE_SECONDS", 3600)
+    monkeypatch.setattr(evictions, "_LOOK_SECONDS", 3600)
     async with Node(Empty) as node:
         await overfill(node, "s")
-        node._runner.running.monitor._look_for_evictions()
+        watch_of(node)._look()
     assert len(warnings(caplog)) == 1
 
 
@@ -135,7 +140,7 @@ async def test_a_restart_does_not_warn_of_the_evictions_in_the_log(tmp_path, cap
     caplog.clear()
     async with Node(Empty, data_dir=tmp_path) as node:
         await node.read()
-        await until(lambda: node._runner.running.monitor._has_replayed)
+        await until(lambda: watch_of(node)._has_replayed)
         await overfill(node, "new")
         await until(lambda: warnings(caplog), "the node warns")
     assert [one.values["namespace"] for one in warnings(caplog)] == ["new"]

@@ -19,8 +19,8 @@ from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import Node
 from rafthttp.admin import admin_app
 from rafthttp.cli.commands.status import describe
-from rafthttp.node.web import metrics as collector
-from rafthttp.state.jobs.status import JobStatus
+from rafthttp.features.jobs.status import JobStatus
+from rafthttp.features.locks import report
 
 REFERENCE = Path(__file__).parents[2] / "docs/reference/metrics-and-logs.md"
 ODD = '<b>"a\\b"\nforged\x1b[2J\u202e'
@@ -69,7 +69,7 @@ async def test_a_node_without_jobs_and_waiters_shows_no_tables_for_them(machine)
 async def test_names_and_errors_stay_text_and_need_the_token(monkeypatch):
     job = JobStatus(ODD, "every 60 s", None, 60.0, "n2", "failed", f"secret {ODD}", 3, 120.0)
     twin = JobStatus(ESCAPED, "always", "n1", 60.0, "n1", "running", is_overdue=True)
-    monkeypatch.setattr(collector, "_NAMED_WAIT_SECONDS", 0)
+    monkeypatch.setattr(report, "_NAMED_WAIT_SECONDS", 0)
     async with Node(Empty) as node, contended(node, ODD):
         monkeypatch.setattr(node.job, "status", lambda: [twin, job])
         transport = httpx.ASGITransport(admin_app(node, token="right"))
@@ -131,7 +131,7 @@ async def test_a_job_that_fails_is_shown_with_its_error_and_counted():
 
 @pytest.mark.usefixtures("both_modes")
 async def test_a_short_wait_is_counted_but_gets_no_series_of_its_own(monkeypatch):
-    monkeypatch.setattr(collector, "_NAMED_WAIT_SECONDS", 3600)
+    monkeypatch.setattr(report, "_NAMED_WAIT_SECONDS", 3600)
     async with Node(Empty) as node:
         began = time.time()
         async with contended(node, "a"):

@@ -25,8 +25,8 @@ from harness.servers.in_process import address_of, loopback_listener, served
 from rafthttp import EntryTooLargeError, Node, TimedOutError
 from rafthttp.contrib import clients
 from rafthttp.contrib.django import Cache, backend, plans
+from rafthttp.features.cache.operations import Get
 from rafthttp.raft.transport.bounded_log import LINES_MAX, BoundedLog
-from rafthttp.state.builtin.cache.operations import Get
 
 pytestmark = pytest.mark.filterwarnings("ignore::django.core.cache.CacheKeyWarning")
 
@@ -188,7 +188,7 @@ async def test_a_flood_of_pages_evicts_no_other_kind_of_key():
         assert await cache.aset_many(dict.fromkeys(flood, "page")) == []
         assert 0 < len(await cache.aget_many(flood)) < 40
         assert await cache.aget_many(kept) == kept
-        spaces = node._typed.cache.state.namespaces
+        spaces = node._typed.cluster.state.namespaces
         counts = [len(spaces[f"django/{kind}"].records) for kind in ("sessions", "counters")]
         assert counts == [2, 2]
 
@@ -229,10 +229,10 @@ async def test_only_plain_reads_of_pages_and_other_keys_are_stale(monkeypatch):
 
 
 async def test_calls_for_many_keys_go_beyond_the_limits_of_one_call(monkeypatch):
-    monkeypatch.setattr("rafthttp.cache.arguments.KEYS_MAX", 8)
+    monkeypatch.setattr("rafthttp.features.cache.arguments.KEYS_MAX", 8)
     monkeypatch.setattr(plans, "KEYS_MAX", 8)
-    monkeypatch.setattr("rafthttp.cache.arguments.OPERATION_SIZE_BYTES_MAX", 5000)
-    monkeypatch.setattr("rafthttp.cache.member._ANSWER_SIZE_BYTES_MAX", 3000)
+    monkeypatch.setattr("rafthttp.features.cache.arguments.OPERATION_SIZE_BYTES_MAX", 5000)
+    monkeypatch.setattr("rafthttp.features.cache.feature._ANSWER_SIZE_BYTES_MAX", 3000)
     data = {f"k{n}": bytes(1000) for n in range(20)}
     async with lone_node() as node:
         cache = cache_of(node)

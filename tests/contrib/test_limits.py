@@ -80,7 +80,7 @@ async def lone_node() -> AsyncGenerator[Node[Any]]:
 
 
 def space_of(node: Node[Any], name: str = "limits") -> Any:
-    return node._typed.cache.state.namespaces[name]
+    return node._typed.cluster.state.namespaces[name]
 
 
 @pytest.mark.parametrize("scheme", SCHEMES)

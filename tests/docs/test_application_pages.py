@@ -22,9 +22,9 @@ from harness.servers.typed_nodes import Empty, EmptyFSM
 from harness.simulator import Faults, simulate_core
 from harness.waiting import until
 from rafthttp import Log, Node, SessionFSM
+from rafthttp.features.locks import claims
 from rafthttp.http import new_secret, write_secret
 from rafthttp.raft import TCPStreamLayer
-from rafthttp.state.locks import claims
 
 JOINING = "docs/explanation/how-a-node-joins.md"
 RETRY = "docs/how-to/building/retry-safely.md"

@@ -13,7 +13,7 @@ from harness.pages import ROOT, block, run_python
 from harness.servers.typed_nodes import Empty
 from harness.waiting import until
 from rafthttp import Lock, Node
-from rafthttp.state.jobs import job, jobs, schedules
+from rafthttp.features.jobs import job, jobs, schedules
 
 PAGE = "docs/how-to/building/run-a-job.md"
 REFERENCE = "docs/reference/locks-and-jobs.md"
@@ -79,9 +79,9 @@ def test_the_source_has_each_line_about_locks_and_jobs_that_the_troubleshooting_
     page = (ROOT / "docs/how-to/operating/troubleshoot.md").read_text("utf-8")
     section = page.split("## A lock or a job has a problem\n")[1].split("\n## ")[0]
     modules = (
-        "state/jobs/runner",
-        "state/jobs/call",
-        "state/locks/keeper",
+        "features/jobs/runner",
+        "features/jobs/call",
+        "features/locks/keeper",
         "raft/support/supervisor",
     )
     # The values of the examples, and what is left out, stand where the source has placeholders.

@@ -57,9 +57,10 @@ def test_the_page_lists_exactly_the_tasks_that_the_code_gives_to_a_supervisor():
     for path in (ROOT / "src/rafthttp").rglob("*.py"):
         if "tasks." in (source := path.read_text()):
             started = dict(started_in(ast.parse(source)))
-            if path.parent.name != "client":
+            is_of_client = path.parent.name == "client" or path.match("locks/remote_claims.py")
+            if not is_of_client:
                 of_node |= started
-            if path.parent.name == "client" or path.match("locks/keeper.py"):
+            if is_of_client or path.match("locks/keeper.py"):
                 of_client |= started
     listed = rows("Tasks of a node")
     assert {name: effect for name, (_, effect) in listed.items()} == of_node
@@ -68,7 +69,7 @@ def test_the_page_lists_exactly_the_tasks_that_the_code_gives_to_a_supervisor():
 
 
 def test_the_owners_on_the_page_exist():
-    owners = set(re.findall(r"`((?:node|http|state|raft|cli|client)\.[a-z_.]+)`", PAGE))
+    owners = set(re.findall(r"`((?:node|http|state|raft|cli|client|features)\.[a-z_.]+)`", PAGE))
     assert len(owners) > 20
     assert [owner for owner in owners if find_spec(f"rafthttp.{owner}") is None] == []
 

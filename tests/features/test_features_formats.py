@@ -11,9 +11,9 @@ from harness.servers.typed_nodes import Empty, EmptyFSM
 from harness.servers.worker_nodes import WorkerNode
 from harness.waiting import until
 from rafthttp import Log, Node, StateMachine
-from rafthttp.cache.requests import Requests
-from rafthttp.node.operations import client_format as locks
-from rafthttp.node.operations.client_format import UseCache
+from rafthttp.features.cache.operations import UseCache
+from rafthttp.features.cache.requests import Requests
+from rafthttp.features.locks import requests as locks
 from rafthttp.node.workers import questions, worker_parts
 from rafthttp.raft.types import LogType
 from rafthttp.state.builtin.state import ClusterState

@@ -5,9 +5,9 @@ import pytest
 from harness.invariants import InvariantError
 from harness.server_simulator.locks import simulate_locks
 from harness.server_simulator.upgrades import simulate_upgrade
+from rafthttp.features.locks import leases
+from rafthttp.features.locks.keeper import LockKeeper
 from rafthttp.raft.support.supervisor import Supervisor
-from rafthttp.state.locks import leases
-from rafthttp.state.locks.keeper import LockKeeper
 from rafthttp.state.replica.rules import ExactRules
 from rafthttp.state.values.writer import Writer
 

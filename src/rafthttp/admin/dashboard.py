@@ -9,6 +9,8 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from rafthttp.features import FOLDERS
+
 _HEADERS: Final = {
     "Content-Security-Policy": (
         "default-src 'self'; img-src data:; base-uri 'none'; form-action 'none';"
@@ -20,16 +22,17 @@ _HEADERS: Final = {
 
 
 def dashboard_routes() -> list[Route]:
-    """Return the routes of the page, its script and its styles."""
+    """Return the routes of the page, its script with the card of each feature, and its styles."""
+    cards = b"".join((files(folder) / "card.js").read_bytes() for folder in FOLDERS)
     return [
         _file("/", "index.html", "text/html"),
-        _file("/dashboard.js", "dashboard.js", "text/javascript"),
+        _file("/dashboard.js", "dashboard.js", "text/javascript", cards),
         _file("/dashboard.css", "dashboard.css", "text/css"),
     ]
 
 
-def _file(path: str, name: str, media_type: str) -> Route:
-    content = (files("rafthttp.admin") / "web" / name).read_bytes()
+def _file(path: str, name: str, media_type: str, more: bytes = b"") -> Route:
+    content = (files("rafthttp.admin") / "web" / name).read_bytes() + more
 
     async def endpoint(request: Request) -> Response:
         del request

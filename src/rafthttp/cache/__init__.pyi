@@ -1,2 +1,2 @@
-from rafthttp.cache.handles import AsyncCache as AsyncCache
-from rafthttp.cache.handles import Cache as Cache
+from rafthttp.features.cache.handles import AsyncCache as AsyncCache
+from rafthttp.features.cache.handles import Cache as Cache

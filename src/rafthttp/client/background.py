@@ -1,4 +1,4 @@
-"""`Background`: the thread on which a client connects, repeats requests and renews its locks."""
+"""`Background`: the thread on which a client connects, repeats requests and runs features."""
 
 from __future__ import annotations
 
@@ -6,24 +6,34 @@ import asyncio
 import atexit
 import selectors
 import sys
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from rafthttp.client.errand import Errand
-from rafthttp.client.remote_claims import RemoteClaims
 from rafthttp.client.sender import Sender
 from rafthttp.client.settings import ClientSettings
 from rafthttp.raft.errors import ShutdownError
 from rafthttp.raft.support import green_threads
 from rafthttp.raft.support.generations import generation
 from rafthttp.raft.support.threads import run_on_thread
-from rafthttp.state.locks.hold import works_under_lock
-from rafthttp.state.locks.keeper import LockKeeper
 
 _T = TypeVar("_T")
+
+
+class Part(Protocol):
+    """What a feature keeps in a client between two calls. Its class takes the `Sender`."""
+
+    def start(self) -> None:
+        """Start the background tasks, on the client's thread."""
+
+    def close(self, background: Background) -> None:
+        """Finish its work, on the thread that closes the client."""
+
+    def abandon(self) -> None:
+        """End its work at once, on the client's thread."""
 
 
 class Background:
@@ -33,15 +43,12 @@ class Background:
         ConfigError: a setting is missing or malformed, or eventlet has patched the process.
     """
 
-    def __init__(self, settings: ClientSettings) -> None:
+    def __init__(self, settings: ClientSettings, parts: Sequence[Callable[[Sender], Part]]) -> None:
         green_threads.refuse_eventlet()
         self.sender = Sender(settings)
-        self._claims = RemoteClaims(self.sender)
-        self.locks = LockKeeper(self._claims, self.sender.tasks.owner, settings.timeout)
-        """Only coroutines of `run` may use it."""
+        self.parts = {kind: kind(self.sender) for kind in parts}
+        """By their classes."""
         self.own_host = self.sender.own_host
-        if self.own_host is not None:
-            self.own_host.on_state_lost = self.locks.lose_all
         self._generation = generation()
         self._mutex = green_threads.thread_lock()  # a signal handler may use the client, too
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -99,10 +106,10 @@ class Background:
                     self._loop.call_soon_threadsafe(self._stop.set)
 
     def close(self) -> None:
-        """End all calls and connections, after the threads of `Lock.to_thread` have returned."""
-        if self._loop is not None and not works_under_lock():
-            with suppress(ShutdownError):
-                self.run(lambda _: self.locks.close_client(), cancels=False)
+        """End all calls and connections, after each part has finished."""
+        if self._loop is not None:
+            for part in self.parts.values():
+                part.close(self)
         green_threads.call_locked(self._mutex, self.stop)
         if self._join is not None:
             self._join()
@@ -138,11 +145,12 @@ class Background:
 
     async def _serve(self) -> None:
         self.sender.start()
-        self._claims.start()
-        self.locks.start(self.sender.tasks)
+        for part in self.parts.values():
+            part.start()
         await asyncio.sleep(0)  # tasks that have not begun would not clean up
         await self._stop.wait()
-        self.locks.abandon()
+        for part in self.parts.values():
+            part.abandon()
         others = asyncio.all_tasks() - {asyncio.current_task()}
         for task in others:
             task.cancel()

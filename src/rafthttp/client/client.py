@@ -9,33 +9,38 @@ from __future__ import annotations
 
 import asyncio
 import weakref
-from collections.abc import AsyncGenerator, Callable, Generator, Mapping, Sequence
-from contextlib import _AsyncGeneratorContextManager, asynccontextmanager, contextmanager, suppress
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import (
+    _AsyncGeneratorContextManager,
+    _GeneratorContextManager,
+)
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, Self, TypeVar
 
-from rafthttp.cache.handles import AsyncCache, Cache
-from rafthttp.cache.requests import Request
 from rafthttp.client import direct
 from rafthttp.client.background import Background
-from rafthttp.client.cache_call import CacheCall
+from rafthttp.client.feature_call import SendableUse
 from rafthttp.client.invocation import Invocation
 from rafthttp.client.settings import ClientSettings
+from rafthttp.features.cache.handles import AsyncCache, Cache
+from rafthttp.features.locks import client as locks
+from rafthttp.features.locks.hold import current_task
+from rafthttp.features.locks.lock import Lock
+from rafthttp.features.requests import FeatureCall
 from rafthttp.http.security.access import HeadersFactory
 from rafthttp.http.security.tls_files import TLSFiles
-from rafthttp.raft.errors import ConfigError, ShutdownError
+from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.support.generations import generation
-from rafthttp.state.locks.block import Canceller
-from rafthttp.state.locks.hold import Hold, current_task
-from rafthttp.state.locks.keeper import LockKeeper
-from rafthttp.state.locks.lock import Lock
 
 if TYPE_CHECKING:
     from rafthttp.node.node import Node
 
 P = ParamSpec("P")
 R = TypeVar("R")
+
+_PARTS: Final = [locks.LocksOfClient]
+"""Of the features that keep something in a client between two calls."""
 
 
 class _BaseClient:
@@ -67,15 +72,10 @@ class _BaseClient:
         if found is not None and found.is_exiting:
             found = None
             self._backgrounds.pop(own, None)
-        background = found or self._backgrounds.setdefault(own, Background(self._settings))
+        background = found or self._backgrounds.setdefault(own, Background(self._settings, _PARTS))
         if background.own_host is not None:
             background.own_host.prepare(blocks=self._blocks)
         return background
-
-    def _hold(self, name: str, ttl: Duration, timeout: Duration | None) -> tuple[Hold, Background]:
-        hold, background = Hold(name, ttl, timeout), self._background()
-        hold.client = self
-        return hold, background
 
     def _close(self) -> None:
         if background := self._backgrounds.pop(generation(), None):
@@ -114,10 +114,10 @@ class Client(_BaseClient):
     @property
     def cache(self) -> Cache:
         """Keys that expire, which all members share."""
-        return Cache(self._use_cache)
+        return Cache(self._use)
 
-    def _use_cache(self, request: Request[Any]) -> bytes:
-        return direct.send(self._background(), CacheCall(request))
+    def _use(self, call: FeatureCall) -> bytes:
+        return direct.send(self._background(), SendableUse(call))
 
     def call(
         self, function: Callable[Concatenate[Any, P], R], /, *args: P.args, **kwargs: P.kwargs
@@ -167,10 +167,9 @@ class Client(_BaseClient):
         result: R = call.result(direct.send(self._background(), call))
         return result
 
-    @contextmanager
     def lock(
         self, name: str, *, ttl: Duration = 10.0, timeout: Duration | None = None
-    ) -> Generator[Lock]:
+    ) -> _GeneratorContextManager[Lock]:
         """Run a block of code while no other client or member holds the same lock.
 
             with client.lock("invoice/7") as lock:
@@ -184,20 +183,7 @@ class Client(_BaseClient):
             LockLostError: at the end of the block, if the lock was lost while it ran.
             Exception: the other errors of `Node.lock`.
         """
-        hold, background = self._hold(name, ttl, timeout)
-        has_left = False
-        try:
-            try:
-                hold.enter(blocks=True)
-                background.run(lambda _: background.locks.take(hold))
-                yield Lock._of(hold)
-                _check(hold)
-            finally:
-                _leave(background, hold)
-                has_left = True
-        finally:
-            if not has_left:  # after a signal's exception, the lock would be renewed for ever
-                _leave(background, hold)
+        return locks.block(self._background, self, name, ttl, timeout)
 
     def close(self) -> None:
         """Close the connections. Calls under way fail, and locks that are held are lost.
@@ -223,10 +209,10 @@ class AsyncClient(_BaseClient):
     @property
     def cache(self) -> AsyncCache:
         """Keys that expire, which all members share."""
-        return AsyncCache(self._use_cache)
+        return AsyncCache(self._use)
 
-    async def _use_cache(self, request: Request[Any]) -> bytes:
-        return await direct.send_on_loop(self._background(), CacheCall(request))
+    async def _use(self, call: FeatureCall) -> bytes:
+        return await direct.send_on_loop(self._background(), SendableUse(call))
 
     async def call(
         self, function: Callable[Concatenate[Any, P], R], /, *args: P.args, **kwargs: P.kwargs
@@ -261,38 +247,7 @@ class AsyncClient(_BaseClient):
         self, name: str, *, ttl: Duration = 10.0, timeout: Duration | None = None
     ) -> _AsyncGeneratorContextManager[Lock]:
         """Run a block of code under a lock, and cancel it if the lock is lost; see `Node.lock`."""
-        return self._lock(name, ttl, timeout, current_task())
-
-    @asynccontextmanager
-    async def _lock(
-        self, name: str, ttl: Duration, timeout: Duration | None, creator: asyncio.Task[Any] | None
-    ) -> AsyncGenerator[Lock]:
-        loop = asyncio.get_running_loop()
-        hold, background = self._hold(name, ttl, timeout)
-        hold.enter()
-        canceller = Canceller(hold, creator)
-
-        def on_lost() -> None:
-            with suppress(RuntimeError):  # the application's event loop has ended
-                loop.call_soon_threadsafe(canceller.cancel)
-
-        hold.on_lost = on_lost
-        try:
-            await background.run_on_loop(lambda _: background.locks.take(hold))
-            _check(hold)
-            yield Lock._of(hold)
-            _check(hold)
-        except asyncio.CancelledError:
-            if not canceller.end():
-                raise
-            raise hold.lost_error() from None
-        finally:
-            canceller.end()
-            if hold.leave():
-                with suppress(ShutdownError):
-                    await background.run_on_loop(
-                        lambda _: _release(background.locks, hold), cancels=False
-                    )
+        return locks.async_block(self._background, self, current_task(), name, ttl, timeout)
 
     async def close(self) -> None:
         """Close the connections; see `Client.close`."""
@@ -303,25 +258,6 @@ class AsyncClient(_BaseClient):
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
-
-
-def _check(hold: Hold) -> None:
-    if hold.is_lost() or hold.is_cancelled:
-        raise hold.lost_error() from None
-
-
-def _leave(background: Background, hold: Hold) -> None:
-    """End a block of `Client.lock`. Idempotent."""
-    if hold.leave():
-        with suppress(ShutdownError):
-            background.run(lambda _: _release(background.locks, hold), cancels=False)
-
-
-async def _release(keeper: LockKeeper, hold: Hold) -> None:
-    """Release a lock, and wait for that unless the cluster is silent: the program may end next."""
-    released = keeper.give_back(hold)
-    if released is not None and (hold.lease is not None or not keeper.is_silent):
-        await asyncio.wait({released}, timeout=min(hold.ttl, keeper.timeout) / 2)
 
 
 def _stop(backgrounds: Mapping[int, Background]) -> None:

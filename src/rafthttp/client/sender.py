@@ -35,24 +35,15 @@ from rafthttp.client.session import SharedSession
 from rafthttp.client.settings import ClientSettings
 from rafthttp.client.starvation import Starvation
 from rafthttp.client.streams import Streams
+from rafthttp.features.probes import CONFIRMED_READ, LOCAL_READ
+from rafthttp.features.requests import PlainRequest
 from rafthttp.http.messages import OUTCOME_HEADER
 from rafthttp.http.outgoing.dial import dial_tcp, dial_tls
 from rafthttp.http.outgoing.requests import MemberClient
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.secret_files import follow, read_lines
 from rafthttp.node.guesses.runners import note_real_member
-from rafthttp.node.operations.client_format import (
-    CALL,
-    SECONDS_MAX,
-    Acquire,
-    ClientRequest,
-    LockRequest,
-    Look,
-    Open,
-    Renew,
-    RenewAll,
-    Wait,
-)
+from rafthttp.node.operations.client_format import CALL, SECONDS_MAX, ClientRequest, Open
 from rafthttp.raft.errors import (
     ANOTHER_SECRET,
     ConfigError,
@@ -85,9 +76,6 @@ member cuts off a request that is far too large, which leaves its outcome unknow
 
 _RETURN_SECONDS: Final = 1.0
 """Between two requests that find out whether the member at this host's address is back."""
-
-_LOCAL_READ: Final = Look("", 0, is_current=False)
-"""A request that needs no leader."""
 
 _PAUSE_SECONDS: Final = 0.1
 """The average pause after all members were tried: about as long as a fast failover takes."""
@@ -258,8 +246,7 @@ class Sender:
             min(_ATTEMPT_SECONDS, attempt_seconds_max, self.timeout / 2),
             Failures(asyncio.get_running_loop().time(), may_be_unknown=may_be_unknown),
             self._order,
-            # No worker waits for a renewal.
-            None if isinstance(request, Renew | RenewAll) else self._starvation,
+            None if request.is_background else self._starvation,
         )
 
     async def _send_invocation(
@@ -357,11 +344,11 @@ class Sender:
             await asyncio.sleep(_RETURN_SECONDS)
             with suppress(RaftError):
                 with suppress(UnknownRequestError):
-                    await self._request(address, _LOCAL_READ, _ATTEMPT_SECONDS)
+                    await self._request(address, LOCAL_READ, _ATTEMPT_SECONDS)
                 return order.prefer(address)
 
     async def _watch_local(self, order: Order) -> None:
-        probe = Wait([], 0) if order is self._order else _LOCAL_READ  # `Wait` only reads, too
+        probe = CONFIRMED_READ if order is self._order else LOCAL_READ
         try:
             while order.avoids_local:
                 try:
@@ -394,10 +381,10 @@ class Sender:
 
     async def _request(self, address: ServerAddress, request: ClientRequest, seconds: float) -> Any:
         body = body_of(request, seconds)
-        seconds += request.wait if isinstance(request, Acquire | Wait) else 0
+        seconds += getattr(request, "wait", 0)
         if self.own_host is not None and address == LOCAL:
             code, answer = await self.own_host.call(body, seconds)
-        elif isinstance(request, LockRequest):  # a knock of `Starvation` must pass the web server
+        elif isinstance(request, PlainRequest):  # a knock of `Starvation` must pass the web server
             code, answer = await self._put(address, body, seconds)
         else:
             code, answer = await self._stream_or_put(address, body, seconds)

@@ -26,7 +26,8 @@ from typing import Final, Protocol
 from weakref import WeakKeyDictionary
 
 from rafthttp.client.order import LOCAL, NoMemberError
-from rafthttp.node.operations.client_format import ClientRequest, Look, Wait
+from rafthttp.features.probes import CONFIRMED_READ, LOCAL_READ
+from rafthttp.node.operations.client_format import ClientRequest
 from rafthttp.raft.errors import Outcome, OverloadedError, RaftError, ShutdownError
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import ServerAddress
@@ -166,7 +167,7 @@ class Starvation:
         if await self._why_no_read(others, _PATIENCE_SECONDS) is None:
             return None
         not_taken, error = await asyncio.gather(
-            self._try(own, Look("", 0, is_current=False), _KNOCK_SECONDS),
+            self._try(own, LOCAL_READ, _KNOCK_SECONDS),
             self._why_no_read(others, _KNOCK_SECONDS),
         )
         # A member that is silent, as during a long command, could not use a connection either.
@@ -188,7 +189,8 @@ class Starvation:
         end = time.monotonic() + seconds
         async with asyncio.TaskGroup() as group:
             reads = [
-                group.create_task(self._try(one, Wait([], 0), seconds)) for one in (LOCAL, *others)
+                group.create_task(self._try(one, CONFIRMED_READ, seconds))
+                for one in (LOCAL, *others)
             ]
             for read in asyncio.as_completed(reads):
                 if await read is None or (

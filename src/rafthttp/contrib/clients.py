@@ -7,11 +7,11 @@ from collections.abc import Awaitable, Sequence
 from functools import cache
 from typing import Any, Final, NamedTuple
 
-from rafthttp.cache.handles import AsyncCache, Cache
-from rafthttp.cache.requests import Request
 from rafthttp.client.client import AsyncClient, Client
 from rafthttp.contrib.members import find_members, situation
 from rafthttp.contrib.memory import member_in_memory
+from rafthttp.features.cache.handles import AsyncCache, Cache
+from rafthttp.features.cache.requests import Request
 from rafthttp.http.address_lists import split_list
 from rafthttp.node.guesses import callers
 
@@ -45,10 +45,10 @@ class Caches:
         self.on_loop: Final = AsyncCache(self._send_on_loop)
 
     def _send(self, request: Request[Any]) -> bytes:
-        return self._current().blocking._use_cache(request)
+        return self._current().blocking._use(request)
 
     def _send_on_loop(self, request: Request[Any]) -> Awaitable[bytes]:
-        return self._current().on_loop._use_cache(request)
+        return self._current().on_loop._use(request)
 
     def _current(self) -> _Clients:
         """Return the clients. Those that it replaces close behind their last call."""

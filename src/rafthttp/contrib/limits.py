@@ -17,15 +17,15 @@ from contextlib import suppress
 from typing import Any, Final, TypeVar
 from urllib.parse import parse_qsl
 
-from rafthttp.cache.requests import Request, Requests
 from rafthttp.contrib.clients import caches_for, caches_in_memory, expect_blocked_loop
+from rafthttp.features.cache.records import INTEGER_MAX
+from rafthttp.features.cache.requests import Request, Requests
+from rafthttp.features.cache.windows import MovingWindow, SlidingWindow
 from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.raft.errors import ConfigError, RaftHttpError
 from rafthttp.raft.support.durations import seconds_of
 from rafthttp.raft.support.inputs import parse_duration, parse_switch
 from rafthttp.raft.transport.bounded_log import BoundedLog
-from rafthttp.state.builtin.cache.records import INTEGER_MAX
-from rafthttp.state.builtin.cache.windows import MovingWindow, SlidingWindow
 from rafthttp.state.expiring import TTL_SECONDS_MAX
 
 try:

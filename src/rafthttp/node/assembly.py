@@ -12,13 +12,13 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final, NamedTuple, Protocol
 
+from rafthttp.features.feature import Features
 from rafthttp.http.incoming.handler import ForwardHandler, Handler
 from rafthttp.http.layer import Layer
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.secret_files import new_secret
 from rafthttp.node.agreement import Agreement
 from rafthttp.node.connections import Connections
-from rafthttp.node.coordination import Coordination
 from rafthttp.node.copies.own_copy import OwnCopy
 from rafthttp.node.data_dirs import check_relative
 from rafthttp.node.forwarding.batches import BATCH_SIZE_BYTES_MAX
@@ -45,7 +45,6 @@ from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import ServerAddress, ServerID
-from rafthttp.state.jobs.jobs import Jobs
 from rafthttp.state.replica.replay import CHECKPOINTS
 from rafthttp.state.replica.stored_log import LogLandmark, check_marks, find_marks, refuse_format_0
 from rafthttp.state.sessions.first_log import convert_first_log
@@ -149,18 +148,13 @@ class Assembly:
     """Starts the member of one node in this process, any number of times."""
 
     def __init__(
-        self,
-        owner: _Owner,
-        node: NodeOfParts,
-        state: GivenState,
-        typed: TypedState | None,
-        jobs: Jobs,
+        self, owner: _Owner, node: NodeOfParts, state: GivenState, typed: TypedState | None
     ) -> None:
         self._owner = owner
         self._node = node
         self._state = state
         self._typed = typed
-        self._jobs = jobs
+        self._features: Features | None = None
         self._backups = Backups(node, None)
 
     async def start(self, stack: AsyncExitStack, tasks: Supervisor) -> None:
@@ -193,6 +187,8 @@ class Assembly:
             config = replace(self._node.config, local_id=server_id)
             membership = await owner.admission.membership(config, address, settings, stores)
             identity = await owner.admission.identity(server_id, settings, tasks)
+            if self._typed is not None:
+                self._features = Features(self._node, self._typed.cluster, server_id)
 
             def introduction() -> Introduction:
                 return membership.introduction(handler.first_request_at)
@@ -284,7 +280,8 @@ class Assembly:
         """Return the function that answers forwarded requests."""
         self._backups = backups = Backups(self._node, stores.snapshots)
         stack.callback(backups.close)
-        return operation_table(self._node, self._owner.parts, backups, self._typed, self._agreement)
+        parts, features = self._owner.parts, self._features
+        return operation_table(self._node, parts, backups, self._typed, features, self._agreement)
 
     def _end_responses(self) -> None:
         self._owner.end_changes()
@@ -341,24 +338,16 @@ class Assembly:
                     lambda: typed is not None and typed.fsm.rules.is_format_1,
                 ),
                 tasks,
-                None if typed is None else typed.cache,
+                self._features,
             ),
             end_streams=self._end_responses,
             tasks=tasks,
-            coordination=None
-            if typed is None
-            else Coordination(
-                raft.id,
-                lambda: raft.leader_with_id() is not None,
-                typed.cluster,
-                self._jobs,
-                self._node.timeout,
-            ),
+            features=self._features,
             agreement=None
             if typed is None or copy is None
             else Agreement(raft, layer, transport.address_of, typed.fsm, copy.guard),
             copy=copy,
-            clocks=[] if typed is None else typed.clocks,
+            clock=None if typed is None else typed.clock,
             hands_over=self._owner.hands_over,
             snapshot_seconds=self._owner.snapshot_seconds,
         )
@@ -368,8 +357,8 @@ class Assembly:
         if self._typed is not None:
             self._typed.fsm.application._decimals.follow()
             self._typed.fsm.application._decimals.fix()
-            for clock in self._typed.clocks:
-                clock.reset()
+            if self._typed.clock is not None:
+                self._typed.clock.reset()
         if self._node.config.no_snapshot_restore_on_start:
             # A state machine that keeps its state itself knows which entries it has applied.
             self._state.fsm.begin(replayed_to=stores.log.last_index())

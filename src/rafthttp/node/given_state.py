@@ -12,7 +12,6 @@ from collections.abc import Callable
 from io import BytesIO
 from typing import Any, Final, NamedTuple, TypeVar, cast
 
-from rafthttp.cache.member import MemberCache
 from rafthttp.raft.errors import ConfigError, describe_error
 from rafthttp.raft.fsm import FSM, FSMSnapshot
 from rafthttp.state.builtin_client import ClusterClient
@@ -108,16 +107,10 @@ class TypedState:
         self.calls = Calls(fsm, replicate, read_index, timeout)
         self.cluster = ClusterClient(fsm, self.calls)
         self.changes = Changes(fsm, read_index)
-        self.cache = MemberCache(fsm, self.calls)
         is_expiring = isinstance(fsm.application, Expiring)
         self.clock = LogClock(fsm.application, self.calls) if is_expiring else None
         self.withheld: Callable[[], Withheld | None] = lambda: None
         self.on_end_reads: Callable[[], object] = lambda: None
-
-    @property
-    def clocks(self) -> list[LogClock]:
-        """Those of the state machines whose keys expire."""
-        return list(filter(None, (self.cache.clock, self.clock)))
 
     def end_reads(self) -> None:
         """End all that reads the copy without asking first, because it is now withheld."""

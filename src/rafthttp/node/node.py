@@ -13,8 +13,13 @@ from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, Self, TypeVar
 
-from rafthttp.cache.handles import AsyncCache
-from rafthttp.cache.requests import Request as CacheRequest
+from rafthttp.features.cache.handles import AsyncCache
+from rafthttp.features.jobs.jobs import Jobs
+from rafthttp.features.locks.block import LockBlock
+from rafthttp.features.locks.feature import LockFeature
+from rafthttp.features.locks.hold import Hold
+from rafthttp.features.locks.lock import Lock
+from rafthttp.features.requests import FeatureCall
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import Request, Response
 from rafthttp.http.outgoing.dial import Dial
@@ -57,10 +62,6 @@ from rafthttp.raft.transport.protocols import ServerAddressProvider
 from rafthttp.raft.types import Index, Leader, ServerAddress, ServerID
 from rafthttp.state.calls import Calls
 from rafthttp.state.changes import Change
-from rafthttp.state.jobs.jobs import Jobs
-from rafthttp.state.locks.block import LockBlock
-from rafthttp.state.locks.hold import Hold
-from rafthttp.state.locks.lock import Lock
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.sessions.client import ClientSession
 from rafthttp.state.sessions.envelope import Payload, SessionRequest
@@ -204,7 +205,7 @@ class Node(Generic[M]):
         )
         self.job: Final = Jobs(None if self._typed is None else self._typed.cluster, self._lock_job)
         """Declares a function that runs on one process of the cluster at a time."""
-        self.cache: Final = AsyncCache(self._use_cache)
+        self.cache: Final = AsyncCache(self._use)
         """Keys that expire, which all members share. It needs a node without an `FSM`."""
         arguments = Arguments(settings, stores, connections, autopilot, self._call_timeout)
         self._host = Host(
@@ -477,10 +478,10 @@ class Node(Generic[M]):
             ConfigError: the name is too long, or `ttl` or `timeout` is too small.
             TypeError: the name is no text, or the node has no `StateMachine`.
         """
-        coordination = self._for_call().coordination
-        if coordination is None:
+        features = self._for_call().features
+        if features is None:
             raise TypeError("locks need a StateMachine; an FSM has no place for them in its log")
-        return LockBlock(coordination.locks, Hold(name, ttl, timeout))
+        return LockBlock(features[LockFeature].keeper, Hold(name, ttl, timeout))
 
     async def apply(
         self,
@@ -773,14 +774,15 @@ class Node(Generic[M]):
         return self._for_call().requests.apply(entry, timeout, key, payload)
 
     @refusable
-    async def _use_cache(self, request: CacheRequest[Any]) -> bytes:
-        if self._typed is None:
-            raise TypeError("the cache needs a StateMachine; an FSM has no place for it in its log")
-        self._for_call()
-        cache, runner = self._typed.cache, self._runner
-        is_stale = request.is_stale and (runner.running is None or has_usable_copy(runner.parts))
-        answer = cache.answer_stale(request.operation) if is_stale else None
-        return answer or await cache.answer(request.operation, self._call_timeout)
+    async def _use(self, call: FeatureCall) -> bytes:
+        if self._typed is None or (features := self._for_call().features) is None:
+            raise TypeError(
+                f"{call.kind.subject} needs a StateMachine; an FSM has no place for it in its log"
+            )
+        feature, runner = features.by_request[call.kind], self._runner
+        is_stale = call.is_stale and (runner.running is None or has_usable_copy(runner.parts))
+        answer = feature.answer_stale(call.operation) if is_stale else None
+        return answer or await feature.answer(call.operation, self._call_timeout, None, "")
 
     def _typed_calls(self) -> Calls:
         if self._typed is None:

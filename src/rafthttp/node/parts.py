@@ -7,17 +7,17 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Final
 
+from rafthttp.features.feature import Features
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.layer import Layer
 from rafthttp.http.membership import handle_change_requests
 from rafthttp.node.agreement import Agreement
-from rafthttp.node.coordination import Coordination
 from rafthttp.node.copies.own_copy import OwnCopy
 from rafthttp.node.forwarding.requests import LeaderClient, Requests
 from rafthttp.node.hand_over import hand_over_when_web_server_stops, settle_and_hand_over
@@ -32,7 +32,7 @@ from rafthttp.node.serving import Standing
 from rafthttp.node.settings import NO_ADDRESS
 from rafthttp.raft.raft import Raft, is_only_voter
 from rafthttp.raft.support.supervisor import Supervisor
-from rafthttp.raft.types import Leader, ServerAddress, ServerID, State
+from rafthttp.raft.types import Leader, ServerAddress, ServerID
 from rafthttp.state.log_clock import LogClock
 
 _log = logging.getLogger("rafthttp.node")
@@ -63,14 +63,14 @@ class NodeParts:
     monitor: Monitor
     end_streams: Callable[[], None]
     tasks: Supervisor
-    coordination: Coordination | None
-    """None with an `FSM`, whose log has no place for locks and jobs."""
+    features: Features | None
+    """None with an `FSM`, whose log has no place for them."""
     agreement: Agreement | None
     """Compares the members' copies of a `StateMachine`; None with an `FSM`."""
     copy: OwnCopy | None
     """Guards and repairs this member's copy of a `StateMachine`; None with an `FSM`."""
-    clocks: Sequence[LogClock]
-    """Of the state machines whose keys expire."""
+    clock: LogClock | None
+    """Of the application's state machine, if that has keys that expire."""
     hands_over: bool
     """Whether a leader transfers leadership when its web server stops."""
     snapshot_seconds: float
@@ -113,7 +113,7 @@ class NodeParts:
         """Ask all members for their reports, and add what keeps this node from joining."""
         has_joined = self.is_member and not self.membership.is_joining
         obstacle = None if has_joined else self.membership.obstacle
-        return await self.monitor.overview(obstacle, self.coordination)
+        return await self.monitor.overview(obstacle)
 
     async def status_page(self) -> dict[str, Any]:
         """Return the fields of the admin page `/status`."""
@@ -150,9 +150,9 @@ class NodeParts:
         return await raft.leadership_transfer_to_server(target, address, timeout=seconds)
 
     async def prepare_stop(self, seconds: float) -> None:
-        """Give back the locks and the leadership, each within these seconds."""
-        if self.coordination is not None:
-            await self.coordination.close(seconds)
+        """Close the features and give back the leadership, each within these seconds."""
+        if self.features is not None:
+            await self.features.close(seconds)
         if seconds > 0:
             await settle_and_hand_over(self.raft, self.handler.call_streams, seconds)
 
@@ -172,18 +172,14 @@ class NodeParts:
         tasks.keep("measures the load", self.monitor.run, is_needed=False)
         tasks.keep("watches the web server", self._watch_web_server, is_needed=False)
         self.autopilot.start(tasks)
-        if self.coordination is not None:
-            self.coordination.start(tasks)
-            self.coordination.start_leader_duties(self.raft, tasks)
+        if self.features is not None:
+            self.features.start(tasks, lambda: self.leader is not None, self.raft)
         if self.agreement is not None:
             self.agreement.start(tasks)
         if self.copy is not None:
             self.copy.start(tasks)
-        for clock in self.clocks:
-            tasks.keep("removes expired keys", partial(clock.remove_expired, self._leads))
-
-    def _leads(self) -> bool:
-        return self.raft.state is State.LEADER
+        if self.clock is not None:
+            tasks.keep("removes expired keys", partial(self.clock.remove_expired, self.raft))
 
     async def _handle_change_requests(self) -> None:
         await handle_change_requests(

@@ -12,8 +12,9 @@ from contextlib import AsyncExitStack, ExitStack
 from dataclasses import replace
 from typing import Final
 
+from rafthttp.features.feature import Features
+from rafthttp.features.jobs.jobs import Jobs
 from rafthttp.node.assembly import Arguments, Assembly, InMemory, MemberSetup, NodeOfParts
-from rafthttp.node.coordination import Coordination
 from rafthttp.node.copies.snapshot_times import STOP_SECONDS
 from rafthttp.node.given_state import GivenState, SavedInitialState, TypedState
 from rafthttp.node.guesses.runners import note_real_member
@@ -39,7 +40,6 @@ from rafthttp.raft.errors import ShutdownError
 from rafthttp.raft.support.generations import generation
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import State
-from rafthttp.state.jobs.jobs import Jobs
 
 _STATUS_SECONDS: Final = 2.0
 """How long a WSGI worker waits for the status of a member that has started."""
@@ -98,7 +98,7 @@ class Runner:
         """See `NodeParts`. It is false for `rafthttp serve --hand-over 0`."""
         self.snapshot_seconds = STOP_SECONDS
         """See `NodeParts`. `rafthttp serve` has less time."""
-        self._assembly = Assembly(self, node, state, typed, jobs)
+        self._assembly = Assembly(self, node, state, typed)
         self.lifetime = Lifetime(self._name, self._start, self._hand_over)
 
     @property
@@ -245,7 +245,7 @@ class Runner:
         """End the responses that a web server would wait for."""
         if self._typed is not None:
             self._typed.changes.end()
-            self._typed.cluster.state.turns.wake_all()  # ends the requests of waiting clients
+            self._typed.cluster.state.wake_all()  # ends the requests of waiting clients
 
     async def _start(self, stack: AsyncExitStack) -> None:
         """Start the parts, and the jobs. `stack` stops them in reverse order."""
@@ -256,7 +256,7 @@ class Runner:
             await self._start_worker(stack, tasks)
         else:
             await self._assembly.start(stack, tasks)
-        stack.push_async_callback(self._abandon_work, self.for_call().coordination)
+        stack.push_async_callback(self._abandon_work, self.for_call().features)
         if not self.is_mounted:
             self._jobs.start()
 
@@ -293,7 +293,7 @@ class Runner:
         link = Link(self._host, self._state, typed, tasks, self.arguments.call_timeout, node.config)
         stack.push_async_callback(link.close)
         await link.open()
-        self.worker = worker = WorkerParts(link, typed, self._jobs, tasks, node.timeout)
+        self.worker = worker = WorkerParts(link, typed, node, tasks, node.timeout)
         self.settings = replace(settings, id=worker.status.id, address=worker.status.address)
         self._serve(worker, stack)
         worker.start_tasks(stack, self.end_changes)
@@ -302,10 +302,10 @@ class Runner:
         self.serving, self._was_started, self.generation = serving, True, generation()
         stack.callback(self._forget_running)
 
-    async def _abandon_work(self, coordination: Coordination | None) -> None:
-        """End locks and jobs if no `stop` has done so, as when `asyncio.run` cancels the node."""
-        if coordination is not None:
-            coordination.locks.abandon()
+    async def _abandon_work(self, features: Features | None) -> None:
+        """End all work if no `stop` has done so, as when `asyncio.run` cancels the node."""
+        for feature in () if features is None else features.by_name.values():
+            feature.abandon()
         await self._jobs.stop()
 
     def _is_stopping(self) -> bool:

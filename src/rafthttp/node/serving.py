@@ -12,7 +12,7 @@ from typing import Any, Protocol
 
 from msgspec import Struct
 
-from rafthttp.node.coordination import Coordination
+from rafthttp.features.feature import Features
 from rafthttp.node.given_state import Withheld
 from rafthttp.node.membership.health import ClusterHealth
 from rafthttp.node.monitoring.overview import Overview
@@ -71,8 +71,8 @@ class Serving(Protocol):
         """Takes commands and reads."""
 
     @property
-    def coordination(self) -> Coordination | None:
-        """The locks and jobs of this process; None with an `FSM`."""
+    def features(self) -> Features | None:
+        """Those of this process; None with an `FSM`."""
 
     @property
     def leader(self) -> Leader | None:
@@ -105,4 +105,4 @@ class Serving(Protocol):
         """Let another member lead."""
 
     async def prepare_stop(self, seconds: float) -> None:
-        """Give back the locks and the leadership of this process, each within these seconds."""
+        """Close the features and give back the leadership, each within these seconds."""

@@ -21,6 +21,8 @@ class ClusterClient:
         calls: sends commands to the leader.
 
     Attributes:
+        fsm: see above.
+        calls: see above.
         state: this process's copy. It may be behind, and only commands may change it.
         read_index: waits until that copy has every change answered before.
     """
@@ -28,18 +30,18 @@ class ClusterClient:
     def __init__(self, fsm: TypedFSM[Any], calls: Calls) -> None:
         self.state = fsm.cluster
         self._waiters = fsm.cluster_waiters
-        self._fsm = fsm
-        self._calls = calls
+        self.fsm = fsm
+        self.calls = calls
         self.read_index = calls.read_index
 
     @property
     def applied_index(self) -> int:
         """The log index of the last command that this process's copy has."""
-        return self._fsm.history.index
+        return self.fsm.history.index
 
     def is_active(self, command: Callable[..., Any]) -> bool:
         """Return whether this copy shows that every member knows a command of the library."""
-        return self._fsm.rules.is_active(self._fsm.method(command).name)
+        return self.fsm.rules.is_active(self.fsm.method(command).name)
 
     async def call_within(
         self,
@@ -50,14 +52,14 @@ class ClusterClient:
         **kwargs: _P.kwargs,
     ) -> _R:
         """Call a command or a query within a time; otherwise the same as `Node.call`."""
-        result: _R = await self._calls.call(function, args, kwargs, seconds)
+        result: _R = await self.calls.call(function, args, kwargs, seconds)
         return result
 
     async def wait_until(self, condition: Callable[[ClusterState], _R | None]) -> _R:
         """Wait until a condition on this process's copy is true, and return its value.
 
-        It is checked now, and after each command of the library. Limit the time with
-        `asyncio.timeout`.
+        It is checked now, and after each command of the library that is not quiet
+        (`FeatureState`). Limit the time with `asyncio.timeout`.
 
         Raises:
             ShutdownError: the node was stopped.

@@ -14,7 +14,9 @@ from contextlib import suppress
 from typing import Any, Final
 
 from rafthttp.raft.errors import CommandError, EntryTooLargeError, Outcome, RaftError
+from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime.clock import boot_ns
+from rafthttp.raft.types import State
 from rafthttp.state.calls import Calls
 from rafthttp.state.expiring import REMOVAL_SIZE_BYTES_MAX, SLOT_NS, Expiring
 from rafthttp.state.sessions.envelope import SessionRequest
@@ -113,7 +115,7 @@ class LogClock:
                 self._removal_size_bytes = min(2 * size_bytes + 1, REMOVAL_SIZE_BYTES_MAX)
                 return
 
-    async def remove_expired(self, leads: Callable[[], bool]) -> None:
+    async def remove_expired(self, raft: Raft) -> None:
         """Remove expired keys whenever this member leads, until cancelled."""
         is_reported = False
         while True:
@@ -122,7 +124,7 @@ class LogClock:
             if abs(skew_ns) > _SKEW_NS_MAX and not is_reported:
                 _report_skew(skew_ns)
             is_reported = abs(skew_ns) > _SKEW_NS_MAX / (2 if is_reported else 1)
-            if self._machine.has_removal(now_ns) and leads():
+            if self._machine.has_removal(now_ns) and raft.state is State.LEADER:
                 with suppress(RaftError, CommandError):  # the next look finds the keys again
                     await self.catch_up(_REMOVAL_SECONDS)
                     continue

@@ -34,7 +34,10 @@ async def test_the_report_of_a_release_without_the_cache_is_kept(node):
         del answer["reads"]
         answer["report"]["id"] = "n2"
         monitor._receive(OTHER, ForwardResponse(200, json.dumps(answer).encode()), 0.0)
-        assert (monitor._heard["n2"].report.id, monitor._heard["n2"].reads) == ("n2", {})
+        assert (monitor._heard["n2"].report.id, monitor._heard["n2"].counts) == (
+            "n2",
+            {"reads": {}},
+        )
 
 
 async def test_the_report_of_another_server_is_not_kept(node):
@@ -44,4 +47,4 @@ async def test_the_report_of_another_server_is_not_kept(node):
         assert error == "another server, n1, answers at its address"
         assert "n2" not in monitor._heard
     with pytest.raises(ShutdownError, match="n1 was stopped"):
-        await monitor.overview(None, None)
+        await monitor.overview(None)

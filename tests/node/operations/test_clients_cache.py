@@ -3,11 +3,10 @@
 from msgspec import msgpack
 
 from rafthttp import Node
+from rafthttp.features.cache.operations import UseCache, result_of
 from rafthttp.http import ForwardRequest, Principal
 from rafthttp.http.headers import Headers
 from rafthttp.node.forwarding.format import decode_answers
-from rafthttp.node.operations.client_format import UseCache
-from rafthttp.state.builtin.cache.operations import result_of
 
 INCREASE = ["increase", "default", 0, {"n": 1}, None, True]
 

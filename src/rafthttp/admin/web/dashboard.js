@@ -141,66 +141,32 @@ function memberRow(server, leader) {
   );
 }
 
-function jobRow(job, now) {
-  const { outcome, failures, is_overdue, last_run, next_run } = job;
-  const tone = failures ? "bad" : is_overdue || outcome === "interrupted" ? "warning" : outcome ? "good" : "unknown";
-  const words = [outcome ?? "no known run", is_overdue && "overdue", failures && `${counted(failures, "failure")} in a row`];
-  const relative = (moment) => (moment > now ? `in ${duration(moment - now)}` : `${duration(now - moment)} ago`);
-  const time = (label, moment) => (moment == null ? cell(label, NONE) : cell(label, relative(moment), utc(moment)));
-  return html(
-    "tr",
-    { class: tone },
-    html("th", { scope: "row" }, ...lines(visible(job.name), visible(job.schedule))),
-    html("td", { class: "health" }, ...lines(words.filter(Boolean).join(", "), visible(job.error))),
-    cell("Runs on", visible(job.runs_on) ?? NONE, !job.runs_on && job.last_on && `last on ${visible(job.last_on)}`),
-    time("Last run", last_run),
-    time("Next run", next_run),
-  );
+const cards = [];
+
+// Each feature's card.js calls this; the server appends these files to this one.
+//   name: of the feature, under which the overview has its summary with the items `listed`.
+//   layout: classes of dashboard.css.
+//   row(item, now): returns the row of one item.
+//   totals(summary): returns how many items there are in all, and then texts for the heading.
+function addCard({ name, title, layout, columns, row, totals }) {
+  const head = html("thead", {}, html("tr", {}, ...columns.map((column) => html("th", {}, column))));
+  const parts = [html("h2", {}, `${title} `, html("small")), html("table", {}, head, html("tbody"))];
+  find("#cards").append(html("section", { id: name, class: `card ${layout}`, hidden: "" }, ...parts));
+  cards.push({ name, row, totals });
 }
 
-function lockRow({ name, holder, holder_age, waiters, first_waiter, longest_wait }) {
-  return html(
-    "tr",
-    {},
-    html("th", { scope: "row" }, ...lines(visible(name))),
-    cell("Holder", visible(holder), holder_age != null && `asked ${duration(holder_age)} ago`),
-    cell("First waiter", visible(first_waiter)),
-    cell("Waiters", count(waiters)),
-    cell("Longest wait", longest_wait == null ? "not known" : duration(longest_wait)),
-  );
-}
-
-function namespaceRow({ name, keys, size_bytes, size_bytes_max, hits, misses, evictions }) {
-  return html(
-    "tr",
-    {},
-    html("th", { scope: "row" }, ...lines(visible(name))),
-    cell("Keys", count(keys)),
-    cell("Size", size(size_bytes), size_bytes_max && `of ${size(size_bytes_max)}`),
-    cell("Hits", count(hits), hits && `${Math.floor((100 * hits) / (hits + misses))} % of reads`),
-    cell("Misses", count(misses)),
-    cell("Evictions", count(evictions)),
-  );
-}
-
-// Shows the rows of a card with its totals, or hides the card if it has no rows.
-function showCard(selector, rows, total, ...totals) {
-  find(selector).hidden = !rows.length;
-  show(`${selector} h2 small`, totals.join(", "), rows.length < total && `. The first ${rows.length} are shown`);
-  show(`${selector} tbody`, ...rows);
-}
-
-function showState({ jobs, locks, cache, stale_warning, time }) {
-  const { total, failing, overdue } = jobs ?? {};
-  const { held, awaited, waiters } = locks ?? {};
-  const jobRows = jobs?.listed.map((job) => jobRow(job, time)) ?? [];
-  const lockRows = locks?.listed.map(lockRow) ?? [];
-  const cacheRows = cache?.listed.map(namespaceRow) ?? [];
-  showCard("#jobs", jobRows, total, `${count(total)} declared`, `${count(failing)} failing`, `${count(overdue)} overdue`);
-  showCard("#locks", lockRows, awaited, `${count(held)} held`, `${counted(waiters, "waiter")} for ${counted(awaited, "lock")}`);
-  showCard("#cache", cacheRows, cache?.total, `${counted(cache?.keys, "key")} in ${counted(cache?.total, "namespace")}`, size(cache?.size_bytes));
-  find("#stale").hidden = !(stale_warning && jobRows.length + lockRows.length + cacheRows.length);
-  show("#stale", stale_warning);
+// Shows the rows of each card with its totals, or hides the card if it has no rows.
+function showCards(overview) {
+  for (const { name, row, totals } of cards) {
+    const summary = overview[name] ?? overview.features?.[name];
+    const rows = summary?.listed.map((item) => row(item, overview.time)) ?? [];
+    const [total, ...texts] = summary ? totals(summary) : [];
+    find(`#${name}`).hidden = !rows.length;
+    show(`#${name} h2 small`, texts.join(", "), rows.length < total && `. The first ${rows.length} are shown`);
+    show(`#${name} tbody`, ...rows);
+  }
+  find("#stale").hidden = !(overview.stale_warning && find("#cards > :not([hidden])"));
+  show("#stale", overview.stale_warning);
 }
 
 function showTimeline({ servers, leaders, time }) {
@@ -239,7 +205,7 @@ function showAll(overview) {
   showCluster(overview);
   showLoad(overview);
   show("#members", ...overview.servers.map((server) => memberRow(server, leader)));
-  showState(overview);
+  showCards(overview);
   showTimeline(overview);
   show("#leaders", ...overview.leaders.map((change) => leaderRow(change, overview.time)));
 }

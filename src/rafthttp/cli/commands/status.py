@@ -17,20 +17,10 @@ from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from typing import Any, Final
 
 from rafthttp.cli.commands.members import add_member_options, administer, member_url
-from rafthttp.cli.options import (
-    add_token_file,
-    read_token,
-)
-from rafthttp.cli.output import (
-    CommandFailedError,
-    ExitCode,
-    duration_text,
-    out,
-    size_text,
-    table,
-    time_text,
-)
+from rafthttp.cli.options import add_token_file, read_token
+from rafthttp.cli.output import CommandFailedError, ExitCode, out, size_text, table, time_text
 from rafthttp.cli.parser import Parser
+from rafthttp.features import load
 
 _WATCH_SECONDS: Final = 1.0
 _CLEAR_SCREEN: Final = "\x1b[H\x1b[2J"
@@ -41,9 +31,6 @@ _COLUMNS: Final = (
 )
 _RELEASES: Final = {"0.1.0": "0.3 or earlier"}
 """The releases before 0.4.0 all report one version, and their reports do not tell them apart."""
-_JOB_COLUMNS: Final = ("job", "schedule", "runs on", "last run", "next run", "outcome")
-_LOCK_COLUMNS: Final = ("lock", "holder", "holder asked", "waiters", "first waiter", "longest wait")
-_CACHE_COLUMNS: Final = ("cache namespace", "keys", "size", "limit", "hits", "misses", "evictions")
 
 
 def status_options(parser: Parser) -> None:
@@ -88,14 +75,16 @@ def _lines(overview: dict[str, Any], options: Namespace) -> list[str]:
 
 
 def describe(overview: dict[str, Any], *, history: bool = False) -> Iterator[str]:
-    """Yield the headline, and tables of members, the last leader or all, jobs, locks and cache."""
+    """Yield the headline, and tables of members, the last leader or all, and each feature."""
     yield f"{overview['headline']}. {overview['detail']}"
     yield from table(_COLUMNS, [_server(server) for server in overview["servers"]])
     leaders = [_leader(one) for one in overview["leaders"][: None if history else 1]]
     yield from table(("term", "leader", "since", "why"), leaders)
-    # A member of an earlier release sends none of these fields.
-    tables = [*_jobs(overview.get("jobs")), *_locks(overview.get("locks"))]
-    tables += _cache(overview.get("cache"))
+    summaries = overview | overview.get("features", {})
+    tables: list[str] = []
+    for name, terminal in load("terminal").items():
+        if summaries.get(name) is not None:  # a member of an earlier release may send none
+            tables += terminal.describe(summaries[name])
     if tables and overview["stale_warning"]:
         yield from ("", overview["stale_warning"])
     yield from tables
@@ -125,68 +114,6 @@ def _leader(change: dict[str, Any]) -> list[object]:
     if change["end_reason"]:
         why += f"; stepped down: {change['end_reason']}"
     return [change["term"], change["leader"], time_text(change["since"]), why]
-
-
-def _jobs(jobs: dict[str, Any] | None) -> Iterator[str]:
-    if jobs is None:
-        return
-    yield from table(_JOB_COLUMNS, [_job(job) for job in jobs["listed"]])
-    if len(jobs["listed"]) < jobs["total"]:
-        trouble = f"{jobs['failing']:,} failing, {jobs['overdue']:,} overdue"
-        yield f"These are {len(jobs['listed'])} of {jobs['total']:,} jobs. In all: {trouble}."
-
-
-def _job(job: dict[str, Any]) -> list[object]:
-    outcome = job["outcome"]
-    if outcome and job["last_on"] and not job["runs_on"]:
-        outcome += f" on {job['last_on']}"
-    remarks = (
-        outcome,
-        job["is_overdue"] and "overdue",
-        job["failures"] and f"failures in a row: {job['failures']:,}",
-        job["error"],
-    )
-    times = [None if job[key] is None else time_text(job[key]) for key in ("last_run", "next_run")]
-    outcome = "; ".join(filter(None, remarks)) or None
-    return [job["name"], job["schedule"], job["runs_on"], *times, outcome]
-
-
-def _locks(locks: dict[str, Any] | None) -> Iterator[str]:
-    if locks is None:
-        return
-    yield from table(_LOCK_COLUMNS, [_lock(lock) for lock in locks["listed"]])
-    if len(locks["listed"]) < locks["awaited"]:
-        shown = f"{len(locks['listed'])} of {locks['awaited']:,} locks with waiters"
-        yield f"These are {shown}. In all: {locks['held']:,} held, {locks['waiters']:,} waiters."
-
-
-def _lock(lock: dict[str, Any]) -> list[object]:
-    age, wait = lock["holder_age"], lock["longest_wait"]
-    return [
-        lock["name"],
-        lock["holder"],
-        "unknown" if age is None else f"{duration_text(age)} ago",
-        lock["waiters"],
-        lock["first_waiter"],
-        "unknown" if wait is None else duration_text(wait),
-    ]
-
-
-def _cache(cache: dict[str, Any] | None) -> Iterator[str]:
-    if cache is None:
-        return
-    yield from table(_CACHE_COLUMNS, [_namespace(one) for one in cache["listed"]])
-    if len(cache["listed"]) < cache["total"]:
-        shown = f"{len(cache['listed'])} of {cache['total']:,} namespaces"
-        size = f"{cache['keys']:,} keys, {size_text(cache['size_bytes'])}"
-        yield f"These are {shown}. In all: {size}, {cache['evictions']:,} evictions."
-
-
-def _namespace(one: dict[str, Any]) -> list[object]:
-    limit = one["size_bytes_max"]
-    sizes = size_text(one["size_bytes"]), None if limit is None else size_text(limit)
-    counts = [f"{one[key]:,}" for key in ("hits", "misses", "evictions")]
-    return [one["name"], f"{one['keys']:,}", *sizes, *counts]
 
 
 def _ask(options: Namespace) -> dict[str, Any]:

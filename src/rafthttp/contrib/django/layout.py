@@ -11,8 +11,8 @@ from typing import Any, Final, NamedTuple
 from django.apps import apps
 from django.conf import settings
 
-from rafthttp.cache.arguments import checked_key
-from rafthttp.cache.requests import Requests
+from rafthttp.features.cache.arguments import checked_key
+from rafthttp.features.cache.requests import Requests
 from rafthttp.raft.errors import ConfigError
 
 _KINDS: Final = ("sessions", "counters", "pages", "other")

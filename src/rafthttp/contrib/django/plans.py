@@ -15,15 +15,15 @@ from typing import Any, Final, TypeAlias, TypeVar
 from asgiref.sync import sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
 
-from rafthttp.cache.arguments import Value, checked_integer
-from rafthttp.cache.handles import AsyncCache, Cache
-from rafthttp.cache.requests import Request, Requests
 from rafthttp.contrib.django import signing
 from rafthttp.contrib.django.layout import Place, hashed
+from rafthttp.features.cache.arguments import Value, checked_integer
+from rafthttp.features.cache.handles import AsyncCache, Cache
+from rafthttp.features.cache.records import KEYS_MAX
+from rafthttp.features.cache.requests import Request, Requests
 from rafthttp.raft.errors import EntryTooLargeError
 from rafthttp.raft.support.durations import Duration
 from rafthttp.raft.transport.bounded_log import BoundedLog
-from rafthttp.state.builtin.cache.records import KEYS_MAX
 
 _T = TypeVar("_T")
 Plan: TypeAlias = Generator[Request[Any] | Callable[[], Any], Any, _T]

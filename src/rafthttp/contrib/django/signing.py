@@ -14,8 +14,8 @@ from typing import Final
 from django.conf import settings
 from django.utils.encoding import force_bytes
 
-from rafthttp.cache.arguments import Value
-from rafthttp.state.builtin.cache.records import INTEGER_MAX, INTEGER_MIN
+from rafthttp.features.cache.arguments import Value
+from rafthttp.features.cache.records import INTEGER_MAX, INTEGER_MIN
 
 _MARK: Final = b"dj1:"
 _PICKLE_AT: Final = len(_MARK) + 32

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Final
 
+from rafthttp.features.feature import Feature
 from rafthttp.node.member_process.served import ServedNode
 from rafthttp.node.member_process.status import member_status
 from rafthttp.node.parts import NodeParts
@@ -21,9 +22,7 @@ async def answer_call(node: ServedNode, name: str, body: bytes) -> bytes:
     try:
         parts, question = node._runner.parts(), decode(body, Question)
         _take_report(parts, question)
-        if name not in _ANSWERS:
-            raise VersionError(f"the member has another release of raft-http, without {name!r}")
-        value = await _ANSWERS[name](parts, question)
+        value = await _answer(parts, name, question)
     except RaftHttpError as error:
         return encode(Reply(failure=Failure.of(error)))
     return encode(Reply(value, status=member_status(parts)))
@@ -41,15 +40,22 @@ def _take_report(parts: NodeParts, question: Question) -> None:
     parts.requests.commands += question.commands
     for outcome in Outcome:
         parts.requests.failures[outcome] += question.failures.get(outcome.value, 0)
-    if parts.coordination is not None:
-        parts.coordination.note_jobs(question.jobs)
-    if (cache := parts.monitor.cache) is not None:
-        for name, (hits, misses) in question.reads.items():
-            cache.count(name, hits, misses)
+    for feature in _features(parts):
+        feature.add_report(question.reports.get(feature.report_key, []))
+        feature.add_counts(question.reports.get(feature.counts_key, {}))
 
 
-async def _job_names(parts: NodeParts, _: Question) -> list[str]:
-    return [] if parts.coordination is None else list(parts.coordination.jobs.names)
+async def _answer(parts: NodeParts, name: str, question: Question) -> object:
+    if name in _ANSWERS:
+        return await _ANSWERS[name](parts, question)
+    for feature in _features(parts):
+        if answer := feature.answers().get(name):
+            return answer()
+    raise VersionError(f"the member has another release of raft-http, without {name!r}")
+
+
+def _features(parts: NodeParts) -> Iterable[Feature]:
+    return () if parts.features is None else parts.features.by_name.values()
 
 
 async def _metrics(parts: NodeParts, _: Question) -> object:
@@ -64,7 +70,6 @@ _ANSWERS: Final[dict[str, Callable[[NodeParts, Question], Awaitable[object]]]] =
     questions.PROBE: lambda parts, asked: parts.obstacle(must_be_ready=asked.must_be_ready),
     questions.LEAVE: lambda parts, asked: parts.leave(asked.seconds or 0.0),
     questions.TRANSFER: lambda parts, asked: parts.transfer_leadership(asked.to, asked.seconds),
-    questions.JOB_NAMES: _job_names,
     questions.REPORT: lambda _, __: asyncio.sleep(0),
     questions.METRICS: _metrics,
 }

@@ -286,13 +286,13 @@ class Member(ABC):
     async def _end_jobs(self) -> None:
         """Wait a short time for the jobs. If one goes on, shut the server down without it."""
         parts, deadline = self._node._runner.parts(), time.monotonic() + END_SECONDS
-        coordination, copy = parts.coordination, parts.copy
-        assert coordination is not None, "a node with an FSM has no member process"
+        features, copy = parts.features, parts.copy
+        assert features is not None, "a node with an FSM has no member process"
         assert copy is not None, "as above"
 
         async def end() -> None:
-            await coordination.jobs.stop()
-            await coordination.close(HAND_OVER_SECONDS)
+            await self._node.job.stop()
+            await features.close(HAND_OVER_SECONDS)
 
         ending = start_task(end())
         if (await asyncio.wait([ending], timeout=self._job_seconds))[0]:

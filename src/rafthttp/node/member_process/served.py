@@ -5,13 +5,13 @@ from __future__ import annotations
 import os
 from typing import Protocol
 
+from rafthttp.features.jobs.jobs import Jobs
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import Request, Response
 from rafthttp.node.given_state import GivenState, TypedState
 from rafthttp.node.runner import Runner
 from rafthttp.node.workers.host import Host
 from rafthttp.raft.config import Config
-from rafthttp.state.jobs.jobs import Jobs
 
 
 class ServedNode(Protocol):

@@ -7,14 +7,16 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Any, Final
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType, to_builtins
 from msgspec.structs import replace
 
+from rafthttp.features.cache.report import CacheSummary
+from rafthttp.features.feature import Counts
+from rafthttp.features.jobs.report import JobSummary
+from rafthttp.features.locks.report import LockSummary
 from rafthttp.node.membership.health import ClusterHealth, ServerHealth
-from rafthttp.node.monitoring.jobs_and_locks import JobSummary, LockSummary
-from rafthttp.node.monitoring.namespaces import CacheSummary, Reads
 from rafthttp.node.monitoring.own_report import Report
 from rafthttp.node.settings import NO_ADDRESS
 from rafthttp.raft.runtime.reporting.leader_history import LeaderTerm
@@ -83,6 +85,8 @@ class Overview(Struct, frozen=True):
         locks: likewise.
         stale_warning: why `jobs`, `locks` and `cache` may be out of date, if they may.
         cache: from the same copy, with the hits and misses of all members.
+        features: the summaries of further features by name, as JSON has them. It is unset, and
+            left out of JSON, while each feature has a field above.
     """
 
     asked: str
@@ -100,6 +104,7 @@ class Overview(Struct, frozen=True):
     locks: LockSummary | None = None
     stale_warning: str | None = None
     cache: CacheSummary | None = None
+    features: dict[str, Any] | UnsetType = UNSET
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,14 +116,14 @@ class Heard:
         health: its view of all members at that time, if it led.
         time: when that report arrived.
         error: why there is no current report.
-        reads: of the cache, as they came with `report`.
+        counts: of its features, as they came with `report`.
     """
 
     report: Report | None = None
     health: ClusterHealth | None = None
     time: float = 0.0
     error: str | None = None
-    reads: Reads = field(default_factory=Reads)
+    counts: dict[str, Counts] = field(default_factory=dict)
 
 
 def make_overview(
@@ -195,17 +200,17 @@ def make_overview(
     )
 
 
-def with_summaries(
-    overview: Overview, jobs: JobSummary, locks: LockSummary, cache: CacheSummary | None = None
-) -> Overview:
-    """Add what the asked server has in its copy of the state. Warn if that may be out of date."""
+def with_summaries(overview: Overview, summaries: Mapping[str, tuple[Any, str | None]]) -> Overview:
+    """Add each `Feature.summarize` of the asked server. Warn if its copy may be out of date."""
     own = next((server for server in overview.servers if server.id == overview.asked), None)
     warning = None
     if own is None or not own.healthy:
         why = "not a member" if own is None else own.reason
-        what = "Jobs, locks and the cache" if cache and cache.total else "Jobs and locks"
-        warning = f"{what} may be out of date on {overview.asked}: {why}"
-    return replace(overview, jobs=jobs, locks=locks, stale_warning=warning, cache=cache)
+        what = " and ".join(", ".join(one for _, one in summaries.values() if one).rsplit(", ", 1))
+        warning = f"{what.capitalize()} may be out of date on {overview.asked}: {why}"
+    further = {name: summary for name, (summary, _) in summaries.items()}
+    typed = {name: further.pop(name) for name in summaries if name in Overview.__struct_fields__}
+    return replace(overview, **typed, stale_warning=warning, features=to_builtins(further) or UNSET)
 
 
 def _leader(reports: Mapping[str, Report]) -> tuple[int, str | None]:

@@ -11,18 +11,14 @@ import json
 import time
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
-from rafthttp.cache.member import MemberCache
+from rafthttp.features.feature import Counts, Features, no_counts
 from rafthttp.http.incoming.handler import ForwardResponse
 from rafthttp.http.layer import Layer
-from rafthttp.node.coordination import Coordination
 from rafthttp.node.membership.health import ClusterHealth
-from rafthttp.node.monitoring.evictions import EvictionLog
-from rafthttp.node.monitoring.jobs_and_locks import summarize
-from rafthttp.node.monitoring.namespaces import CacheSummary, Reads, figures_of, summarize_cache
 from rafthttp.node.monitoring.overview import Heard, Overview, make_overview, with_summaries
 from rafthttp.node.monitoring.own_report import SAMPLE_SECONDS, Report, Reporter
 from rafthttp.raft.errors import RaftHttpError, ShutdownError
@@ -30,7 +26,7 @@ from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime.peers.reachability import root_cause
 from rafthttp.raft.runtime.reporting.leader_history import LeaderTerm
 from rafthttp.raft.support.supervisor import Supervisor
-from rafthttp.raft.types import Leader, ServerAddress, State
+from rafthttp.raft.types import Leader, ServerAddress
 
 REPORT: Final = "report"
 """The operation that requests a member's `_ReportAnswer`."""
@@ -48,13 +44,15 @@ _ASKS: Final = "asks a member for its report"
 
 
 class _ReportAnswer(msgspec.Struct):
-    """A member's answer, in JSON. `terms` has times of the clock that showed `clock`."""
+    """A member's answer, in JSON. `terms` has times of the clock that showed `clock`.
+
+    The JSON has a further field for each of `Features.counts`.
+    """
 
     report: Report
     health: ClusterHealth | None
     clock: float
     terms: list[LeaderTerm]
-    reads: Reads = {}
 
 
 class Monitor:
@@ -66,7 +64,7 @@ class Monitor:
         address_of: returns the address at which to dial a member now.
         reporter: makes the reports of this node.
         tasks: owns the requests.
-        cache: of this node; None with an `FSM`.
+        features: of this node; None with an `FSM`.
     """
 
     def __init__(
@@ -76,9 +74,9 @@ class Monitor:
         address_of: Callable[[Leader], ServerAddress],
         reporter: Reporter,
         tasks: Supervisor,
-        cache: MemberCache | None,
+        features: Features | None,
     ) -> None:
-        self.cache = cache
+        self._features = features
         self._tasks = tasks
         self.reporter = reporter
         self._raft = raft
@@ -90,9 +88,6 @@ class Monitor:
         self._making = asyncio.Lock()
         self._last: tuple[float, Overview | None] = (float("-inf"), None)
         self._closed = False
-        self._evictions = EvictionLog(raft.id)
-        self._replays_to = raft.last_index
-        self._has_replayed = self._replays_to <= 1  # the first entry is a configuration
 
     async def run(self) -> None:
         """Measure the load, and copy each new leader's history, so that it outlives that leader."""
@@ -100,18 +95,10 @@ class Monitor:
         while True:
             await asyncio.sleep(SAMPLE_SECONDS)
             self.reporter.sample()
-            self._look_for_evictions()
             leader = raft.leader_with_id()
             if leader is not None and leader.id != raft.id and raft.current_term != copied_term:
                 copied_term = raft.current_term
                 self._request(leader)
-
-    def _look_for_evictions(self) -> None:
-        """Warn only on the leader, and not of what a start applies again from the log."""
-        if self.cache is not None:
-            warns = self._has_replayed and self._raft.state is State.LEADER
-            self._has_replayed = self._raft.applied_index >= self._replays_to
-            self._evictions.look(self.cache.state.namespaces, time.monotonic(), warns=warns)
 
     async def close(self) -> None:
         """End the requests in progress."""
@@ -121,12 +108,12 @@ class Monitor:
     def answer(self) -> ForwardResponse:
         """Answer a member that requests a report."""
         now, reporter = time.monotonic(), self.reporter
-        terms, reads = self._history.terms(now), {} if self.cache is None else self.cache.reads()
-        answer = _ReportAnswer(reporter.report(), reporter.health(), now, terms, reads)
+        answer = _ReportAnswer(reporter.report(), reporter.health(), now, self._history.terms(now))
+        counts = no_counts() if self._features is None else self._features.counts()
         # msgspec's own encoders refuse the surrogates that the id of a member in Go may have.
-        return ForwardResponse(200, json.dumps(msgspec.to_builtins(answer)).encode())
+        return ForwardResponse(200, json.dumps(msgspec.to_builtins(answer) | counts).encode())
 
-    async def overview(self, obstacle: str | None, coordination: Coordination | None) -> Overview:
+    async def overview(self, obstacle: str | None) -> Overview:
         """Ask all members. `obstacle` says why this node is no member, if it is none."""
         async with self._making:
             if self._closed:
@@ -137,19 +124,18 @@ class Monitor:
                 is_watched = age < _CURRENT_SECONDS - _FIRST_WAIT_SECONDS
                 wait = _WAIT_SECONDS if is_watched else _FIRST_WAIT_SECONDS
                 overview = await self._make(wait, obstacle)
-                if coordination is not None:
-                    state, jobs = coordination.cluster.state, coordination.job_status()
-                    summaries = summarize(state, jobs, overview.time)
-                    overview = with_summaries(overview, *summaries, self._cache_summary())
+                if self._features is not None:
+                    overview = with_summaries(overview, self._summaries(self._features, overview))
                 self._last = time.monotonic(), overview
             return overview
 
-    def _cache_summary(self) -> CacheSummary | None:
-        """Sum the reads of all members. One that does not answer counts with its last report."""
-        if self.cache is None:
-            return None
-        reads = [self.cache.reads(), *(one.reads for one in self._heard.values())]
-        return summarize_cache(figures_of(self.cache.state.namespaces, reads))
+    def _summaries(self, features: Features, overview: Overview) -> dict[str, Any]:
+        """Summarize each feature. A member that does not answer counts with its last report."""
+        heard = [one.counts for one in self._heard.values()]
+        return {
+            name: one.summarize(overview.time, [counts.get(one.counts_key, {}) for counts in heard])
+            for name, one in features.by_name.items()
+        }
 
     async def _make(self, wait: float, obstacle: str | None) -> Overview:
         raft = self._raft
@@ -202,13 +188,14 @@ class Monitor:
             text = response.body[:200].decode("utf-8", "replace").strip()
             return f"answers {self._raft.id} with status {response.status}: {text}"
         try:
-            answer = msgspec.convert(json.loads(response.body), _ReportAnswer)
+            answer = msgspec.convert(plain := json.loads(response.body), _ReportAnswer)
+            counts = {key: msgspec.convert(plain.get(key, {}), Counts) for key in no_counts()}
         except (ValueError, msgspec.MsgspecError):
             self._heard[member.id] = Heard(time=now)
             return None
         if answer.report.id != member.id:
             return f"another server, {answer.report.id}, answers at its address"
-        self._heard[member.id] = Heard(answer.report, answer.health, now, reads=answer.reads)
+        self._heard[member.id] = Heard(answer.report, answer.health, now, counts=counts)
         # By `sent_at`, the times are a little early. Otherwise the end of a term would move
         # forward each time that two servers pass it to each other.
         self._history.merge(answer.terms, sent_at - answer.clock)

@@ -1,7 +1,7 @@
 """The member's side of a `Client`: checks its requests, and carries them out.
 
 A client never supplies a log entry. The member writes the entry itself, and only for a method of
-the application, for an operation of the cache, or to take, renew or release a lock.
+the application, or for a request of a feature.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
-from rafthttp.cache.member import MemberCache
+from rafthttp.features.feature import Features
+from rafthttp.features.requests import PlainRequest, Use
 from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.node.forwarding.format import ANSWER_SIZE_BYTES_MAX, encode_answers
 from rafthttp.node.operations import client_format as messages
-from rafthttp.node.operations.client_locks import ClientLocks
 from rafthttp.raft.errors import (
     CommandError,
     ConfigError,
@@ -25,8 +25,6 @@ from rafthttp.raft.errors import (
     VersionError,
     describe_error,
 )
-from rafthttp.state.builtin.cache.operations import Get, decode_operation
-from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.calls import Calls
 from rafthttp.state.encoding.callers import Caller, answer_in_format_1, caller_id
 from rafthttp.state.encoding.methods import Method
@@ -48,10 +46,6 @@ class CalledNode(Protocol):
         """Open a session."""
         ...
 
-    async def read_index(self, *, timeout: float) -> int:
-        """Wait until local reads are linearizable."""
-        ...
-
 
 class ClientEndpoint:
     """Answers the requests of clients.
@@ -60,7 +54,7 @@ class ClientEndpoint:
         node: the node.
         fsm: its copy of the state.
         calls: replicates its commands.
-        cache: carries out operations of the cache.
+        features: answer their own requests.
         has_usable_copy: returns whether a stale query may run now. If not, the query waits as a
             linearizable one does. It raises `RaftError` if another member should be asked.
     """
@@ -70,24 +64,24 @@ class ClientEndpoint:
         node: CalledNode,
         fsm: TypedFSM[Any],
         calls: Calls,
-        cache: MemberCache,
+        features: Features,
         has_usable_copy: Callable[[], bool],
     ) -> None:
         self._loop = asyncio.get_running_loop()
         self._node = node
         self._fsm = fsm
         self._calls = calls
-        self._cache = cache
+        self._features = features.by_request
         self._has_usable_copy = has_usable_copy
-        self._locks = ClientLocks(ClusterClient(fsm, calls))
+        self._decode = messages.request_decoder(features.by_request)
         self._callers: dict[bytes, Caller] = {}
 
     def answer(self, request: ForwardRequest) -> Awaitable[ForwardResponse]:
         """Answer one request. If it need not wait, the result is a future that is done."""
         try:
-            seconds, asked = messages.decode_request(request.body)
-            if isinstance(asked, messages.UseCache):
-                return self._use_cache(asked, seconds)
+            seconds, asked = self._decode(request.body)
+            if isinstance(asked, Use):
+                return self._use(asked, seconds, request.client or "a client")
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
             return self._done(ForwardResponse(400, f"the request cannot be read: {error}".encode()))
         if isinstance(asked, messages.Invoke) and asked.is_stale:
@@ -100,17 +94,17 @@ class ClientEndpoint:
                 return self._done(_response(error))
         return self._answer(asked, seconds, request.client or "a client")
 
-    def _use_cache(self, asked: messages.UseCache, seconds: float) -> Awaitable[ForwardResponse]:
-        operation = decode_operation(asked.operation)
-        if asked.request_id is None and not isinstance(operation, Get):
-            raise ValueError("a change of the cache needs a number in a session")
+    def _use(self, asked: Use, seconds: float, client: str) -> Awaitable[ForwardResponse]:
+        feature, operation = self._features[type(asked)], asked.decoder.decode(asked.operation)
+        if asked.request_id is None and not operation.is_query:
+            raise ValueError(f"a change of {asked.subject} needs a number in a session")
         try:
             is_stale = asked.is_stale and self._has_usable_copy()
-            if is_stale and (answer := self._cache.answer_stale(operation)):
+            if is_stale and (answer := feature.answer_stale(operation)):
                 return self._done(_response(answer))
         except RaftError as error:
             return self._done(_response(error))
-        return _awaited(self._cache.answer, operation, seconds, asked.request_id)
+        return _awaited(feature.answer, operation, seconds, asked.request_id, client)
 
     def _done(self, response: ForwardResponse) -> asyncio.Future[ForwardResponse]:
         future: asyncio.Future[ForwardResponse] = self._loop.create_future()
@@ -119,7 +113,7 @@ class ClientEndpoint:
 
     async def _answer(
         self,
-        asked: messages.Invoke | messages.Open | messages.Call | messages.LockRequest,
+        asked: messages.Invoke | messages.Open | messages.Call | PlainRequest,
         seconds: float,
         client: str,
     ) -> ForwardResponse:
@@ -132,7 +126,7 @@ class ClientEndpoint:
             elif isinstance(asked, messages.Call):
                 answer = await self._call(asked, seconds)
             else:
-                answer = await self._locks.answer(asked, seconds, client)
+                answer = await self._features[type(asked)].answer(asked, seconds, None, client)
         except (RaftError, CommandError) as error:
             return _response(error)
         except ConfigError as error:  # the request id is malformed
@@ -222,7 +216,7 @@ class ClientEndpoint:
             values = _checked(method, given)
             if not self._fsm.cluster.schemas:
                 await self._calls.wait_active(seconds)
-            await self._node.read_index(timeout=seconds)
+            await self._calls.read_index(timeout=seconds)
             return self._fsm.run_query(method, values)
         function = getattr(type(self._fsm.application), call.name)
         try:

@@ -13,71 +13,36 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Protocol
 
+from rafthttp.features.feature import Features
 from rafthttp.http.incoming.handler import ForwardHandler, ForwardRequest, ForwardResponse
 from rafthttp.http.messages import NOTHING_DONE
 from rafthttp.http.streams.call_frames import RECEIPT, Receipt
 from rafthttp.node.agreement import Agreement, answer_state_request
-from rafthttp.node.copies.own_copy import OwnCopy
 from rafthttp.node.copies.repair import COPY
 from rafthttp.node.copies.reports import STATE
 from rafthttp.node.forwarding import format as messages
 from rafthttp.node.forwarding.format import APPLY, READ_INDEX
-from rafthttp.node.forwarding.requests import LeaderClient
 from rafthttp.node.given_state import TypedState
-from rafthttp.node.membership.member import Membership
-from rafthttp.node.monitoring.poll import REPORT, Monitor
+from rafthttp.node.monitoring.poll import REPORT
 from rafthttp.node.operations import administrators
 from rafthttp.node.operations.backups import Backups
 from rafthttp.node.operations.client_format import CALL
 from rafthttp.node.operations.clients import CalledNode, ClientEndpoint
+from rafthttp.node.parts import NodeParts
 from rafthttp.raft.errors import RaftError, ShutdownError
-from rafthttp.raft.raft import Raft, reads_of
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.raft import reads_of
 
 
 class AnsweringNode(administrators.AdministeredNode, CalledNode, Protocol):
     """What the operations need of a `Node`."""
 
 
-class AnsweringParts(Protocol):
-    """What these requests need of a running node."""
-
-    @property
-    def raft(self) -> Raft:
-        """The consensus server."""
-        ...
-
-    @property
-    def leader_client(self) -> LeaderClient:
-        """Has the proposer, and the streams that wait for a receipt."""
-        ...
-
-    @property
-    def membership(self) -> Membership:
-        """Knows whether the node is a member."""
-        ...
-
-    @property
-    def monitor(self) -> Monitor:
-        """Makes the node's report."""
-        ...
-
-    @property
-    def copy(self) -> OwnCopy | None:
-        """Repairs the copy of a `StateMachine`."""
-        ...
-
-    @property
-    def tasks(self) -> Supervisor:
-        """Those of the node."""
-        ...
-
-
 def operation_table(
     node: AnsweringNode,
-    parts: Callable[[], AnsweringParts],
+    parts: Callable[[], NodeParts],
     backups: Backups,
     typed: TypedState | None,
+    features: Features | None,
     agreement: Callable[[], Agreement | None],
 ) -> ForwardHandler:
     """Return the function that answers all forwarded requests, for one run of a node.
@@ -87,6 +52,7 @@ def operation_table(
         parts: returns its parts, or raises `ShutdownError` while it starts or stops.
         backups: answers requests for its snapshots.
         typed: None with an `FSM`. Such a node does not know the operations `call` and `state`.
+        features: likewise.
         agreement: returns None while the node starts or stops.
     """
     table: dict[str, ForwardHandler] = {
@@ -103,9 +69,9 @@ def operation_table(
         "repair": partial(answer_member, partial(repair, backups), parts),
         COPY: partial(answer_member, partial(repair, backups), parts),
     }
-    if typed is not None:
+    if typed is not None and features is not None:
         table[CALL] = ClientEndpoint(
-            node, typed.fsm, typed.calls, typed.cache, partial(has_usable_copy, parts)
+            node, typed.fsm, typed.calls, features, partial(has_usable_copy, parts)
         ).answer
         table[STATE] = partial(answer_state_request, typed.fsm, agreement)
     unknown = partial(answer_member, refuse_unknown, parts)
@@ -116,7 +82,7 @@ def operation_table(
     return answer
 
 
-def has_usable_copy(parts: Callable[[], AnsweringParts]) -> bool:
+def has_usable_copy(parts: Callable[[], NodeParts]) -> bool:
     """See the argument of `ClientEndpoint`."""
     running = parts()
     if not running.membership.takes_part() and (obstacle := running.membership.obstacle):
@@ -125,8 +91,8 @@ def has_usable_copy(parts: Callable[[], AnsweringParts]) -> bool:
 
 
 async def answer_member(
-    operation: Callable[[AnsweringParts, ForwardRequest], Awaitable[ForwardResponse]],
-    parts: Callable[[], AnsweringParts],
+    operation: Callable[[NodeParts, ForwardRequest], Awaitable[ForwardResponse]],
+    parts: Callable[[], NodeParts],
     request: ForwardRequest,
 ) -> ForwardResponse:
     """Run one of the operations below, and turn its refusal into a response.
@@ -144,7 +110,7 @@ async def answer_member(
         return ForwardResponse(503, str(error).encode(), NOTHING_DONE)
 
 
-async def apply(parts: AnsweringParts, request: ForwardRequest) -> ForwardResponse:
+async def apply(parts: NodeParts, request: ForwardRequest) -> ForwardResponse:
     """Replicate commands, and return the result or the error of each."""
     commands = messages.decode_commands(request.body)
     calls = parts.leader_client.proposer.apply_all(parts.raft, commands)
@@ -156,7 +122,7 @@ async def apply(parts: AnsweringParts, request: ForwardRequest) -> ForwardRespon
     return ForwardResponse(200, messages.encode_answers(answers))
 
 
-async def read_index(parts: AnsweringParts, request: ForwardRequest) -> ForwardResponse:
+async def read_index(parts: NodeParts, request: ForwardRequest) -> ForwardResponse:
     """Return the index that a linearizable read must include."""
     raft, (timeout, asker) = parts.raft, messages.decode_read_index(request.body)
     index = None if asker is None else reads_of(raft).confirm_with(asker)
@@ -170,7 +136,7 @@ async def read_index(parts: AnsweringParts, request: ForwardRequest) -> ForwardR
     return ForwardResponse(200, messages.encode_answers([index]))
 
 
-async def take_receipt(parts: AnsweringParts, request: ForwardRequest) -> ForwardResponse:
+async def take_receipt(parts: NodeParts, request: ForwardRequest) -> ForwardResponse:
     """Learn from a leader what became of the commands on a stream that was cut."""
     receipt = Receipt.unpack(request.body)
     if receipt is None:
@@ -179,14 +145,12 @@ async def take_receipt(parts: AnsweringParts, request: ForwardRequest) -> Forwar
     return ForwardResponse(200)
 
 
-async def report(parts: AnsweringParts, _: ForwardRequest) -> ForwardResponse:
+async def report(parts: NodeParts, _: ForwardRequest) -> ForwardResponse:
     """Return this member's report, for another member's overview."""
     return parts.monitor.answer()
 
 
-async def repair(
-    backups: Backups, parts: AnsweringParts, request: ForwardRequest
-) -> ForwardResponse:
+async def repair(backups: Backups, parts: NodeParts, request: ForwardRequest) -> ForwardResponse:
     """Take the state of another member, or give this one's."""
     if parts.copy is None:
         return ForwardResponse(409, b"only a member with a StateMachine can be repaired")
@@ -195,7 +159,7 @@ async def repair(
     return await backups.answer_repair(parts.copy.repairs, parts.tasks, request)
 
 
-async def refuse_unknown(_: AnsweringParts, request: ForwardRequest) -> ForwardResponse:
+async def refuse_unknown(_: NodeParts, request: ForwardRequest) -> ForwardResponse:
     """Refuse an operation that this node lacks. By the 400, later releases know an earlier one."""
     raise messages.ForwardFormatError(f"the operation {request.op[:40]!r} is unknown")
 

@@ -7,10 +7,9 @@ case and base units.
 from __future__ import annotations
 
 import asyncio
-import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from itertools import accumulate
-from typing import Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from prometheus_client.metrics_core import (
     CounterMetricFamily,
@@ -20,8 +19,7 @@ from prometheus_client.metrics_core import (
 )
 from prometheus_client.registry import Collector
 
-from rafthttp.node.monitoring.jobs_and_locks import JobSummary, LockSummary, summarize
-from rafthttp.node.monitoring.namespaces import figures_of
+from rafthttp.features.feature import Family
 from rafthttp.node.parts import NodeParts
 from rafthttp.node.runner import Runner
 from rafthttp.node.workers.host import Host
@@ -41,8 +39,6 @@ _ELECTIONS: Final = {
 _LOOP_SECONDS: Final = 5.0
 # A worker may be scraped on its event loop, which then waits for the member.
 _MEMBER_SECONDS: Final = 2.0
-# Each name is a new series for Prometheus, so the short waits of a busy application get none.
-_NAMED_WAIT_SECONDS: Final = 1.0
 
 _PlainMetric: TypeAlias = tuple[str, str, str, list[tuple[str, dict[str, str], float]]]
 
@@ -101,7 +97,7 @@ def plain_metrics(running: NodeParts) -> list[_PlainMetric]:
 
 
 def _metrics(running: NodeParts) -> list[Metric]:
-    parts = _gauges, _leader_gauges, _counters, _jobs_and_locks, _cache
+    parts = _gauges, _leader_gauges, _counters, _features
     return [metric for part in parts for metric in part(running)]
 
 
@@ -160,79 +156,19 @@ def _counters(running: NodeParts) -> Iterator[Metric]:
         ("install_snapshot", "Snapshots that a leader sent here.", metrics.snapshots_received),
     ):
         yield CounterMetricFamily(f"raft_{name}", text, value)
-    errors = [([outcome.value], requests.failures[outcome]) for outcome in Outcome]
+    errors = [(outcome.value, requests.failures[outcome]) for outcome in Outcome]
     yield _counter("apply_errors", "Commands that raised a RaftError.", ["outcome"], errors)
     counts = {**_ELECTIONS, **metrics.roles}
-    roles = [([state.value, cause.value], count) for (state, cause), count in counts.items()]
+    roles = [(state.value, cause.value, count) for (state, cause), count in counts.items()]
     yield _counter("state", "Changes of this server's role.", ["state", "reason"], roles)
     yield _histogram("commit_time", "From the leader's log to the result.", metrics.commit_time)
     yield _histogram("store_logs", "One flush of the log to disk.", metrics.store_logs)
     yield _histogram("fsm_apply_batch", "Applying one batch of entries.", metrics.fsm_apply_batch)
 
 
-def _jobs_and_locks(running: NodeParts) -> Iterator[Metric]:
-    if (coordination := running.coordination) is not None:
-        jobs, locks = summarize(coordination.cluster.state, coordination.job_status(), time.time())
-        yield from (one for one in (*_job_gauges(jobs), *_lock_gauges(locks)) if one.samples)
-
-
-def _job_gauges(jobs: JobSummary) -> Iterator[Metric]:
-    """Yield no text of an error: an application's own page of metrics may be open to all."""
-    for name, text, total in (
-        ("jobs", "Jobs that this node has declared.", jobs.total),
-        ("jobs_failing", "Jobs that have failed since their last success.", jobs.failing),
-        ("jobs_overdue", "Jobs that still run although their next run is due.", jobs.overdue),
-    ):
-        yield GaugeMetricFamily(f"raft_{name}", text, total)
-    labels = ["name", "schedule", "runs_on", "outcome"]  # the label `job` is Prometheus's own
-    info = GaugeMetricFamily("raft_job_info", "Where a job runs, and its outcome.", labels=labels)
-    for job in jobs.listed:
-        texts = job.name, job.schedule, job.runs_on, job.outcome
-        info.add_metric([_label(one or "") for one in texts], 1)
-    yield info
-    for name, text, field in (
-        ("failures", "Attempts in a row that failed or timed out.", "failures"),
-        ("overdue", "1 while a run goes on although the next is due.", "is_overdue"),
-        ("last_run_timestamp_seconds", "When the latest attempt began.", "last_run"),
-        ("next_run_timestamp_seconds", "When the next run or attempt is due.", "next_run"),
-    ):
-        values = {job.name: getattr(job, field) for job in jobs.listed}
-        known = {key: float(value) for key, value in values.items() if value is not None}
-        yield _gauge(f"job_{name}", text, "name", known)
-
-
-def _lock_gauges(locks: LockSummary) -> Iterator[Metric]:
-    waits = {lock.name: lock.longest_wait or 0.0 for lock in locks.listed}
-    for name, text, value in (
-        ("locks_held", "Locks that are held, without those of jobs.", locks.held),
-        ("lock_waiters", "Requests that wait for these locks.", locks.waiters),
-        ("lock_longest_wait_seconds", "The longest such wait.", max(waits.values(), default=0)),
-    ):
-        yield GaugeMetricFamily(f"raft_{name}", text, value)
-    long = {name: seconds for name, seconds in waits.items() if seconds >= _NAMED_WAIT_SECONDS}
-    yield _gauge("lock_wait_seconds", "How long the first waiter has waited.", "name", long)
-
-
-def _cache(running: NodeParts) -> Iterator[Metric]:
-    """Yield all namespaces: a counter that came and went with a ranking would have gaps."""
-    cache = running.monitor.cache
-    figures = [] if cache is None else figures_of(cache.state.namespaces, [cache.reads()])
-    read = [(_label(one.name), one) for one in figures]
-    stored = [(label, one) for label, one in read if one.size_bytes_max is not None]
-    gauge, counter = GaugeMetricFamily, CounterMetricFamily
-    for kind, name, text, field, spaces in (
-        (gauge, "keys", "Keys in a namespace of the cache.", "keys", stored),
-        (gauge, "size_bytes", "What they count towards its limit.", "size_bytes", stored),
-        (gauge, "limit_bytes", "The size_max of a namespace.", "size_bytes_max", stored),
-        (counter, "evictions", "Keys that the limit has removed.", "evictions", stored),
-        (counter, "hits", "Keys that reads on this node have found.", "hits", read),
-        (counter, "misses", "Keys that reads on this node have not found.", "misses", read),
-    ):
-        if spaces:
-            family = kind(f"raft_cache_{name}", text, labels=["name"])
-            for label, one in spaces:
-                family.add_metric([label], getattr(one, field))
-            yield family
+def _features(running: NodeParts) -> Iterator[Metric]:
+    for feature in () if running.features is None else running.features.by_name.values():
+        yield from (one for one in map(_metric, feature.metrics()) if one.samples)
 
 
 def _label(text: str) -> str:
@@ -240,20 +176,20 @@ def _label(text: str) -> str:
     return one_line(text.replace("\\", "\\\\"))
 
 
+def _metric(family: Family) -> Metric:
+    kind = CounterMetricFamily if family.is_counter else GaugeMetricFamily
+    metric = kind(f"raft_{family.name}", family.text, labels=family.labels)
+    for *texts, value in family.samples:
+        metric.add_metric(list(map(_label, texts)), value)
+    return metric
+
+
 def _gauge(name: str, text: str, label: str, values: Mapping[str, float]) -> Metric:
-    family = GaugeMetricFamily(f"raft_{name}", text, labels=[label])
-    for key, value in values.items():
-        family.add_metric([_label(key)], value)
-    return family
+    return _metric(Family(name, text, values.items(), [label]))
 
 
-def _counter(
-    name: str, text: str, labels: Sequence[str], values: Sequence[tuple[Sequence[str], int]]
-) -> Metric:
-    family = CounterMetricFamily(f"raft_{name}", text, labels=labels)
-    for keys, value in values:
-        family.add_metric(keys, value)
-    return family
+def _counter(name: str, text: str, labels: list[str], samples: list[tuple[Any, ...]]) -> Metric:
+    return _metric(Family(name, text, samples, labels, is_counter=True))
 
 
 def _histogram(name: str, text: str, histogram: Histogram) -> Metric:

@@ -11,6 +11,7 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
+from rafthttp.features.feature import no_reports
 from rafthttp.node.forwarding.format import ForwardRefusedError
 from rafthttp.node.membership.health import ClusterHealth
 from rafthttp.node.serving import Standing
@@ -19,14 +20,12 @@ from rafthttp.node.workers.place import Place
 from rafthttp.raft import errors
 from rafthttp.raft.errors import MembershipError, Outcome, RaftError, RaftHttpError
 from rafthttp.raft.types import Leader, ServerAddress, ServerID
-from rafthttp.state.jobs.status import JobStatus
 
 OVERVIEW: Final = "overview"
 STATUS_PAGE: Final = "status_page"
 PROBE: Final = "probe"
 LEAVE: Final = "leave"
 TRANSFER: Final = "transfer"
-JOB_NAMES: Final = "job_names"
 REPORT: Final = "report"
 METRICS: Final = "metrics"
 
@@ -62,8 +61,7 @@ class Question(msgspec.Struct, frozen=True):
         must_be_ready: for `PROBE`.
         commands: how many commands the worker has called since its last report.
         failures: how many of them raised a `RaftError`, by its outcome.
-        jobs: the status of the worker's jobs that the member's imports have not declared.
-        reads: the hits and misses in its copy of the cache since its last report, by namespace.
+        reports: the new counts and the reports of features. Each key is a field of the body.
     """
 
     seconds: float | None = None
@@ -71,8 +69,7 @@ class Question(msgspec.Struct, frozen=True):
     must_be_ready: bool = False
     commands: int = 0
     failures: dict[str, int] = {}
-    jobs: list[JobStatus] = []
-    reads: dict[str, tuple[int, int]] = {}
+    reports: dict[str, Any] = {}
 
 
 class Failure(msgspec.Struct, frozen=True):
@@ -125,12 +122,16 @@ class Reply(msgspec.Struct, frozen=True):
 
 def encode(value: object) -> bytes:
     """Return the body for a struct of this module."""
-    return json.dumps(msgspec.to_builtins(value)).encode()
+    plain = msgspec.to_builtins(value)
+    if isinstance(value, Question):
+        plain |= no_reports() | plain.pop("reports")
+    return json.dumps(plain).encode()
 
 
 def decode(body: bytes, kind: type[_T]) -> _T:
     """Undo `encode`."""
-    return msgspec.convert(json.loads(body), kind)
+    plain = json.loads(body)
+    return msgspec.convert(plain | {"reports": plain} if kind is Question else plain, kind)
 
 
 def ask_blocking(place: Place, name: str, question: Question, seconds: float) -> Reply:

@@ -1,6 +1,6 @@
 """`WorkerParts`: the parts of a node in an ASGI worker, from one start to the next stop.
 
-The worker has a copy of the state, and its own locks and jobs. For all else it asks its member.
+The worker has a copy of the state, and its own `Features`. For all else it asks its member.
 """
 
 from __future__ import annotations
@@ -11,15 +11,16 @@ import threading
 from collections import Counter
 from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
+from functools import partial
+from operator import sub
 from typing import Any, Final
 
 import msgspec
 from msgspec.structs import replace
 
-from rafthttp.node.coordination import Coordination
+from rafthttp.features.feature import Counts, Features
 from rafthttp.node.given_state import TypedState
 from rafthttp.node.membership.health import ClusterHealth
-from rafthttp.node.monitoring.namespaces import Reads
 from rafthttp.node.monitoring.overview import Overview
 from rafthttp.node.monitoring.readiness import READ_SECONDS
 from rafthttp.node.serving import Standing
@@ -31,10 +32,9 @@ from rafthttp.node.workers.questions import MemberStatus, Question, Reply, decod
 from rafthttp.raft.errors import Outcome, RaftError
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import Leader
-from rafthttp.state.jobs.jobs import Jobs
 
 _REPORT_SECONDS: Final = 1.0
-"""Between two reports of counts and jobs, and the timeout of one."""
+"""Between two reports, and the timeout of one."""
 
 _REPLY_SECONDS: Final = 2.0
 """Added to the time that the member may work on a question. So its own error comes first."""
@@ -46,17 +46,17 @@ class WorkerParts:
     Args:
         link: is open.
         typed: has the copy of the state.
-        jobs: those that the application has declared.
+        node: for `Features`.
         tasks: those of the node.
         timeout: that of the node.
 
     Attributes:
         status: the latest that the member has sent.
-        name: of this worker, for the log and as the owner of its locks.
+        name: of this worker, for the log and for operators.
     """
 
     def __init__(
-        self, link: Link, typed: TypedState, jobs: Jobs, tasks: Supervisor, timeout: float
+        self, link: Link, typed: TypedState, node: object, tasks: Supervisor, timeout: float
     ) -> None:
         self._link = link
         self._timeout = timeout
@@ -66,25 +66,20 @@ class WorkerParts:
         self.status = decode(link.status, MemberStatus)
         link.on_status = lambda: self._note(decode(link.status, MemberStatus))
         self.name = tasks.owner = f"{self.status.id} (worker {os.getpid()})"
-        self.coordination = Coordination(
-            self.name, lambda: self.leader is not None, typed.cluster, jobs, timeout
-        )
+        self.features = Features(node, typed.cluster, self.name)
         self._typed = typed
         typed.withheld = lambda: self.status.standing.withheld
         self._note(self.status)
         self._counting = threading.Lock()
         self._reported = Counter[str]()
-        self._cache = typed.cache
-        self._reported_reads = typed.cache.reads()  # the cache outlives a stop
-        self._members_jobs: tuple[int, frozenset[str]] = (0, frozenset())
-        """The process id of a member, and the jobs that it has declared itself."""
+        self._reported_counts: dict[str, Counts] = {}
 
     def start_tasks(self, stack: AsyncExitStack, end_streams: Callable[[], None]) -> None:
         """Start the background tasks, which `stack` ends."""
         tasks, address = self.tasks, self.status.address
         port = None if address == NO_ADDRESS else int(address.rpartition(":")[2])
         stack.push_async_callback(tasks.close)
-        self.coordination.start(tasks)
+        self.features.start(tasks, lambda: self.leader is not None, None)
         tasks.keep("reports to the member process", self._keep_reporting, is_needed=False)
         tasks.keep(
             "watches the web server",
@@ -142,8 +137,8 @@ class WorkerParts:
         return Leader(*leader)
 
     async def prepare_stop(self, seconds: float) -> None:
-        """Give back the locks within these seconds. The member leads on."""
-        await self.coordination.close(seconds)
+        """Close the features within these seconds. The member leads on."""
+        await self.features.close(seconds)
         if seconds > 0 and self._link.is_attached:
             with suppress(RaftError):
                 await self._send_report(self.take_counts(), min(seconds, _REPORT_SECONDS))
@@ -154,19 +149,13 @@ class WorkerParts:
             counts = Counter({one.value: self.requests.failures[one] for one in Outcome})
             counts["commands"] = self.requests.commands
             new, self._reported = counts - self._reported, counts
-            reads = self._take_reads()
-        return Question(commands=new.pop("commands", 0), failures=dict(new), reads=reads)
-
-    def _take_reads(self) -> Reads:
-        before, self._reported_reads = self._reported_reads, self._cache.reads()
-        new: Reads = {}
-        for name, (hits, misses) in self._reported_reads.items():
-            old_hits, old_misses = before.get(name, (0, 0))
-            if hits < old_hits or misses < old_misses:  # it gave way to another name meanwhile
-                new[name] = hits, misses
-            elif hits > old_hits or misses > old_misses:
-                new[name] = hits - old_hits, misses - old_misses
-        return new
+            before, self._reported_counts = self._reported_counts, self.features.counts()
+            reports = {
+                key: added
+                for key, counted in self._reported_counts.items()
+                if (added := _added(before.get(key, {}), counted))
+            }
+        return Question(commands=new.pop("commands", 0), failures=dict(new), reports=reports)
 
     def _note(self, status: MemberStatus | None) -> None:
         if status is not None and status.clock >= self.status.clock:
@@ -189,13 +178,23 @@ class WorkerParts:
                     await self._report()
 
     async def _report(self) -> None:
-        jobs, pid = self.coordination.jobs, self.status.pid
-        if jobs.names and self._members_jobs[0] != pid:
-            self._members_jobs = pid, frozenset(await self._ask(questions.JOB_NAMES, Question()))
-        own = jobs.names - self._members_jobs[1]
-        listed = [job for job in jobs.status() if job.name in own] if own else []
-        await self._send_report(replace(self.take_counts(), jobs=listed), _REPORT_SECONDS)
+        reports, ask = {}, partial(self._ask, question=Question())
+        for feature in self.features.by_name.values():
+            if report := await feature.worker_report(ask, self.status.pid):
+                reports[feature.report_key] = report
+        counts = self.take_counts()
+        await self._send_report(replace(counts, reports=reports | counts.reports), _REPORT_SECONDS)
 
     async def _send_report(self, report: Question, seconds: float) -> None:
         if report != Question():
             await self._link.call(questions.REPORT, encode(report), seconds)
+
+
+def _added(before: Counts, now: Counts) -> Counts:
+    """Return what was counted since. A name with a lower number was dropped, and began again."""
+    added: Counts = {}
+    for name, numbers in now.items():
+        new = tuple(map(sub, numbers, before[name])) if name in before else numbers
+        if any(new):
+            added[name] = numbers if min(new) < 0 else new
+    return added

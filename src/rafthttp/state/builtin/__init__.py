@@ -1,1 +1,1 @@
-"""The library's own replicated state: active versions, holders of locks, runs of jobs."""
+"""`ClusterState`: the state machine of the library, which has those of all features."""

@@ -1,29 +1,16 @@
 """`ClusterState`: what the library itself keeps in the log of an application.
 
-It is a `StateMachine` beside the application's, in the same log and the same snapshots. Its parts
-are locks, the runs of jobs, the cache, and `Versions`, which says which rules are active. To add a
-part:
-
-1. Write its fields and commands as a `StateMachine` in this folder, and make that a base class of
-   `ClusterState`. The rules for commands are those of every `StateMachine`:
-   `self.entry.index` is higher for each later entry, and clocks and random numbers come from
-   `self.entry`. A command `acquire` is `raft.acquire` in the log, a name that no command of an
-   application can have.
-2. Use it through `ClusterClient`, which `Node` creates:
-
-       fence, _ = await cluster.call_within(5.0, ClusterState.acquire, name, owner, request, ttl)
-       await cluster.wait_until(lambda state: state.is_held(name, fence))
-
-   `call_within` applies a command once on every member, and returns its result. `wait_until` waits
-   for a condition on this process's copy, without any request.
+It is a `StateMachine` beside the application's, in the same log and the same snapshots. Its base
+classes are the state of each feature, and `Versions`, which says which rules are active. A command
+`acquire` is `raft.acquire` in the log, a name that no command of an application can have.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-from rafthttp.state.builtin.cache.state import CacheState
-from rafthttp.state.builtin.runs import Runs
+from rafthttp.features.cache.state import CacheState
+from rafthttp.features.jobs.state import Runs
 from rafthttp.state.encoding.schema import Schema, may_follow
 from rafthttp.state.machine import StateMachine, command
 

@@ -45,8 +45,6 @@ from rafthttp.state.values.table import Table
 
 _S = TypeVar("_S", bound=StateMachine)
 
-_CACHE_COMMANDS: Final = frozenset({"raft.change_cache", "raft.trim_cache"})
-
 
 class TypedFSM(FSM, Generic[_S]):
     """Runs two state machines on one log: the application's, and the library's own.
@@ -61,7 +59,7 @@ class TypedFSM(FSM, Generic[_S]):
         application: this process's copy of the application's state.
         cluster: this process's copy of the library's state.
         waiters: tasks that wait for a change of either.
-        cluster_waiters: tasks that wait for a change of `cluster`. The cache does not wake them.
+        cluster_waiters: tasks that wait for a change of `cluster`. See `quiet_commands`.
         digest: of what this program knows, to compare it with that of other members.
         rules: by which entries are applied now.
         history: the last commands.
@@ -86,6 +84,7 @@ class TypedFSM(FSM, Generic[_S]):
         self.cluster = ClusterState()
         self.waiters = Waiters()
         self.cluster_waiters = Waiters()
+        self._quiet_commands = self.cluster.all_quiet_commands()
         self._has_cluster_changed = False
         self.machines: tuple[StateMachine, StateMachine] = (self.application, self.cluster)
         self._functions: dict[Callable[..., Any], Method] = {}
@@ -326,7 +325,7 @@ class TypedFSM(FSM, Generic[_S]):
             if self.inspector is not None:
                 self.inspector.after_command(method.label, log.index)
         else:
-            if method.name not in _CACHE_COMMANDS:
+            if method.name not in self._quiet_commands:
                 self._has_cluster_changed = True
             data = b""
             if method.name == COMPARE:
@@ -398,7 +397,7 @@ class TypedFSM(FSM, Generic[_S]):
         self._adopt_rules(was_format_1=False)
         self.waiters.wake()
         self.cluster_waiters.wake()
-        self.cluster.turns.wake_all()
+        self.cluster.wake_all()
         discard(replaced)
 
     def field_values(self) -> list[Any]:

@@ -1,0 +1,41 @@
+"""`SendableUse`: one call of a feature, as a client sends it."""
+
+from __future__ import annotations
+
+from typing import NoReturn
+
+from rafthttp.features.requests import FeatureCall, Use
+from rafthttp.raft.errors import CommandError, EntryTooLargeError, VersionError
+from rafthttp.state.sessions.envelope import SessionRequest
+
+
+class SendableUse:
+    """Implements `Sendable` for a `FeatureCall`."""
+
+    def __init__(self, call: FeatureCall) -> None:
+        self._call = call
+        self.is_query = call.operation.is_query
+        self.is_stale = call.is_stale
+        self.needs_number = not self.is_query
+        self.request_id: str | SessionRequest | None = None
+
+    def request(self, *, is_described: bool = False) -> Use:
+        """Return the request. It has no class to describe."""
+        assert not isinstance(self.request_id, str), "only `call_once` has a key"
+        return self._call.kind(self._call.data, self.request_id, self.is_stale)
+
+    def is_answered_by(self, answer: object) -> bool:
+        """Return True, as a member never asks for more."""
+        return True
+
+    def old_request(self) -> NoReturn:
+        """Raise `VersionError`, as the request has no earlier form."""
+        raise VersionError(
+            f"a member does not know this call of {self._call.kind.subject}, because it runs an"
+            " earlier release of raft-http or a bare FSM. Nothing was done. Upgrade all members"
+            " first"
+        )
+
+    def explain(self, error: EntryTooLargeError | CommandError) -> Exception:
+        """Return the error, which already names its cause."""
+        return error

@@ -1,0 +1,1 @@
+"""Keys that expire. `rafthttp.cache` has the public names."""

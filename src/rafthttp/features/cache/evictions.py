@@ -1,0 +1,87 @@
+"""`EvictionLog`: warns that a namespace of the cache loses keys before their time."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections import deque
+from collections.abc import Mapping
+from dataclasses import dataclass
+from math import inf
+from typing import Final
+
+from rafthttp.features.cache.namespace import Namespace
+from rafthttp.features.cache.state import CacheState
+from rafthttp.raft.raft import Raft
+from rafthttp.raft.runtime.reporting.notifier import event
+from rafthttp.raft.types import State
+
+_log = logging.getLogger("rafthttp.node")
+
+_LOOK_SECONDS: Final = 1.0
+_REMINDER_SECONDS: Final = 600.0
+"""Between two lines for one namespace."""
+_LINES_MAX: Final = 5
+_LINES_SECONDS: Final = 60.0
+"""For all namespaces together. Those that must wait keep their counts."""
+
+
+@dataclass(slots=True)
+class _Noted:
+    evictions: int = 0
+    logged_at: float = -inf
+
+
+class EvictionLog:
+    """Compares the evictions of each namespace with those that it has already noted."""
+
+    def __init__(self, node_id: str) -> None:
+        self._node_id = node_id
+        self._noted: dict[str, _Noted] = {}
+        self._lines = deque([-inf] * _LINES_MAX, _LINES_MAX)
+
+    def look(self, spaces: Mapping[str, Namespace], now: float, *, warns: bool) -> None:
+        """Log new evictions, as far as the limits allow. Unless it `warns`, pass over them."""
+        evicting = {name: space for name, space in list(spaces.items()) if space.evictions}
+        self._noted = {name: self._noted.get(name) or _Noted() for name in evicting}
+        # The longest silence first, so that no namespace hides another.
+        for name, noted in sorted(self._noted.items(), key=lambda item: item[1].logged_at):
+            space = evicting[name]
+            count = space.evictions - noted.evictions
+            if not warns or count <= 0:  # a restored backup may have fewer
+                noted.evictions = space.evictions
+            elif now >= max(noted.logged_at + _REMINDER_SECONDS, self._lines[0] + _LINES_SECONDS):
+                noted.evictions, noted.logged_at = space.evictions, now
+                self._lines.append(now)
+                self._warn(name, count, space.size_bytes_max)
+
+    def _warn(self, name: str, count: int, limit: int) -> None:
+        _log.warning(
+            "%s: the cache's namespace %r is full, and evicts keys before their time (%d more)."
+            " If they must stay, as sessions must, raise its size_max, which is %d bytes"
+            " (SIZE_MAX in Django's OPTIONS)",
+            *(self._node_id, name, count, limit),
+            extra=event("cache_evicts", namespace=name, evictions=count, size_bytes_max=limit),
+        )
+
+
+class EvictionWatch:
+    """Warns only on the leader, and not of what a start applies again from the log."""
+
+    def __init__(self, state: CacheState, raft: Raft) -> None:
+        self._state, self._raft = state, raft
+        self._log = EvictionLog(raft.id)
+        self._replays_to = raft.last_index
+        self._has_replayed = self._replays_to <= 1  # the first entry is a configuration
+
+    async def run(self) -> None:
+        """Look for evictions, until cancelled."""
+        while True:
+            await asyncio.sleep(_LOOK_SECONDS)
+            self._look()
+
+    def _look(self) -> None:
+        warns = self._has_replayed and self._raft.state is State.LEADER
+        self._has_replayed = self._raft.applied_index >= self._replays_to
+        self._log.look(self._state.namespaces, time.monotonic(), warns=warns)

@@ -1,0 +1,205 @@
+"""The operations of the cache, as clients send them and as the log has them, and their answers.
+
+An operation is msgpack `[kind, namespace, field, ...]`. Its answer is `[0, result]`, or the number
+of an exception and its text.
+
+To add a call to the cache, write a class here and add it to `Change`. Raise `ClusterState.version`,
+and set the class's `since` to it. Then add its request to `requests.py`, and its methods to
+`handles.py`. Never change the fields or the effect of an existing class, because logs have it.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, ClassVar, Final, TypeAlias
+
+from msgspec import Meta, Struct, msgpack
+
+from rafthttp.features.cache.namespace import Namespace
+from rafthttp.features.cache.records import (
+    INTEGER,
+    INTEGER_MAX,
+    INTEGER_MIN,
+    KEY_LENGTH_MAX,
+    KEYS_MAX,
+    NAME_LENGTH_MAX,
+    NEVER,
+    OPERATION_SIZE_BYTES_MAX,
+    VALUE_AT,
+    VALUE_SIZE_BYTES_MAX,
+    deadline_of,
+    integer_value,
+)
+from rafthttp.features.cache.windows import MovingWindow, SlidingWindow
+from rafthttp.features.requests import Use
+from rafthttp.raft.errors import EntryTooLargeError, OverloadedError
+from rafthttp.state.expiring import TTL_SECONDS_MAX
+
+_TTL_NS_MAX: Final = TTL_SECONDS_MAX * 10**9
+
+_Name: TypeAlias = Annotated[str, Meta(min_length=1, max_length=NAME_LENGTH_MAX)]
+_Key: TypeAlias = Annotated[str, Meta(max_length=KEY_LENGTH_MAX)]
+_Keys: TypeAlias = Annotated[list[_Key], Meta(max_length=KEYS_MAX)]
+_Value: TypeAlias = Annotated[bytes, Meta(min_length=1, max_length=1 + VALUE_SIZE_BYTES_MAX)]
+_Integer: TypeAlias = Annotated[int, Meta(ge=INTEGER_MIN, le=INTEGER_MAX)]
+_Count: TypeAlias = Annotated[int, Meta(ge=0, le=INTEGER_MAX)]
+_Ttl: TypeAlias = Annotated[int, Meta(ge=0, le=_TTL_NS_MAX)] | None
+
+REFUSALS: Final = (KeyError, TypeError, OverflowError, EntryTooLargeError, OverloadedError)
+"""What an operation raises before it changes anything. In an answer, the first is number 1."""
+
+
+class _Operation(Struct, array_like=True, tag=str.lower, forbid_unknown_fields=True, gc=False):
+    namespace: _Name
+
+    is_query: ClassVar[bool] = False
+    since: ClassVar[int] = 5
+    """No member writes it before this version of `ClusterState` is active."""
+
+
+class Get(_Operation):
+    """Read keys; it is never in the log. The result is the time, and a record or nil for each."""
+
+    keys: _Keys
+
+    is_query: ClassVar[bool] = True
+
+
+class _Change(_Operation):
+    size_bytes_max: _Count
+    """For `Namespace.ask_for_limit`; 0 leaves the limit as it is."""
+
+
+class Store(_Change):
+    """Store values. The result has a byte for each key: whether it was stored."""
+
+    values: Annotated[dict[_Key, _Value], Meta(max_length=KEYS_MAX)]
+    ttl_ns: _Ttl
+    replaces: bool
+
+    def apply(self, space: Namespace, now_ns: int) -> bytes:
+        """Change a namespace, and return the result."""
+        until, values = _deadline(self.ttl_ns, now_ns), self.values
+        stored = [self.replaces or space.find(key, now_ns) is None for key in values]
+        items = zip(values.items(), stored, strict=True)
+        space.write([(key, value, until) for (key, value), is_stored in items if is_stored], now_ns)
+        return bytes(stored)
+
+
+class Increase(_Change):
+    """Add to integers. The result has their new values."""
+
+    amounts: Annotated[dict[_Key, _Integer], Meta(max_length=KEYS_MAX)]
+    ttl_ns: _Ttl
+    creates: bool
+
+    def apply(self, space: Namespace, now_ns: int) -> list[int]:
+        """Change a namespace, and return the result."""
+        numbers: list[int] = []
+        items: list[tuple[str, bytes, int]] = []
+        for key, amount in self.amounts.items():
+            record = space.find(key, now_ns)
+            if record is None:
+                if not self.creates:
+                    raise KeyError(key)
+                number, until = amount, _deadline(self.ttl_ns, now_ns)
+            elif record.startswith(INTEGER, VALUE_AT):
+                number = int.from_bytes(record[VALUE_AT + 1 :], signed=True) + amount
+                until = deadline_of(record)
+            else:
+                raise TypeError(f"the value of {key!r} is no integer; nothing was changed")
+            numbers.append(number)
+            items.append((key, integer_value(number), until))
+        space.write(items, now_ns)
+        return numbers
+
+
+class Touch(_Change):
+    """Give keys a new ttl. The result has a byte for each key: whether it exists."""
+
+    keys: _Keys
+    ttl_ns: _Ttl
+
+    def apply(self, space: Namespace, now_ns: int) -> bytes:
+        """Change a namespace, and return the result."""
+        until = _deadline(self.ttl_ns, now_ns)
+        found = {key: space.find(key, now_ns) for key in self.keys}
+        space.write([(key, one[VALUE_AT:], until) for key, one in found.items() if one], now_ns)
+        return bytes([found[key] is not None for key in self.keys])
+
+
+class Delete(_Change):
+    """Remove keys. The result has a byte for each key: whether it existed."""
+
+    keys: _Keys
+
+    def apply(self, space: Namespace, now_ns: int) -> bytes:
+        """Change a namespace, and return the result."""
+        return bytes([key in space.records and space.remove(key) > now_ns for key in self.keys])
+
+
+class Clear(_Change):
+    """Remove all keys. The result is their number, with expired ones that were not yet removed."""
+
+    def apply(self, space: Namespace, now_ns: int) -> int:
+        """Change a namespace, and return the result."""
+        count = len(space.records)
+        space.clear()
+        return count
+
+
+class Hit(_Change):
+    """Count a hit of a rate limit if it fits (`windows.py`). The result is whether it did."""
+
+    key: _Key
+    amount: _Count
+    limit: _Count
+    window_ns: Annotated[int, Meta(gt=0, le=_TTL_NS_MAX)]
+    is_moving: bool
+
+    def apply(self, space: Namespace, now_ns: int) -> bool:
+        """Change a namespace, and return the result."""
+        kind = MovingWindow if self.is_moving else SlidingWindow
+        window = kind(space.find(self.key, now_ns), self.window_ns, now_ns)
+        fits = window.count + self.amount <= self.limit
+        if fits and self.amount:
+            space.write([(self.key, *window.with_hit(self.amount))], now_ns)
+        return fits
+
+
+Change: TypeAlias = Store | Increase | Touch | Delete | Clear | Hit
+
+
+class UseCache(Use, frozen=True):
+    """A client's request with one of these operations."""
+
+    operation: Annotated[bytes, Meta(max_length=OPERATION_SIZE_BYTES_MAX)]
+
+    subject: ClassVar[str] = "the cache"
+    decoder: ClassVar[msgpack.Decoder[Any]] = msgpack.Decoder(Get | Change)
+
+
+encode: Final = msgpack.Encoder().encode
+decode_change: Final = msgpack.Decoder(Change).decode
+_decode_answer: Final = msgpack.Decoder(tuple[int, Any]).decode
+
+
+def _deadline(ttl_ns: int | None, now_ns: int) -> int:
+    return NEVER if ttl_ns is None else now_ns + ttl_ns
+
+
+def encode_result(result: object) -> bytes:
+    """Return the answer with a result."""
+    return encode((0, result))
+
+
+def encode_refusal(error: Exception) -> bytes:
+    """Return the answer with one of `REFUSALS`."""
+    return encode((1 + REFUSALS.index(type(error)), error.args[0]))
+
+
+def result_of(answer: bytes) -> Any:
+    """Return the result in an answer, or raise its exception."""
+    number, content = _decode_answer(answer)
+    if number:
+        raise REFUSALS[number - 1](content)
+    return content

@@ -1,0 +1,104 @@
+"""Summarize the namespaces of the cache for operators: names and figures, never keys or values.
+
+This module has no clock and no network.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Final
+
+from msgspec import Struct
+
+from rafthttp.features.cache.namespace import Namespace
+from rafthttp.features.feature import Counts, Family
+
+LISTED_MAX: Final = 100
+"""These take less than 140 kB of JSON, which fits beside the jobs."""
+
+
+class NamespaceFigures(Struct, frozen=True):
+    """One namespace of the cache.
+
+    Attributes:
+        keys: how many it has, with expired ones that were not yet removed.
+        size_bytes: how much they count towards the limit.
+        size_bytes_max: the limit; None for a namespace that was only read.
+        hits: how many keys reads have found, since each member started.
+        misses: how many they have not found.
+        evictions: how many keys the limit has removed before their time.
+    """
+
+    name: str
+    keys: int
+    size_bytes: int
+    size_bytes_max: int | None
+    hits: int
+    misses: int
+    evictions: int
+
+
+class CacheSummary(Struct, frozen=True):
+    """The namespaces that were written or read.
+
+    Attributes:
+        total: how many there are.
+        keys: of all namespaces.
+        size_bytes: likewise.
+        evictions: likewise.
+        listed: the first 100: those with evictions, then the others, each the largest first.
+    """
+
+    total: int
+    keys: int
+    size_bytes: int
+    evictions: int
+    listed: list[NamespaceFigures]
+
+
+def figures_of(spaces: Mapping[str, Namespace], reads: Iterable[Counts]) -> list[NamespaceFigures]:
+    """Return every namespace of a copy, with the sum of the reads of some members."""
+    sums = dict.fromkeys(spaces, (0, 0))
+    for of_member in reads:
+        for name, (hits, misses) in of_member.items():
+            before = sums.get(name, (0, 0))
+            sums[name] = before[0] + hits, before[1] + misses
+    return [_figures(name, spaces.get(name), *counts) for name, counts in sums.items()]
+
+
+def _figures(name: str, space: Namespace | None, hits: int, misses: int) -> NamespaceFigures:
+    if space is None:
+        return NamespaceFigures(name, 0, 0, None, hits, misses, 0)
+    sizes = len(space.records), space.size_bytes, space.size_bytes_max
+    return NamespaceFigures(name, *sizes, hits, misses, space.evictions)
+
+
+def summarize_cache(figures: Sequence[NamespaceFigures]) -> CacheSummary:
+    """Return a summary of a bounded size."""
+    return CacheSummary(
+        len(figures),
+        sum(one.keys for one in figures),
+        sum(one.size_bytes for one in figures),
+        sum(one.evictions for one in figures),
+        heapq.nsmallest(LISTED_MAX, figures, key=_rank),
+    )
+
+
+def _rank(one: NamespaceFigures) -> tuple[bool, int, str]:
+    return not one.evictions, -one.size_bytes, one.name
+
+
+def cache_metrics(read: Sequence[NamespaceFigures]) -> Iterator[Family]:
+    """Yield all namespaces: a counter that came and went with a ranking would have gaps."""
+    stored = [one for one in read if one.size_bytes_max is not None]
+    for name, text, field, spaces, is_counter in (
+        ("keys", "Keys in a namespace of the cache.", "keys", stored, False),
+        ("size_bytes", "What they count towards its limit.", "size_bytes", stored, False),
+        ("limit_bytes", "The size_max of a namespace.", "size_bytes_max", stored, False),
+        ("evictions", "Keys that the limit has removed.", "evictions", stored, True),
+        ("hits", "Keys that reads on this node have found.", "hits", read, True),
+        ("misses", "Keys that reads on this node have not found.", "misses", read, True),
+    ):
+        samples = [(one.name, getattr(one, field)) for one in spaces]
+        yield Family(f"cache_{name}", text, samples, ["name"], is_counter)

@@ -1,0 +1,189 @@
+"""`Requests`: turns each call of the cache into an operation, and its result into Python's.
+
+It waits for nothing, so blocking and async callers share it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from itertools import compress
+from operator import itemgetter
+from typing import Any, ClassVar, Generic, TypeVar
+
+from rafthttp.features.cache import arguments, operations
+from rafthttp.features.cache.arguments import (
+    Value,
+    checked_integer,
+    checked_key,
+    checked_keys,
+    ttl_ns_of,
+)
+from rafthttp.features.cache.operations import Change, Get
+from rafthttp.features.cache.records import NEVER, deadline_of
+from rafthttp.features.cache.windows import MovingWindow, SlidingWindow
+from rafthttp.features.requests import Use
+from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.support.durations import Duration
+
+_T = TypeVar("_T")
+_W = TypeVar("_W", MovingWindow, SlidingWindow)
+
+
+class Request(Generic[_T]):
+    """One call, whose arguments were checked and copied. It implements `FeatureCall`."""
+
+    __slots__ = ("_convert", "data", "is_stale", "operation")
+
+    kind: ClassVar[type[Use]] = operations.UseCache
+
+    def __init__(
+        self, operation: Get | Change, convert: Callable[[Any], _T], is_stale: bool = False
+    ) -> None:
+        self.operation = operation
+        self.data = operations.encode(operation)
+        self.is_stale = is_stale
+        self._convert = convert
+        arguments.check_call_size(len(self.data))
+
+    def result(self, answer: bytes) -> _T:
+        """Return the result in an answer, or raise its exception."""
+        return self._convert(operations.result_of(answer))
+
+
+@dataclass(frozen=True, slots=True)
+class Requests:
+    """Makes the requests for one namespace. `Cache` documents them.
+
+    Attributes:
+        name: of the namespace.
+        size_bytes_max: its limit, or 0 to leave that as it is.
+    """
+
+    name: str = "default"
+    size_bytes_max: int = 0
+
+    @classmethod
+    def of(cls, name: str, size_max: int | str | None) -> Requests:
+        """Check the arguments of `Cache.namespace`."""
+        size = 0 if size_max is None else arguments.checked_size(size_max)
+        return cls(arguments.checked_name(name), size)
+
+    def _read(
+        self, key: str, convert: Callable[[bytes | None, int], _T], is_stale: bool = False
+    ) -> Request[_T]:
+        operation = Get(self.name, [checked_key(key)])
+        return Request(operation, lambda found: convert(found[1][0], found[0]), bool(is_stale))
+
+    def get(self, key: str, default: _T, is_stale: bool) -> Request[Value | _T]:
+        """Return the request for the value of a key."""
+        return self._read(
+            key, lambda one, _: default if one is None else arguments.decode_value(one), is_stale
+        )
+
+    def get_many(self, keys: Iterable[str], is_stale: bool) -> Request[dict[str, Value]]:
+        """Return the request for the values of keys."""
+        checked = checked_keys(keys)
+
+        def convert(found: tuple[int, list[bytes | None]]) -> dict[str, Value]:
+            pairs = zip(checked, found[1], strict=True)
+            return {key: arguments.decode_value(one) for key, one in pairs if one is not None}
+
+        return Request(Get(self.name, checked), convert, bool(is_stale))
+
+    def ttl(self, key: str) -> Request[float | None]:
+        """Return the request for the seconds that a key has left."""
+        return self._read(key, _seconds_left)
+
+    def store(self, key: str, value: Value, ttl: Duration | None, replaces: bool) -> Request[bool]:
+        """Return the request that stores one value."""
+        values = {checked_key(key): arguments.encode_value(value)}
+        return Request(self._store(values, ttl, replaces), any)
+
+    def store_many(
+        self, values: Mapping[str, Value], ttl: Duration | None, replaces: bool
+    ) -> Request[list[str]]:
+        """Return the request that stores values."""
+        keys = _keys_of(values)
+        encoded = dict(zip(keys, arguments.encode_values(values.values()), strict=True))
+        return Request(self._store(encoded, ttl, replaces), _selecting(keys))
+
+    def _store(self, values: dict[str, bytes], ttl: Duration | None, replaces: bool) -> Change:
+        return operations.Store(self.name, self.size_bytes_max, values, ttl_ns_of(ttl), replaces)
+
+    def incr(self, key: str, amount: int, ttl: Duration | None, creates: bool) -> Request[int]:
+        """Return the request that adds to one integer."""
+        amounts = {checked_key(key): checked_integer(amount)}
+        return Request(self._increase(amounts, ttl, creates), itemgetter(0))
+
+    def incr_many(
+        self, amounts: Mapping[str, int], ttl: Duration | None, creates: bool
+    ) -> Request[dict[str, int]]:
+        """Return the request that adds to integers."""
+        keys = _keys_of(amounts)
+        checked = dict(zip(keys, map(checked_integer, amounts.values()), strict=True))
+        operation = self._increase(checked, ttl, creates)
+        return Request(operation, lambda numbers: dict(zip(keys, numbers, strict=True)))
+
+    def _increase(self, amounts: dict[str, int], ttl: Duration | None, creates: bool) -> Change:
+        size = self.size_bytes_max
+        return operations.Increase(self.name, size, amounts, ttl_ns_of(ttl), bool(creates))
+
+    def touch(self, keys: Iterable[str], ttl: Duration | None) -> Request[list[str]]:
+        """Return the request that gives keys a new ttl."""
+        checked = checked_keys(keys)
+        operation = operations.Touch(self.name, self.size_bytes_max, checked, ttl_ns_of(ttl))
+        return Request(operation, _selecting(checked))
+
+    def delete(self, keys: Iterable[str]) -> Request[list[str]]:
+        """Return the request that removes keys."""
+        checked = checked_keys(keys)
+        operation = operations.Delete(self.name, self.size_bytes_max, checked)
+        return Request(operation, _selecting(checked))
+
+    def clear(self) -> Request[int]:
+        """Return the request that removes all keys."""
+        return Request(operations.Clear(self.name, self.size_bytes_max), int)
+
+    def hit(
+        self, kind: type[_W], key: str, window: Duration, limit: int, amount: int
+    ) -> Request[bool]:
+        """Return the request that counts a hit of a rate limit if it fits, and says whether."""
+        limit, amount = checked_integer(limit), checked_integer(amount)
+        if limit < 0 or amount < 0:
+            raise ConfigError(
+                f"a rate limit is {limit} and a hit {amount}; neither may be negative"
+            )
+        size, window_ns, is_moving = self.size_bytes_max, _window_ns(window), kind is MovingWindow
+        operation = operations.Hit(
+            self.name, size, checked_key(key), amount, limit, window_ns, is_moving
+        )
+        return Request(operation, bool)
+
+    def window(self, kind: type[_W], key: str, window: Duration) -> Request[tuple[_W, int]]:
+        """Return the request for the hits of a rate limit, and the time in the log."""
+        window_ns = _window_ns(window)
+        return self._read(key, lambda record, now_ns: (kind(record, window_ns, now_ns), now_ns))
+
+
+def _keys_of(mapping: Mapping[str, object]) -> list[str]:
+    if not isinstance(mapping, Mapping):
+        raise TypeError(f"this call takes a dictionary, not {type(mapping).__name__}")
+    return checked_keys(mapping)
+
+
+def _selecting(keys: list[str]) -> Callable[[bytes], list[str]]:
+    return lambda flags: list(compress(keys, flags))
+
+
+def _seconds_left(record: bytes | None, now_ns: int) -> float | None:
+    if record is None:
+        return None
+    deadline_ns = deadline_of(record)
+    return float("inf") if deadline_ns == NEVER else max(deadline_ns - now_ns, 0) / 1e9
+
+
+def _window_ns(window: Duration) -> int:
+    if not (window_ns := ttl_ns_of(window)):
+        raise ConfigError(f"the window of a rate limit is {window}; it must be up to 100 years")
+    return window_ns

@@ -1,0 +1,172 @@
+"""`Feature`: all that a node knows of a feature. `Features` has those of one process."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, TypeAlias, TypeVar
+from zlib import crc32
+
+from rafthttp.features import load
+from rafthttp.features.requests import Request
+from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.state.builtin_client import ClusterClient
+from rafthttp.state.sessions.envelope import SessionRequest
+
+if TYPE_CHECKING:
+    from rafthttp.raft.raft import Raft
+
+Counts: TypeAlias = dict[str, tuple[int, ...]]
+"""Numbers that only grow, by a name: for example hits and misses, by namespace."""
+
+_F = TypeVar("_F", bound="Feature")
+
+
+class Family(NamedTuple):
+    """The metric `raft_NAME`. Each of its `samples` has a text for each label, and then a value."""
+
+    name: str
+    text: str
+    samples: Iterable[Sequence[Any]]
+    labels: Sequence[str] = ()
+    is_counter: bool = False
+
+
+class Feature:
+    """One feature in a member or an ASGI worker, from one start to the next stop.
+
+    Its folder's `feature.py` names the subclass `FEATURE`. That implements `summarize` and
+    `metrics`, and overrides what else it needs.
+
+    Attributes:
+        requests: those of clients that `answer` takes.
+        counts_key: the field in which workers and members send their `counts`, if it has any.
+        report_key: the field in which workers send their `worker_report`, if it has one.
+    """
+
+    requests: ClassVar[Sequence[type[Request]]] = ()
+    counts_key: ClassVar[str] = ""
+    report_key: ClassVar[str] = ""
+
+    def __init__(self, features: Features) -> None:
+        """Create the parts. Other features may not exist yet."""
+
+    def start(self, tasks: Supervisor, has_leader: Callable[[], bool], raft: Raft | None) -> None:
+        """Start the background tasks. `raft` is the member's server, or None in a worker."""
+
+    async def close(self, seconds: float) -> None:
+        """Give back what this process holds, within these seconds, before the node stops."""
+
+    def abandon(self) -> None:
+        """End its work at once, as the node ends with or without `close`."""
+
+    # -- calls
+
+    async def answer(
+        self, operation: Any, seconds: float, number: SessionRequest | None, client: str, /
+    ) -> Any:
+        """Read linearizably, write or wait, or raise `RaftError`.
+
+        Args:
+            operation: that of a `Use`, whose answer is bytes; or a `PlainRequest`.
+            seconds: for all of it. A wait must end earlier, and its caller then asks again.
+            number: of a client's change. Pass it on with the command, which is then applied once.
+            client: the name of the client; empty for a call of this process.
+        """
+        raise NotImplementedError
+
+    def answer_stale(self, operation: Any, /) -> bytes | None:
+        """Answer a read from this copy at once, or return None to leave it to `answer`."""
+        return None
+
+    # -- between a worker and its member
+
+    def counts(self) -> Counts:
+        """Return what this process has counted, on any thread."""
+        return {}
+
+    def add_counts(self, counts: Counts) -> None:
+        """In a member, count what a worker has counted since its last report."""
+
+    async def worker_report(self, ask: Callable[[str], Awaitable[Any]], pid: int) -> list[Any]:
+        """Return what the member with this process id should show. `ask` gets its `answers`."""
+        return []
+
+    def add_report(self, report: list[Any]) -> None:
+        """In a member, take a `worker_report` as JSON has it. One comes every second."""
+
+    def answers(self) -> dict[str, Callable[[], object]]:
+        """Return what answers each question of a worker, by the question's name."""
+        return {}
+
+    # -- for operators
+
+    def summarize(self, unix_now: float, others: list[Counts]) -> tuple[Any, str | None]:
+        """Return a summary of a bounded size, given the `counts` of the other members.
+
+        With it comes the feature's name in the warning of an outdated copy; None leaves it out.
+        """
+        raise NotImplementedError
+
+    def metrics(self) -> Iterable[Family]:
+        """Return the metrics of this member. Those without samples are left out."""
+        raise NotImplementedError
+
+
+class Features:
+    """The features of a member or an ASGI worker, from one start to the next stop.
+
+    Attributes:
+        node: the `Node`, whose typed properties have what the application has declared.
+        cluster: this process's copy of the library's state.
+        owner: the name under which people see this process.
+        by_name: all features.
+        by_request: the same, by each of their `requests`.
+    """
+
+    def __init__(self, node: Any, cluster: ClusterClient, owner: str) -> None:
+        self.node, self.cluster, self.owner = node, cluster, owner
+        self.by_name = {name: kind(self) for name, kind in kinds().items()}
+        self.by_request = {kind: one for one in self.by_name.values() for kind in one.requests}
+
+    def __getitem__(self, kind: type[_F]) -> _F:
+        return next(one for one in self.by_name.values() if isinstance(one, kind))
+
+    def start(self, tasks: Supervisor, has_leader: Callable[[], bool], raft: Raft | None) -> None:
+        """Start all of them. `tasks` must end before the server is shut down."""
+        for feature in self.by_name.values():
+            feature.start(tasks, has_leader, raft)
+
+    async def close(self, seconds: float) -> None:
+        """Close all of them, each within these seconds."""
+        for feature in self.by_name.values():
+            await feature.close(seconds)
+
+    def counts(self) -> dict[str, Counts]:
+        """Return the counts of this process by their keys, on any thread."""
+        return {one.counts_key: one.counts() for one in self.by_name.values() if one.counts_key}
+
+
+def kinds() -> dict[str, type[Feature]]:
+    """Return the class of each feature, by its name."""
+    return {name: module.FEATURE for name, module in load("feature").items()}
+
+
+def no_counts() -> dict[str, Counts]:
+    """Return the `Features.counts` of a process that has counted nothing."""
+    return {kind.counts_key: {} for kind in kinds().values() if kind.counts_key}
+
+
+def no_reports() -> dict[str, Any]:
+    """Return the fields that a worker sends for features that have nothing to report."""
+    return {kind.report_key: [] for kind in kinds().values() if kind.report_key} | no_counts()
+
+
+def shortened(text: str, length_max: int = 200) -> str:
+    """Return a short text that UTF-8 can encode. A checksum keeps such texts apart.
+
+    A summary must have a bounded size: the command line of every release reads at most 1 MiB of an
+    overview. The code that shows a text escapes it.
+    """
+    encoded = text.encode("utf-8", "backslashreplace")
+    text = encoded.decode()
+    return text if len(text) <= length_max else f"{text[: length_max - 9]}…{crc32(encoded):08x}"

@@ -1,0 +1,354 @@
+"""`JobRunner`: runs one job on this member whenever a run is due and no other member has it.
+
+When a run is due, all members ask for the job's lock. The first one records in the log that an
+attempt has begun, and later how it has ended; the others then find nothing to do. If the attempt
+has failed or its member has died, the next holder of the lock makes the next attempt. After a
+failure it first waits out the pause, with the lock, so the pause holds for the whole cluster.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import time
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager, suppress
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Final, Protocol
+
+from rafthttp.features.jobs.call import SLEEP_SECONDS_MAX, JobCall
+from rafthttp.features.jobs.job import Job
+from rafthttp.features.jobs.schedules import zone_of
+from rafthttp.features.jobs.state import CLOCK_SECONDS_MAX, STEADY_SECONDS, Permit
+from rafthttp.features.locks.lock import Lock
+from rafthttp.raft.errors import ConfigError, LockLostError, RaftError, describe_error, one_line
+from rafthttp.raft.support.backoff import backoff
+from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.state.builtin.state import ClusterState
+from rafthttp.state.builtin_client import ClusterClient
+
+_log: Final = logging.getLogger("rafthttp.jobs")
+
+PAUSE_SECONDS: Final = 1.0
+"""Before a job starts again. After each failure in a row the pause is twice as long."""
+
+_PAUSE_SECONDS_MAX: Final = 60.0
+
+_RECORD_SECONDS: Final = 2.0
+"""How long a stop waits until the end of an attempt is recorded; more than an election takes."""
+
+_REMINDER_SECONDS: Final = 60.0
+"""Between two warnings that jobs cannot begin. All jobs of a member have the same reason."""
+
+_ERROR_LENGTH_MAX: Final = 200
+"""Characters of an error in the state. The log of the member has all of it."""
+
+
+class TakeLock(Protocol):
+    """Takes a lock; see `Node.lock`."""
+
+    def __call__(self, name: str, *, ttl: float) -> AbstractAsyncContextManager[Lock]:
+        """Return the context in which the lock is held."""
+        ...
+
+
+@dataclass(slots=True)
+class Shared:
+    """What the runners of one member have in common, from one start to the next stop.
+
+    Attributes:
+        cluster: the state that has all runs.
+        take_lock: see `TakeLock`.
+        tasks: owns the runners and their calls.
+        is_declared: set when the cluster has this member's schedules. Until then, it may have
+            members of an earlier release, and the runners use `Runs.begin` and `Runs.end`.
+        started: returns when this member's jobs were started, in seconds since 1970.
+        locks: the lock that each job has taken last in this process, by the name of the job.
+        remind_at: when the next warning may be logged that a job cannot begin.
+    """
+
+    cluster: ClusterClient
+    take_lock: TakeLock
+    tasks: Supervisor
+    is_declared: asyncio.Event
+    started: Callable[[], float]
+    locks: dict[str, Lock]
+    remind_at: float = -math.inf
+
+
+class JobRunner:
+    """Runs one job on this member.
+
+    Attributes:
+        job: the job.
+        since: since when the cluster has had this job's schedule, in milliseconds since 1970. A
+            run that was due before that, and before this member started, was never scheduled.
+    """
+
+    def __init__(self, job: Job, shared: Shared) -> None:
+        self.job = job
+        self.since = math.inf
+        self._shared = shared
+        self._cluster = shared.cluster
+        self._failures = 0
+        """In a row: in the cluster, or on this member while the state does not count them."""
+
+    async def run(self) -> None:
+        """Run the job as often as it is due, until cancelled."""
+        job, refusals = self.job, 0
+        while True:
+            now, was_declared = time.time(), self._shared.is_declared.is_set()
+            if job.schedule is not None and self._due(now) is None:
+                await self._sleep(job.schedule.following(now) - time.time(), was_declared)
+                continue
+            try:
+                async with self._shared.take_lock(job.lock_name, ttl=job.ttl) as lock:
+                    self._shared.locks[job.name] = lock
+                    answer = await self._use(lock)
+            except RaftError as error:
+                self._report_waiting(error)
+                answer = "not holder"
+            refusals = refusals + 1 if answer == "clock" else 0
+            if answer == "clock":
+                await asyncio.sleep(_pause_after(refusals))
+            elif answer == "not holder":
+                await asyncio.sleep(PAUSE_SECONDS)
+            elif answer == "done" and job.schedule is not None:
+                # This copy may not know yet that the run has ended.
+                await self._sleep(job.schedule.following(now) - time.time(), was_declared)
+
+    async def _sleep(self, seconds: float, was_declared: bool) -> None:
+        """Sleep for at most these seconds, and less if the rules change."""
+        seconds = min(seconds, SLEEP_SECONDS_MAX)
+        if was_declared:
+            await asyncio.sleep(seconds)
+            return
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self._shared.is_declared.wait()
+
+    def _due(self, now: float) -> int | None:
+        """Return the run to begin now, as far as this member's copy knows."""
+        job, state = self.job, self._cluster.state
+        assert job.schedule is not None
+        due = job.schedule.latest(now)
+        may_begin = state.may_attempt if self._shared.is_declared.is_set() else state.may_begin
+        # An interval that is longer than the time since 1970 has had no run yet.
+        first = max(min(self.since, self._shared.started() * 1000), 1)
+        is_scheduled = not job.has_times or due >= first
+        if is_scheduled and may_begin(job.lock_name, due, now, again=job.retry):
+            return due
+        left = state.unfinished(job.lock_name, job.schedule_text)
+        if left is None or not (job.retry and job.has_times):
+            return None
+        return left if left <= (now + CLOCK_SECONDS_MAX) * 1000 else None
+
+    async def _use(self, lock: Lock) -> str:
+        """Make an attempt if one is due. Return `Permit.answer`, or "failed"."""
+        job, has_paused = self.job, False
+        while True:
+            due = None if job.schedule is None else self._due(time.time())
+            if job.schedule is not None and due is None:
+                return "done"
+            is_recorded = self._shared.is_declared.is_set()
+            permit = await (
+                self._begin(lock, due, has_paused) if is_recorded else self._ask(lock, due)
+            )
+            if permit.answer == "pause":
+                await asyncio.sleep(permit.seconds)
+                has_paused = True
+            elif permit.answer != "begun":
+                if permit.answer == "clock":
+                    _report_clock(job)
+                return permit.answer
+            elif not await self._attempt(lock, due, permit, is_recorded):
+                return "failed"
+            elif job.schedule is not None:
+                return "done"
+
+    async def _begin(self, lock: Lock, due: int | None, has_paused: bool) -> Permit:
+        job = self.job
+        return await self._cluster.call_within(
+            job.ttl,
+            ClusterState.begin_attempt,
+            job.lock_name,
+            lock.fence,
+            due,
+            schedule=job.schedule_text,
+            zone=str(job.zone),
+            again=job.retry,
+            has_paused=has_paused,
+        )
+
+    async def _ask(self, lock: Lock, due: int | None) -> Permit:
+        """Do the same as `_begin`, with what members of an earlier release know."""
+        job = self.job
+        if due is None:
+            return Permit("begun", failures=self._failures)
+        answer = await self._cluster.call_within(
+            job.ttl, ClusterState.begin, job.lock_name, lock.fence, due, again=job.retry
+        )
+        return Permit(answer, zone=str(job.zone), failures=self._failures)
+
+    async def _attempt(
+        self, lock: Lock, due: int | None, permit: Permit, is_recorded: bool
+    ) -> bool:
+        """Call the function and record its end. Return whether it is done.
+
+        A job that runs all the time is called again while there is nothing new to record.
+        """
+        job, self._failures = self.job, permit.failures
+        while True:
+            call, began = JobCall(job, lock, self._time_of(due, permit.zone)), time.monotonic()
+            try:
+                await call.run(self._shared.tasks)
+            except asyncio.CancelledError:  # the function may have ended just before
+                await self._record(call, lock, due, self._count(call, lock), is_recorded)
+                raise
+            if job.schedule is None and time.monotonic() - began > STEADY_SECONDS:
+                self._failures = 0
+            pause = self._count(call, lock)
+            is_news = job.schedule is not None or call.ending != "done" or permit.failures > 0
+            if is_news:
+                await self._record(call, lock, due, pause, is_recorded)
+            if call.ending != "done":
+                if not is_recorded:
+                    await asyncio.sleep(pause)  # with the lock, as the state has no pauses yet
+                return False
+            if job.schedule is not None:
+                return True
+            await asyncio.sleep(PAUSE_SECONDS)
+            if is_news:
+                return True
+
+    def _time_of(self, due: int | None, zone: str) -> datetime | None:
+        if not due:
+            return None
+        try:
+            return datetime.fromtimestamp(due / 1000, zone_of(zone))
+        except ConfigError:  # the run began on a machine that knows more zones
+            return datetime.fromtimestamp(due / 1000, self.job.zone)
+
+    def _count(self, call: JobCall, lock: Lock) -> float:
+        """Log an attempt that is not done. Return the pause before the next one."""
+        job, error = self.job, call.error
+        if call.ending == "done":
+            self._failures = 0
+            return 0.0
+        is_repeated = job.retry or job.schedule is None
+        pause, effect = 0.0, "This run is not tried again (retry=False)"
+        if call.ending is None:
+            effect = "The next holder of its lock begins it again" if is_repeated else effect
+            has_failed = error is not None and not isinstance(error, asyncio.CancelledError)
+            _log.log(
+                logging.WARNING if lock.lost or has_failed else logging.INFO,
+                "the job %s was cancelled, because %s. %s",
+                job.name,
+                "its lock was lost" if lock.lost else "its member stops",
+                effect,
+                exc_info=error if has_failed else None,
+            )
+            return 0.0
+        self._failures += 1
+        if is_repeated:
+            pause = _pause_after(self._failures)
+            effect = f"It is tried again in {pause:g} s"
+            if (
+                job.schedule is not None
+                and job.schedule.following(time.time()) < time.time() + pause
+            ):
+                effect += ", with the latest run that is due then"
+        if call.ending == "timed out":
+            text = "the job %s timed out after %g s, and was cancelled. %s"
+            if call.stack is not None:
+                effect += (
+                    f". Nothing begins until its thread has returned, which is at:\n{call.stack}"
+                )
+                if not job.is_async and isinstance(error, asyncio.CancelledError):
+                    error = None  # it only shows the wait for the thread
+            _log.error(text, job.name, job.timeout, effect, exc_info=error)
+        elif isinstance(error, RaftError):
+            _log.warning("the job %s failed: %s. %s", job.name, one_line(str(error)), effect)
+        else:
+            _log.error("the job %s failed. %s", job.name, effect, exc_info=error)
+        return pause
+
+    async def _record(
+        self, call: JobCall, lock: Lock, due: int | None, pause: float, is_recorded: bool
+    ) -> None:
+        """Record how an attempt has ended, even if the member stops: it must not run again."""
+        is_last = due is not None and (call.ending == "done" or not self.job.retry)
+        if call.ending is None or not (is_recorded or is_last):
+            return
+        task = self._shared.tasks.start(
+            f"records the end of the job {self.job.name}",
+            self._send_end(call, lock, due, pause, is_recorded),
+        )
+        current = asyncio.current_task()
+        assert current is not None
+        try:
+            await asyncio.wait([task], timeout=_RECORD_SECONDS if current.cancelling() else None)
+        except asyncio.CancelledError:
+            await asyncio.wait([task], timeout=_RECORD_SECONDS)
+            raise
+
+    async def _send_end(
+        self, call: JobCall, lock: Lock, due: int | None, pause: float, is_recorded: bool
+    ) -> None:
+        job, cluster = self.job, self._cluster
+        assert call.ending is not None
+        try:
+            if is_recorded:
+                await cluster.call_within(
+                    job.ttl,
+                    ClusterState.end_attempt,
+                    job.lock_name,
+                    lock.fence,
+                    due,
+                    call.ending,
+                    error=_short_error(job, call),
+                    failures=self._failures,
+                    pause=pause,
+                )
+            else:
+                await cluster.call_within(job.ttl, ClusterState.end, job.lock_name, due or 0)
+        except RaftError as error:
+            effect = "The run may begin again" if job.retry else "It may be shown as interrupted"
+            text = "the job %s has ended, but that may not be recorded: %s. %s"
+            _log.warning(text, job.name, error, effect)
+
+    def _report_waiting(self, error: RaftError) -> None:
+        if isinstance(error, LockLostError):  # `_count` has logged it, if the job was running
+            return
+        level, now = logging.DEBUG, time.monotonic()
+        if now >= self._shared.remind_at:
+            level, self._shared.remind_at = logging.WARNING, now + _REMINDER_SECONDS
+        text = "the job %s cannot begin on this member, which keeps trying: %s"
+        _log.log(level, text, self.job.name, error)
+
+
+def _pause_after(failures: int) -> float:
+    return backoff(PAUSE_SECONDS, _PAUSE_SECONDS_MAX, failures - 1)
+
+
+def _short_error(job: Job, call: JobCall) -> str | None:
+    if call.ending == "timed out":
+        return f"it took longer than {job.timeout:g} s"
+    error = call.error
+    while isinstance(error, BaseExceptionGroup):
+        error = error.exceptions[0]
+    if error is None:
+        return None
+    text = describe_error(error).removesuffix(": ")
+    return one_line(text[:_ERROR_LENGTH_MAX])[:_ERROR_LENGTH_MAX]
+
+
+def _report_clock(job: Job) -> None:
+    _log.warning(
+        "the job %s cannot begin on this member: the clock of this host is over %g s ahead of the"
+        " leader's. Set the one that is wrong",
+        job.name,
+        CLOCK_SECONDS_MAX,
+    )

@@ -1,0 +1,1 @@
+"""Who holds each lock, and how a process takes, renews and gives back one."""

@@ -1,0 +1,51 @@
+"""The leader removes the claims of members and clients that no longer renew them.
+
+`Silences` decides which these are. This module sends the commands.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+from rafthttp.features.locks.claims import FENCES_MAX, read_clock
+from rafthttp.features.locks.leases import Abandoned, Silences
+from rafthttp.raft.errors import CommandError, RaftError
+from rafthttp.state.builtin.state import ClusterState
+from rafthttp.state.builtin_client import ClusterClient
+
+_EXPIRE_SECONDS: Final = 2.0
+"""For one attempt to remove claims; more than an election takes."""
+
+_SINGLE_MAX: Final = 100
+"""Commands at a time while each claim needs its own. Renewals must not wait behind thousands."""
+
+
+async def remove_abandoned_claims(
+    cluster: ClusterClient, has_leader: Callable[[], bool], leads: Callable[[], bool]
+) -> None:
+    """Count the silence of each claim, and remove claims as the leader, until cancelled."""
+    silences = Silences(cluster.state, read_clock)
+    while True:
+        abandoned = silences.find_abandoned(has_leader=has_leader(), leads=leads())
+        with suppress(RaftError, CommandError):  # the next look finds the claims again
+            await _expire(cluster, abandoned)
+        await asyncio.sleep(silences.pause)
+
+
+async def _expire(cluster: ClusterClient, abandoned: list[Abandoned]) -> None:
+    call = cluster.call_within
+    if cluster.is_active(ClusterState.expire_all):
+        for first in range(0, len(abandoned), FENCES_MAX):
+            some = abandoned[first : first + FENCES_MAX]
+            fences, renewals = [one.fence for one in some], [one.renewed for one in some]
+            await call(_EXPIRE_SECONDS, ClusterState.expire_all, fences, renewals)
+        return
+    for first in range(0, len(abandoned), _SINGLE_MAX):
+        some = abandoned[first : first + _SINGLE_MAX]
+        calls = [call(_EXPIRE_SECONDS, ClusterState.expire, *one) for one in some]
+        for answer in await asyncio.gather(*calls, return_exceptions=True):
+            if isinstance(answer, BaseException):
+                raise answer

@@ -1,0 +1,119 @@
+"""The locks of a `Client` or an `AsyncClient`. Its background thread takes and renews them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable, Generator
+from contextlib import asynccontextmanager, contextmanager, suppress
+from typing import Any, cast
+
+from rafthttp.client.background import Background
+from rafthttp.client.sender import Sender
+from rafthttp.features.locks.block import Canceller
+from rafthttp.features.locks.hold import Hold, works_under_lock
+from rafthttp.features.locks.keeper import LockKeeper
+from rafthttp.features.locks.lock import Lock
+from rafthttp.features.locks.remote_claims import RemoteClaims
+from rafthttp.raft.errors import ShutdownError
+
+
+class LocksOfClient:
+    """Implements `Part`. Only coroutines on the client's thread may use its `keeper`."""
+
+    def __init__(self, sender: Sender) -> None:
+        self._tasks, self._claims = sender.tasks, RemoteClaims(sender)
+        self.keeper = LockKeeper(self._claims, sender.tasks.owner, sender.timeout)
+        if sender.own_host is not None:
+            sender.own_host.on_state_lost = self.keeper.lose_all
+
+    def start(self) -> None:
+        """Start the background tasks."""
+        self._claims.start()
+        self.keeper.start(self._tasks)
+
+    def close(self, background: Background) -> None:
+        """Wait until the threads of `Lock.to_thread` have returned."""
+        if not works_under_lock():
+            with suppress(ShutdownError):
+                background.run(lambda _: self.keeper.close_client(), cancels=False)
+
+    def abandon(self) -> None:
+        """Let all locks count as lost."""
+        self.keeper.abandon()
+
+
+@contextmanager
+def block(begin: Callable[[], Background], client: object, *args: Any) -> Generator[Lock]:
+    """Do what `Client.lock` says. `args` are those of `Hold`."""
+    hold, keeper, background = _begin(begin, client, args)
+    has_left = False
+    try:
+        try:
+            hold.enter(blocks=True)
+            background.run(lambda _: keeper.take(hold))
+            yield Lock._of(hold)
+            _check(hold)
+        finally:
+            _leave(background, keeper, hold)
+            has_left = True
+    finally:
+        if not has_left:  # after a signal's exception, the lock would be renewed for ever
+            _leave(background, keeper, hold)
+
+
+@asynccontextmanager
+async def async_block(
+    begin: Callable[[], Background], client: object, creator: asyncio.Task[Any] | None, *args: Any
+) -> AsyncGenerator[Lock]:
+    """Do what `AsyncClient.lock` says. `creator` is the task that has called it."""
+    loop = asyncio.get_running_loop()
+    hold, keeper, background = _begin(begin, client, args)
+    hold.enter()
+    canceller = Canceller(hold, creator)
+
+    def on_lost() -> None:
+        with suppress(RuntimeError):  # the application's event loop has ended
+            loop.call_soon_threadsafe(canceller.cancel)
+
+    hold.on_lost = on_lost
+    try:
+        await background.run_on_loop(lambda _: keeper.take(hold))
+        _check(hold)
+        yield Lock._of(hold)
+        _check(hold)
+    except asyncio.CancelledError:
+        if not canceller.end():
+            raise
+        raise hold.lost_error() from None
+    finally:
+        canceller.end()
+        if hold.leave():
+            with suppress(ShutdownError):
+                await background.run_on_loop(lambda _: _release(keeper, hold), cancels=False)
+
+
+def _begin(
+    begin: Callable[[], Background], client: object, args: tuple[Any, ...]
+) -> tuple[Hold, LockKeeper, Background]:
+    hold, background = Hold(*args), begin()
+    hold.client = client
+    return hold, cast("LocksOfClient", background.parts[LocksOfClient]).keeper, background
+
+
+def _check(hold: Hold) -> None:
+    if hold.is_lost() or hold.is_cancelled:
+        raise hold.lost_error() from None
+
+
+def _leave(background: Background, keeper: LockKeeper, hold: Hold) -> None:
+    """End a block of `Client.lock`. Idempotent."""
+    if hold.leave():
+        with suppress(ShutdownError):
+            background.run(lambda _: _release(keeper, hold), cancels=False)
+
+
+async def _release(keeper: LockKeeper, hold: Hold) -> None:
+    """Release a lock, and wait for that unless the cluster is silent: the program may end next."""
+    released = keeper.give_back(hold)
+    if released is not None and (hold.lease is not None or not keeper.is_silent):
+        await asyncio.wait({released}, timeout=min(hold.ttl, keeper.timeout) / 2)

@@ -1,0 +1,134 @@
+"""The member's side of the locks of a `Client`. It keeps nothing between two requests."""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_left
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+from rafthttp.features.locks import requests as messages
+from rafthttp.features.locks.claims import Asking, Leaving, Place
+from rafthttp.features.locks.member_claims import MemberClaims
+from rafthttp.raft.errors import OverloadedError, RaftError
+from rafthttp.state.builtin_client import ClusterClient
+
+_WAITING_MAX: Final = 512
+"""Requests that may wait for a lock: renewals must find room. It is half of what a `Handler`
+accepts from clients."""
+
+_NEAR: Final = 256
+"""Only a claim with at most so many before it waits at a member. So one long queue does not
+take all places."""
+
+_HAND_OVER_SECONDS: Final = 0.005
+"""A client that is further back asks again after this time for each claim before it."""
+
+_PAUSE_SECONDS_MIN: Final = 0.25
+_PAUSE_SECONDS_MAX: Final = 5.0
+
+
+class ClientLocks:
+    """Answers the requests of clients about locks."""
+
+    def __init__(self, cluster: ClusterClient) -> None:
+        self._cluster = cluster
+        self._waiting = 0
+
+    async def answer(self, asked: messages.LockRequest, seconds: float, client: str) -> object:
+        """Return the answer that the request's class describes, or raise `RaftError`."""
+        claims = MemberClaims(self._cluster, client)
+        match asked:
+            case messages.Acquire() | messages.Release():
+                return await self._change_one(claims, asked, seconds)
+            case messages.Change(changes):
+                return [_plain(one) for one in await claims.change(_changes(changes), seconds)]
+            case messages.Renew(fence):
+                return bool(await claims.renew_fences([fence], seconds))
+            case messages.RenewAll(fences):
+                return await claims.renew_fences(fences, seconds)
+            case messages.Wait(fences, wait):
+                return await self._wait(claims, fences, wait, seconds)
+            case messages.Look(name, fence, is_current):
+                queue = await claims.queue(name, fence, is_current=is_current)
+                return None if queue is None else tuple(queue)
+
+    async def _change_one(
+        self, claims: MemberClaims, asked: messages.Acquire | messages.Release, seconds: float
+    ) -> object:
+        (answer,) = await claims.change(_changes([asked]), seconds)
+        if isinstance(answer, RaftError):
+            raise answer
+        if answer is None:
+            return None
+        wait = asked.wait if isinstance(asked, messages.Acquire) else 0
+        if answer.holder is not None and wait:
+            if claims.is_first(answer.fence) is False and self._waiting < _WAITING_MAX:
+                await self._wait_for_change([answer.fence], wait)
+            if claims.is_first(answer.fence):
+                return answer.fence, None
+        return tuple(answer)
+
+    async def _wait(
+        self, claims: MemberClaims, fences: list[int], wait: float, seconds: float
+    ) -> tuple[list[int], list[int], float]:
+        def look() -> tuple[list[int], list[int]]:
+            found = [(fence, claims.is_first(fence)) for fence in fences]
+            return [one for one, is_first in found if is_first], [
+                one for one, is_first in found if is_first is None
+            ]
+
+        pause = 0.0
+        if not any(found := look()):
+            before = min(map(self._count_before, fences), default=0)
+            if before > _NEAR or self._waiting >= _WAITING_MAX:
+                pause = min(
+                    max(_PAUSE_SECONDS_MIN, before * _HAND_OVER_SECONDS), _PAUSE_SECONDS_MAX
+                )
+            elif wait and await self._wait_for_change(fences, wait):
+                return *look(), 0.0
+        if not any(found):
+            # If this member is cut off, the error sends the client to another one.
+            await self._cluster.read_index(timeout=seconds)
+            found = look()
+        return *found, 0.0 if any(found) else pause
+
+    def _count_before(self, fence: int) -> int:
+        state = self._cluster.state
+        claim = state.claims.get(fence)  # this copy may be behind
+        return 0 if claim is None else bisect_left(state.queues.get(claim.name, ()), fence)
+
+    async def _wait_for_change(self, fences: list[int], seconds: float) -> bool:
+        """Return whether a claim may have changed in time, or the web server stops."""
+        turns, changed = self._cluster.state.turns, asyncio.Event()
+        for fence in fences:
+            turns.watch(fence, changed.set)
+        self._waiting += 1
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(seconds):
+                    await changed.wait()
+        finally:
+            self._waiting -= 1
+            for fence in fences:
+                turns.unwatch(fence, changed.set)
+        return changed.is_set()
+
+
+def _changes(requests: Sequence[messages.Acquire | messages.Release]) -> list[Asking | Leaving]:
+    return [
+        Asking(one.name, one.request, one.ttl)
+        if isinstance(one, messages.Acquire)
+        else Leaving(one.name, one.request, is_unsure=True)  # another member may be paused
+        for one in requests
+    ]
+
+
+def _plain(answer: Place | RaftError | None) -> object:
+    """Return one answer in a `Change`. After other errors the client repeats all of it."""
+    if isinstance(answer, OverloadedError):
+        return str(answer)
+    if isinstance(answer, RaftError):
+        raise answer
+    return None if answer is None else tuple(answer)

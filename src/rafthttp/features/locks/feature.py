@@ -1,0 +1,82 @@
+"""`LockFeature`: the locks of a process, and what a member does for those of all others."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable
+from typing import Final, get_args
+
+from rafthttp.features.feature import Counts, Family, Feature, Features
+from rafthttp.features.locks.abandoned_claims import remove_abandoned_claims
+from rafthttp.features.locks.client_locks import ClientLocks
+from rafthttp.features.locks.keeper import LockKeeper
+from rafthttp.features.locks.member_claims import MemberClaims
+from rafthttp.features.locks.report import LockSummary, lock_metrics, summarize_locks
+from rafthttp.features.locks.requests import LockRequest
+from rafthttp.raft.raft import Raft
+from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.types import State
+
+
+class LockFeature(Feature):
+    """Connects the locks of a process with its copy of the state.
+
+    Attributes:
+        keeper: has the locks of this process.
+        hidden: returns the locks that another feature uses, and that operators do not see.
+    """
+
+    requests = get_args(LockRequest)
+
+    def __init__(self, features: Features) -> None:
+        self._cluster = features.cluster
+        self._claims = MemberClaims(features.cluster, features.owner)
+        self._of_clients = ClientLocks(features.cluster)
+        self.keeper = LockKeeper(self._claims, features.owner, features.node.timeout)
+        self.hidden: Callable[[], set[str]] = set
+
+    def start(self, tasks: Supervisor, has_leader: Callable[[], bool], raft: Raft | None) -> None:
+        """Keep the locks of this process; in a member, also the leader's duties."""
+        self.keeper.start(tasks)
+        tasks.keep(
+            "asks the leader whose turn it is", lambda: self._claims.ask_for_turns(has_leader)
+        )
+        if raft is None:
+            return
+
+        def leads() -> bool:
+            return raft.state is State.LEADER
+
+        def announce() -> None:
+            """Let the followers apply a hand-over now. The next holder may wait on any of them."""
+            if leads():
+                raft.flush_commit()
+
+        self._cluster.state.turns.on_hand_over = announce
+        tasks.keep(
+            "removes abandoned claims",
+            lambda: remove_abandoned_claims(self._cluster, has_leader, leads),
+        )
+
+    async def close(self, seconds: float) -> None:
+        """Cancel the code that runs under locks, and give the locks back within these seconds."""
+        await self.keeper.close(seconds)
+
+    def abandon(self) -> None:
+        """Let all locks count as lost."""
+        self.keeper.abandon()
+
+    async def answer(self, asked: LockRequest, seconds: float, _: object, client: str) -> object:
+        """Answer a client (`Feature.answer`)."""
+        return await self._of_clients.answer(asked, seconds, client)
+
+    def summarize(self, unix_now: float, others: list[Counts]) -> tuple[LockSummary, str]:
+        """Return the locks of the application (`Feature.summarize`)."""
+        return summarize_locks(self._cluster.state, self.hidden(), unix_now), "locks"
+
+    def metrics(self) -> Iterable[Family]:
+        """Return the totals, and the long waits."""
+        return lock_metrics(self.summarize(time.time(), [])[0])
+
+
+FEATURE: Final = LockFeature

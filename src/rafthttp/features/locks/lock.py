@@ -1,0 +1,180 @@
+"""`Lock`: what a block of code gets, and how it runs blocking code under its lock."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import logging
+import threading
+from collections.abc import Callable, Coroutine
+from contextvars import ContextVar, copy_context
+from functools import partial
+from typing import Any, Final, ParamSpec, TypeAlias, TypeVar
+
+from rafthttp.features.locks.hold import Hold
+from rafthttp.raft.errors import one_line
+
+_log: Final = logging.getLogger("rafthttp.locks")
+
+_Caller: TypeAlias = tuple[threading.Thread, asyncio.AbstractEventLoop]
+_caller: Final[ContextVar[_Caller | None]] = ContextVar("rafthttp_lock_loop", default=None)
+"""In a thread of `Lock.to_thread`: that thread, and the event loop that has started it."""
+
+_P = ParamSpec("_P")
+_R = TypeVar("_R")
+
+
+class Lock:
+    """A lock that this process holds.
+
+    Args:
+        name: of the lock.
+        fence: its fencing number.
+        is_lost: returns whether the lock is lost. By default it never is, as in a unit test.
+
+    Attributes:
+        name: of the lock.
+        fence: the fencing number, which is higher for each later holder of this lock. Pass it to
+            whatever you write to, and let that refuse numbers lower than the highest it has seen.
+    """
+
+    def __init__(self, name: str, fence: int, is_lost: Callable[[], bool] = lambda: False) -> None:
+        self.name = name
+        self.fence = fence
+        self._is_lost = is_lost
+        self._hold: Hold | None = None
+
+    @classmethod
+    def _of(cls, hold: Hold) -> Lock:
+        assert hold.lease is not None, "the lock was taken"
+        lock = cls(hold.name, hold.lease.fence, hold.is_lost)
+        lock._hold = hold
+        return lock
+
+    def __repr__(self) -> str:
+        return f"Lock({self.name!r}, fence={self.fence})"
+
+    @property
+    def lost(self) -> bool:
+        """Whether another process may hold the lock; also true once a stop has waited 5 s."""
+        return self._is_lost()
+
+    @property
+    def cancelled(self) -> bool:
+        """Whether a thread should return: its block was cancelled or has ended, or `lost` is true.
+
+        Nothing can cancel a thread, so long work in `to_thread` checks this now and then.
+        """
+        return self.lost or (self._hold is not None and self._hold.is_cancelled)
+
+    async def to_thread(
+        self, function: Callable[_P, _R], /, *args: _P.args, **kwargs: _P.kwargs
+    ) -> _R:
+        """Run blocking code on a thread of its own, and keep the lock until it has returned.
+
+            await lock.to_thread(send_invoice, 7)
+
+        A timeout or a stop cancels this call and its block, but not the thread. The lock is renewed
+        until the thread returns, and a node that stops waits for that.
+
+        Args:
+            function: a plain `def`. It sees the caller's context variables.
+            args: its positional arguments.
+            kwargs: its keyword arguments.
+
+        Raises:
+            BaseException: whatever the function raised.
+            LockLostError: the lock is no longer held, and the function was not called.
+            TypeError: the function is an `async def`.
+        """
+        if inspect.iscoroutinefunction(function):
+            raise TypeError("to_thread takes a plain def. Await an async def in the block itself")
+        call = _ThreadCall(partial(function, *args, **kwargs), one_line(self.name), self._hold)
+        result: _R = await call.run()
+        return result
+
+    def from_thread(self, call: Coroutine[Any, Any, _R], /) -> _R:
+        """Run a coroutine on the block's event loop, from a plain `def` job or from `to_thread`.
+
+            lock.from_thread(node.call(Reports.write, due))
+
+        Raises:
+            Exception: whatever the coroutine raised.
+            RuntimeError: this is no thread of `to_thread`, and the coroutine has not begun.
+        """
+        caller = _caller.get()
+        if caller is None or caller[0] is not threading.current_thread():
+            call.close()
+            raise RuntimeError(
+                "from_thread is for a job that is a plain def, or a function of lock.to_thread."
+                " In an async def, await the call"
+            )
+        begin = None if self._hold is None else self._hold.lend()
+
+        async def run() -> _R:
+            if begin is not None:
+                begin()
+            return await call
+
+        return asyncio.run_coroutine_threadsafe(run(), caller[1]).result()
+
+
+class _ThreadCall:
+    """One function on its thread.
+
+    It does not use the event loop's executor: jobs that run for ever would take all its threads.
+    """
+
+    def __init__(self, function: Callable[[], Any], name: str, hold: Hold | None) -> None:
+        self._function = function
+        self._name = name
+        self._hold = hold
+        self._ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._result: Any = None
+        self._error: BaseException | None = None
+
+    async def run(self) -> Any:
+        begin = None if self._hold is None else self._hold.add_thread()
+        context = copy_context()
+        try:
+            name = f"rafthttp lock {self._name}"
+            threading.Thread(target=context.run, args=(self._work, begin), name=name).start()
+        except RuntimeError:  # the system has no more threads
+            if self._hold is not None:
+                self._hold.end_thread()
+            raise
+        try:
+            await self._ended
+        except asyncio.CancelledError:
+            if not self._ended.cancelled():
+                self._report()
+            raise
+        if self._error is not None:
+            raise self._error  # a future would not carry every exception
+        return self._result
+
+    def _work(self, begin: Callable[[], None] | None) -> None:
+        _caller.set((threading.current_thread(), self._ended.get_loop()))
+        try:
+            if begin is not None:
+                begin()
+            self._result = self._function()
+        except BaseException as error:  # noqa: BLE001 - raised by `run`, or logged
+            self._error = error
+        if self._hold is not None:
+            self._hold.end_thread()
+        try:
+            self._ended.get_loop().call_soon_threadsafe(self._end)
+        except RuntimeError:  # the event loop has ended
+            self._report()
+
+    def _end(self) -> None:
+        if self._ended.cancelled():
+            self._report()
+        else:
+            self._ended.set_result(None)
+
+    def _report(self) -> None:
+        if self._error is not None:
+            text = "a thread under the lock %s failed after its caller was cancelled"
+            _log.error(text, self._name, exc_info=self._error)

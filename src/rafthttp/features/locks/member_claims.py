@@ -1,0 +1,146 @@
+"""`MemberClaims`: the claims as a member reaches them, for itself or for a client."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Final
+
+from rafthttp.features.locks import claims
+from rafthttp.features.locks.claims import FENCES_MAX, Asking, Leaving, Place, Queue
+from rafthttp.features.locks.leases import Lease
+from rafthttp.raft.errors import CommandError, Outcome, RaftError
+from rafthttp.state.builtin.state import ClusterState
+from rafthttp.state.builtin_client import ClusterClient
+
+_READ_SECONDS: Final = 2.0
+"""To make this copy current; more than an election takes."""
+
+_ASK_SECONDS: Final = 0.2
+"""Between two commands of a member that asks whose turn it is."""
+
+
+class MemberClaims:
+    """Implements `Claims` with commands, and with this member's copy of the state.
+
+    Args:
+        cluster: the state that has all locks.
+        owner: of the claims, which other processes show to people.
+    """
+
+    def __init__(self, cluster: ClusterClient, owner: str) -> None:
+        self._cluster = cluster
+        self._owner = owner
+        self._watched: dict[Lease, Callable[[], None]] = {}
+
+    async def change(
+        self, changes: Sequence[Asking | Leaving], seconds: float
+    ) -> list[Place | RaftError | None]:
+        """Send one command for each change, in their order (`Claims.change`)."""
+        room = claims.CLAIMS_MAX - len(self._cluster.state.claims)
+        if len(changes) == 1:
+            return [await self._change(changes[0], seconds, has_room=room > 0)]
+        calls = []
+        for change in changes:
+            calls.append(self._change(change, seconds, has_room=room > 0))
+            room -= isinstance(change, Asking)
+        return await asyncio.gather(*calls)
+
+    async def renew(self, leases: Sequence[Lease], seconds: float) -> list[int]:
+        """Renew claims (`Claims.renew`)."""
+        return await self.renew_fences([lease.fence for lease in leases], seconds)
+
+    async def renew_fences(self, fences: list[int], seconds: float) -> list[int]:
+        """Do the same as `renew`, for claims without a lease in this process."""
+        try:
+            return await self._cluster.call_within(seconds, ClusterState.renew, fences)
+        except CommandError as error:  # a repetition whose first answer was not kept
+            raise RaftError(str(error), outcome=Outcome.UNKNOWN) from error
+
+    def watch(self, lease: Lease, wake: Callable[[], None]) -> None:
+        """Follow a claim in this copy (`Claims.watch`)."""
+
+        def look() -> None:
+            is_first = self.is_first(lease.fence)
+            if is_first is None:
+                lease.is_removed = True
+            lease.is_first = lease.is_first or bool(is_first)
+            wake()
+
+        self._watched[lease] = look
+        self._cluster.state.turns.watch(lease.fence, look)
+        look()
+
+    def unwatch(self, lease: Lease) -> None:
+        """Undo `watch`."""
+        self._cluster.state.turns.unwatch(lease.fence, self._watched.pop(lease))
+
+    async def ask_for_turns(self, has_leader: Callable[[], bool]) -> None:
+        """Ask the leader whose turn it is while this copy gets no entries, until cancelled.
+
+        A member whose web server has closed its port can still send. It renews its claims, so a
+        waiter that never heard of its turn would block the lock for everybody.
+        """
+        cluster = self._cluster
+        while True:
+            await asyncio.sleep(_ASK_SECONDS * (1 + len(self._watched) // FENCES_MAX))
+            if has_leader() or not cluster.is_active(ClusterState.find_holders):
+                continue
+            leases = list(self._watched)
+            with suppress(RaftError, CommandError):  # perhaps there really is no leader
+                for first in range(0, len(leases), FENCES_MAX):
+                    some = {lease.fence: lease for lease in leases[first : first + FENCES_MAX]}
+                    find = ClusterState.find_holders
+                    for fence in await cluster.call_within(_READ_SECONDS, find, list(some)):
+                        some[fence].is_first = True
+                        cluster.state.turns.wake(fence)
+
+    def is_first(self, fence: int) -> bool | None:
+        """Return whether this copy shows a claim as the holder, or None if it shows its removal."""
+        applied, state = self._cluster.applied_index, self._cluster.state
+        claim = state.claims.get(fence)
+        if claim is None:
+            return None if applied >= fence else False
+        return state.is_held(claim.name, fence)
+
+    async def queue(self, name: str, fence: int, *, is_current: bool) -> Queue | None:
+        """Read the queue of a lock in this copy (`Claims.queue`)."""
+        if is_current:
+            try:
+                await self._cluster.read_index(timeout=_READ_SECONDS)
+            except RaftError:
+                return None
+        return self._queue(name, fence)
+
+    def _queue(self, name: str, fence: int) -> Queue | None:
+        state = self._cluster.state
+        queue = state.queues.get(name)
+        first = state.claims.get(queue[0]) if queue else None
+        if not queue or first is None or queue[0] == fence:
+            return None
+        return Queue(queue[0], first.owner, len(queue) - 1 - (fence in state.claims))
+
+    async def _change(
+        self, change: Asking | Leaving, seconds: float, *, has_room: bool
+    ) -> Place | RaftError | None:
+        cluster, name, request = self._cluster, change.name, change.request
+        try:
+            if isinstance(change, Leaving):
+                withdraws = change.is_unsure and cluster.is_active(ClusterState.withdraw)
+                command = ClusterState.withdraw if withdraws else ClusterState.release
+                await cluster.call_within(seconds, command, name, request)
+                return None
+            if not has_room and cluster.state.fence_of(name, request) is None:
+                return claims.too_many_claims()
+            fence, is_held = await cluster.call_within(
+                seconds, ClusterState.acquire, name, self._owner, request, change.ttl
+            )
+        except RaftError as error:
+            return error
+        except CommandError as error:  # as in `renew_fences`
+            return RaftError(str(error), outcome=Outcome.UNKNOWN)
+        if is_held:
+            return Place(fence, None)
+        queue = self._queue(name, fence)  # this copy may be behind
+        return Place(fence, "another process" if queue is None else queue.holder)

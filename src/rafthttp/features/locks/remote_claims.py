@@ -1,0 +1,246 @@
+"""`RemoteClaims`: the claims of the cluster, as a client reaches them through any member.
+
+A client has no copy of the state. It asks a member to answer when one of its claims has become the
+first, which writes nothing to the log. Of its claims for one lock it asks only about the earliest.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from bisect import bisect_left, insort
+from collections.abc import Callable, Sequence
+from functools import partial
+from operator import attrgetter
+from typing import Any, Final
+
+from rafthttp.client.attempts import UnknownRequestError
+from rafthttp.client.sender import Sender
+from rafthttp.client.starvation import StarvedError, StoppedError
+from rafthttp.features.locks import requests as messages
+from rafthttp.features.locks.claims import Asking, Leaving, Place, Queue, read_clock
+from rafthttp.features.locks.leases import Lease
+from rafthttp.http.outgoing.requests import CONNECTIONS_MAX
+from rafthttp.raft.errors import OverloadedError, RaftError
+
+_ATTEMPTS: Final = 4
+"""An attempt may take this part of a ttl, so that two silent members cost no lock."""
+
+_WAITING_MAX: Final = CONNECTIONS_MAX // 2
+"""Requests that may wait at a member; renewals need connections, too. Further claims poll."""
+
+_GROUP_MIN: Final = 64
+"""One turn ends a request, and its other claims are asked about again. So many claims are spread
+over half of the requests, in groups of at least this size."""
+
+_POLL_SECONDS: Final = 0.05
+_PAUSE_SECONDS: Final = 0.25
+"""After an error; and between two requests of a claim to a member of an earlier release."""
+
+_LOOK_SECONDS: Final = 0.5
+"""To find out who holds a lock. An error waits for the answer."""
+
+_OLD_SECONDS: Final = 10.0
+"""How long to send only what every release knows, after a member did not know a request."""
+
+_fence_of: Final = attrgetter("fence")
+
+
+class RemoteClaims:
+    """Implements `Claims` with requests to members."""
+
+    def __init__(self, sender: Sender) -> None:
+        self._sender = sender
+        self._old_until = -math.inf
+        self._slots = asyncio.Semaphore(CONNECTIONS_MAX // 4)
+        self._wakes: dict[Lease, Callable[[], None]] = {}
+        self._queues: dict[str, list[Lease]] = {}
+        """The claims that wait, by their locks, in the order of their fences."""
+        self._changed: dict[str, None] = {}
+        """Locks whose earliest claim may be in no request."""
+        self._asked: set[Lease] = set()
+        self._waiting = 0
+        self._has_changed = asyncio.Event()
+
+    def start(self) -> None:
+        """Start the background task."""
+        self._sender.tasks.keep("waits for locks", self._watch_all)
+
+    async def change(
+        self, changes: Sequence[Asking | Leaving], seconds: float
+    ) -> Sequence[Place | RaftError | None]:
+        """Send changes in one request (`Claims.change`)."""
+        requests = [
+            messages.Acquire(*one, wait=0)
+            if isinstance(one, Asking)
+            else messages.Release(one.name, one.request)
+            for one in changes
+        ]
+        ttl = min((one.ttl for one in changes if isinstance(one, Asking)), default=seconds)
+        answers = None
+        if len(requests) > 1:
+            answers = await self._send_new(messages.Change(requests), seconds, ttl)
+        if answers is None:
+            answers = await self._send_each(requests, seconds, ttl)
+        return [_answer(one) for one in answers]
+
+    async def renew(self, leases: Sequence[Lease], seconds: float) -> list[int]:
+        """Renew claims in one request (`Claims.renew`)."""
+        fences, ttl = [lease.fence for lease in leases], min(lease.ttl for lease in leases)
+        if len(fences) > 1:
+            kept: list[int] | None = await self._send_new(messages.RenewAll(fences), seconds, ttl)
+            if kept is not None:
+                return kept
+        answers = await self._send_each([messages.Renew(one) for one in fences], seconds, ttl)
+        for answer in answers:
+            if isinstance(answer, RaftError):
+                raise answer
+        return [fence for fence, exists in zip(fences, answers, strict=True) if exists]
+
+    def watch(self, lease: Lease, wake: Callable[[], None]) -> None:
+        """Ask members about a claim (`Claims.watch`)."""
+        self._wakes[lease] = wake
+        insort(self._queues.setdefault(lease.name, []), lease, key=_fence_of)
+        self._change(lease)
+
+    def unwatch(self, lease: Lease) -> None:
+        """Undo `watch`."""
+        del self._wakes[lease]
+        queue = self._queues[lease.name]
+        del queue[queue.index(lease, bisect_left(queue, lease.fence, key=_fence_of))]
+        if queue:
+            self._change(lease)
+        else:
+            del self._queues[lease.name]
+
+    async def queue(self, name: str, fence: int, *, is_current: bool) -> Queue | None:
+        """Ask a member for the queue of a lock (`Claims.queue`)."""
+        seconds = self._sender.timeout if is_current else _LOOK_SECONDS
+        try:
+            answer = await self._send_new(messages.Look(name, fence, is_current), seconds, math.inf)
+        except RaftError:
+            return None
+        return None if answer is None else Queue(*answer[:3])
+
+    # -- requests
+
+    async def _send_new(self, request: messages.LockRequest, seconds: float, ttl: float) -> Any:
+        """Return the answer to a request, or None if a member does not know its kind."""
+        if read_clock() < self._old_until:
+            return None
+        try:
+            return await self._sender.send(request, seconds, ttl / _ATTEMPTS, may_be_unknown=True)
+        except UnknownRequestError:
+            self._old_until = read_clock() + _OLD_SECONDS
+            return None
+
+    async def _send_each(
+        self, requests: Sequence[messages.LockRequest], seconds: float, ttl: float
+    ) -> list[Any]:
+        """Return the answer or the error of each request."""
+        deadline = read_clock() + seconds
+
+        async def send(request: messages.LockRequest) -> Any:
+            try:
+                return await self._sender.send(request, deadline - read_clock(), ttl / _ATTEMPTS)
+            except RaftError as error:
+                return error
+
+        async def in_slot(request: messages.LockRequest) -> Any:
+            async with self._slots:
+                return await send(request)
+
+        if len(requests) == 1:
+            return [await send(requests[0])]
+        return await asyncio.gather(*map(in_slot, requests))
+
+    # -- waiting
+
+    def _change(self, lease: Lease) -> None:
+        self._changed[lease.name] = None
+        self._has_changed.set()
+
+    async def _watch_all(self) -> None:
+        self._changed = dict.fromkeys(self._queues)  # after an error, some may be in no request
+        while True:
+            earliest = (self._queues[name][0] for name in self._changed if name in self._queues)
+            leases = [
+                one
+                for one in earliest
+                if not (one in self._asked or one.is_first or one.is_removed)
+            ]
+            self._changed = {}
+            self._has_changed.clear()
+            size = max(_GROUP_MIN, 2 * len(self._queues) // _WAITING_MAX)
+            while leases and self._waiting < _WAITING_MAX:
+                self._start_asking(leases[:size], waits=True)
+                del leases[:size]
+            if leases:
+                await asyncio.wait({self._start_asking(leases, waits=False)})
+            await self._has_changed.wait()
+
+    def _start_asking(self, leases: list[Lease], *, waits: bool) -> asyncio.Task[None]:
+        task = self._sender.tasks.start("asks whose turn it is", self._ask(leases, waits))
+        task.add_done_callback(partial(self._end_asking, leases))
+        self._asked.update(leases)
+        self._waiting += 1
+        return task
+
+    def _end_asking(self, leases: list[Lease], _: object) -> None:
+        self._waiting -= 1
+        self._asked.difference_update(leases)
+        for lease in leases:
+            self._change(lease)
+
+    async def _ask(self, leases: list[Lease], waits: bool) -> None:
+        """Ask a member once, and pause for as long as nothing can have changed."""
+        ttl = min(lease.ttl for lease in leases)
+        wait = min(ttl / _ATTEMPTS, messages.WAIT_SECONDS_MAX) if waits else 0.0
+        pause = _PAUSE_SECONDS
+        try:
+            request = messages.Wait([lease.fence for lease in leases], wait)
+            answer = await self._send_new(request, self._sender.timeout + wait, ttl)
+            first, removed, pause = answer[:3] if answer else await self._ask_old(leases, wait, ttl)
+        except (StarvedError, StoppedError):  # each waiter asks again, and gets the error
+            for lease in leases:
+                if (wake := self._wakes.get(lease)) and not lease.is_first:
+                    lease.is_removed = True
+                    wake()
+        except RaftError:  # a waiter that cannot renew its claim gets the error
+            pass
+        except Exception:
+            await asyncio.sleep(pause)
+            raise
+        else:
+            first, removed = set(first), set(removed)
+            for lease in leases:
+                if (wake := self._wakes.get(lease)) and (
+                    lease.fence in first or lease.fence in removed
+                ):
+                    lease.is_first = lease.is_first or lease.fence in first
+                    lease.is_removed = lease.is_removed or lease.fence in removed
+                    wake()
+        await asyncio.sleep(pause if waits else _POLL_SECONDS)
+
+    async def _ask_old(
+        self, leases: list[Lease], wait: float, ttl: float
+    ) -> tuple[list[int], list[int], float]:
+        """Get the answer of `Wait` from members that only wait as part of `Acquire`."""
+        wait = wait if len(leases) == 1 else 0.0
+        requests = [messages.Acquire(one.name, one.request, one.ttl, wait) for one in leases]
+        answers = await self._send_each(requests, self._sender.timeout + wait, ttl)
+        first: list[int] = []
+        removed: list[int] = []
+        for lease, answer in zip(leases, map(_answer, answers), strict=True):
+            if isinstance(answer, Place) and answer.fence != lease.fence:
+                removed.append(lease.fence)
+            elif isinstance(answer, Place) and answer.holder is None:
+                first.append(lease.fence)
+        return first, removed, 0.0 if first or removed else _PAUSE_SECONDS
+
+
+def _answer(answer: Any) -> Place | RaftError | None:
+    """Convert the answer to an `Acquire` or a `Release`, alone or in a `Change`."""
+    if isinstance(answer, str):
+        return OverloadedError(answer)
+    return answer if answer is None or isinstance(answer, RaftError) else Place(*answer[:2])

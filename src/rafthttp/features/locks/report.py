@@ -1,0 +1,92 @@
+"""Summarize the locks in one member's copy of the state, for operators."""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Iterator
+from typing import Final
+
+from msgspec import Struct
+
+from rafthttp.features.feature import Family, shortened
+from rafthttp.features.locks.state import Claim, Locks
+
+LOCKS_MAX: Final = 10
+
+_NAMED_WAIT_SECONDS: Final = 1.0
+"""Each name is a new series for Prometheus, so the short waits of a busy application get none."""
+
+
+class AwaitedLock(Struct, frozen=True):
+    """A lock that has waiters. A time is None if a member of an earlier release kept it unknown.
+
+    Attributes:
+        holder: the id of the node or client that holds it.
+        holder_age: seconds since the holder asked for it, so its own wait is included.
+        waiters: how many requests wait for it.
+        first_waiter: the id of the node or client that gets it next.
+        longest_wait: seconds since the first waiter asked for it.
+    """
+
+    name: str
+    holder: str
+    holder_age: float | None
+    waiters: int
+    first_waiter: str
+    longest_wait: float | None
+
+
+class LockSummary(Struct, frozen=True):
+    """The locks of the application. Those of jobs are left out: members wait for them on purpose.
+
+    Attributes:
+        held: how many locks are held.
+        awaited: how many of them have waiters.
+        waiters: how many requests wait for any of them.
+        listed: the 10 with the longest waits, the longest first.
+    """
+
+    held: int
+    awaited: int
+    waiters: int
+    listed: list[AwaitedLock]
+
+
+def summarize_locks(state: Locks, hidden: set[str], unix_now: float) -> LockSummary:
+    """Summarize all but the hidden locks of a copy. Call it on the node's event loop."""
+    claims, queues = state.claims, state.queues
+    awaited = [queue for name, queue in queues.items() if len(queue) > 1 and name not in hidden]
+    listed: list[AwaitedLock] = []
+    # Fences are in the order of the requests, also where the times are unknown or clocks differ.
+    for queue in heapq.nsmallest(LOCKS_MAX, awaited, key=lambda queue: queue[1]):
+        holder, waiter = claims.get(queue[0]), claims.get(queue[1])
+        if holder is not None and waiter is not None:  # else a thread has just restored a snapshot
+            listed.append(
+                AwaitedLock(
+                    shortened(holder.name),
+                    shortened(holder.owner),
+                    _age(holder, unix_now),
+                    len(queue) - 1,
+                    shortened(waiter.owner),
+                    _age(waiter, unix_now),
+                )
+            )
+    held = len(queues) - len(queues.keys() & hidden)
+    return LockSummary(held, len(awaited), sum(map(len, awaited)) - len(awaited), listed)
+
+
+def _age(claim: Claim, unix_now: float) -> float | None:
+    return max(0.0, unix_now - claim.since / 1000) if claim.since else None
+
+
+def lock_metrics(locks: LockSummary) -> Iterator[Family]:
+    """Yield the totals, and the long waits by name."""
+    waits = {lock.name: lock.longest_wait or 0.0 for lock in locks.listed}
+    for name, text, value in (
+        ("locks_held", "Locks that are held, without those of jobs.", locks.held),
+        ("lock_waiters", "Requests that wait for these locks.", locks.waiters),
+        ("lock_longest_wait_seconds", "The longest such wait.", max(waits.values(), default=0)),
+    ):
+        yield Family(name, text, [[value]])
+    long = [(name, seconds) for name, seconds in waits.items() if seconds >= _NAMED_WAIT_SECONDS]
+    yield Family("lock_wait_seconds", "How long the first waiter has waited.", long, ["name"])

@@ -1,0 +1,82 @@
+"""The requests about locks that a `Client` sends to a member."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final, TypeAlias
+
+from msgspec import Meta
+
+from rafthttp.features.locks import claims
+from rafthttp.features.requests import PlainRequest
+
+WAIT_SECONDS_MAX: Final = 2.0
+"""How long one request waits for a lock. A web server that stops waits for such requests."""
+
+
+class Acquire(PlainRequest, frozen=True):
+    """Call `Locks.acquire`, and wait at most `wait` seconds until the lock is held.
+
+    The answer is the fence, and the owner of the lock if that is still another process.
+    """
+
+    name: Annotated[str, Meta(max_length=claims.NAME_LENGTH_MAX)]
+    request: Annotated[str, Meta(max_length=64)]
+    ttl: Annotated[float, Meta(ge=claims.TTL_SECONDS_MIN)]
+    wait: Annotated[float, Meta(ge=0, le=WAIT_SECONDS_MAX)]
+
+
+class Renew(PlainRequest, frozen=True):
+    """Renew a claim. The answer is whether it still exists."""
+
+    fence: int
+
+    is_background = True
+
+
+class Release(PlainRequest, frozen=True):
+    """Call `Locks.withdraw`."""
+
+    name: str
+    request: Annotated[str, Meta(max_length=64)]  # the state keeps it
+
+
+# A member of an earlier release answers 400 to the requests below, and gets those above.
+
+
+class Change(PlainRequest, frozen=True):
+    """Carry out several requests in their order, without waiting for a lock.
+
+    The answer has one item for each: its own answer, or a text if the cluster is overloaded.
+    """
+
+    changes: Annotated[list[Acquire | Release], Meta(max_length=claims.CHANGES_MAX)]
+
+
+class RenewAll(PlainRequest, frozen=True):
+    """Renew claims. The answer has the fences of those that still exist."""
+
+    fences: Annotated[list[int], Meta(max_length=claims.FENCES_MAX)]
+
+    is_background = True
+
+
+class Wait(PlainRequest, frozen=True):
+    """Wait at most `wait` seconds until one of these claims holds its lock, or is removed.
+
+    It writes nothing to the log. The answer has the fences of the holders, those of the removed
+    claims, and the seconds for which the client should not ask again.
+    """
+
+    fences: Annotated[list[int], Meta(max_length=claims.CLAIMS_MAX)]
+    wait: Annotated[float, Meta(ge=0, le=WAIT_SECONDS_MAX)]
+
+
+class Look(PlainRequest, frozen=True):
+    """Call `Claims.queue`. The answer is its result."""
+
+    name: str
+    fence: int
+    is_current: bool
+
+
+LockRequest: TypeAlias = Acquire | Renew | Release | Change | RenewAll | Wait | Look

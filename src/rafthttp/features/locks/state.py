@@ -1,0 +1,187 @@
+"""`Locks`: who holds and awaits each lock.
+
+These are the rules that every copy of the state follows. They know no clock: a claim counts as
+abandoned when the leader has counted one ttl without a renewal (`Silences`), and sends `expire`.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from dataclasses import dataclass
+from typing import Final
+
+from rafthttp.features.locks.turns import Turns
+from rafthttp.state.builtin.feature_state import FeatureState
+from rafthttp.state.machine import command
+
+_WITHDRAWN_MAX: Final = 10_000
+"""Enough for a member that is paused for 10 s while clients take 1,000 locks a second."""
+
+
+@dataclass
+class Claim:
+    """A place in the queue for a lock. The first in the queue holds the lock.
+
+    Attributes:
+        name: of the lock.
+        owner: who asked for it, for people: the id of a node.
+        request: a random name of the request, so that a repeated one gets the same place.
+        ttl: seconds without a renewal after which others may remove the claim.
+        renewed: log index of the last renewal.
+        since: when it was asked for, in milliseconds since 1970 by the leader's clock; 0 if the
+            cluster had a member of an earlier release then.
+    """
+
+    name: str
+    owner: str
+    request: str
+    ttl: float
+    renewed: int
+    since: int = 0
+
+
+class _Derived:
+    """What one copy has beside the state. It is in no snapshot.
+
+    Attributes:
+        fences: by the name and the request of each claim.
+        claims: for which `fences` was made. A snapshot replaces the whole dictionary.
+    """
+
+    def __init__(self) -> None:
+        self.turns = Turns()
+        self.fences: dict[tuple[str, str], int] = {}
+        self.claims: dict[int, Claim] | None = None
+
+
+class Locks(FeatureState):
+    """The claims for all locks.
+
+    A claim is known by its fence, the log index of its first `acquire`. So later holders of a lock
+    have higher fences, also after a backup was restored.
+    """
+
+    __slots__ = ("__dict__", "_derived")
+
+    claims: dict[int, Claim]
+    """By their fences."""
+    queues: dict[str, list[int]]
+    """Fences for each lock, in the order of the requests, so rising. No queue is empty."""
+    withdrawn: dict[str, None]
+    """The last requests that `withdraw` was called for, the oldest first."""
+
+    @command
+    def acquire(self, name: str, owner: str, request: str, ttl: float) -> tuple[int, bool]:
+        """Take the lock, or the last place in its queue. Return the fence, and whether it is held.
+
+        The same request again renews its claim.
+        """
+        if request in self.withdrawn:
+            return self.entry.index, False
+        queue = self.queues.setdefault(name, [])
+        fences = self._fences()
+        if (fence := fences.get((name, request))) is not None:
+            self.claims[fence].renewed = self.entry.index
+            return fence, fence == queue[0]
+        fence = fences[name, request] = self.entry.index
+        since = round(self.entry.time.timestamp() * 1000) if self.entry.version >= 3 else 0
+        self.claims[fence] = Claim(name, owner, request, ttl, fence, since)
+        queue.append(fence)
+        return fence, fence == queue[0]
+
+    @command
+    def renew(self, fences: list[int]) -> list[int]:
+        """Renew claims. Return those that still exist."""
+        claims, index = self.claims, self.entry.index
+        kept = [fence for fence in fences if fence in claims]
+        for fence in kept:
+            claims[fence].renewed = index
+        return kept
+
+    @command
+    def release(self, name: str, request: str) -> None:
+        """Give the claim of this request up, if there is one."""
+        if (fence := self.fence_of(name, request)) is not None:
+            self._remove(fence)
+
+    @command
+    def withdraw(self, name: str, request: str) -> None:
+        """Release a claim, and let a later `acquire` of this request take nothing.
+
+        1. A client sends `acquire` to a member that is paused.
+        2. The client takes and releases the lock through another member.
+        3. The first member goes on, and proposes the `acquire`.
+        """
+        self.release(name, request)
+        self.withdrawn[request] = None
+        if len(self.withdrawn) > _WITHDRAWN_MAX:
+            del self.withdrawn[next(iter(self.withdrawn))]
+
+    @command
+    def expire(self, fence: int, renewed: int) -> bool:
+        """Remove a claim whose last renewal is still the one at the log index `renewed`.
+
+        The claim may have been renewed since this was sent; then it stays. Return whether it was
+        removed.
+        """
+        claim = self.claims.get(fence)
+        if claim is None or claim.renewed != renewed:
+            return False
+        self._remove(fence)
+        return True
+
+    @command
+    def expire_all(self, fences: list[int], renewals: list[int]) -> None:
+        """Do the same as `expire` for many claims, each with its renewal."""
+        for fence, renewed in zip(fences, renewals, strict=False):
+            self.expire(fence, renewed)
+
+    @command
+    def find_holders(self, fences: list[int]) -> list[int]:
+        """Return the claims that hold their locks. It is for a member that gets no entries."""
+        claims = self.claims
+        return [one for one in fences if one in claims and self.is_held(claims[one].name, one)]
+
+    @property
+    def turns(self) -> Turns:
+        """The waiters of this process."""
+        return self._derive().turns
+
+    def wake_all(self) -> None:
+        """Wake up all who wait for their turn (`FeatureState.wake_all`)."""
+        super().wake_all()
+        self.turns.wake_all()
+
+    def fence_of(self, name: str, request: str) -> int | None:
+        """Return the claim of a request, if there is one."""
+        return self._fences().get((name, request))
+
+    def is_held(self, name: str, fence: int) -> bool:
+        """Whether the claim with this fence holds the lock."""
+        queue = self.queues.get(name)
+        return queue is not None and queue[0] == fence
+
+    def _remove(self, fence: int) -> None:
+        fences = self._fences()
+        claim = self.claims.pop(fence)
+        del fences[claim.name, claim.request]
+        queue = self.queues[claim.name]
+        del queue[place := bisect_left(queue, fence)]
+        if not queue:
+            del self.queues[claim.name]
+            return
+        self.turns.wake(fence)
+        if place == 0:
+            self.turns.hand_over(queue[0])
+
+    def _derive(self) -> _Derived:
+        if not hasattr(self, "_derived"):  # a state machine has no `__init__`
+            self._derived = _Derived()
+        return self._derived
+
+    def _fences(self) -> dict[tuple[str, str], int]:
+        derived, claims = self._derive(), self.claims
+        if derived.claims is not claims:
+            derived.fences = {(one.name, one.request): fence for fence, one in claims.items()}
+            derived.claims = claims
+        return derived.fences

@@ -1,0 +1,28 @@
+"""The table of locks that have waiters in `rafthttp status`."""
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+from rafthttp.cli.output import duration_text, table
+
+_COLUMNS: Final = ("lock", "holder", "holder asked", "waiters", "first waiter", "longest wait")
+
+
+def describe(locks: dict[str, Any]) -> Iterator[str]:
+    """Yield the lines for a summary, as JSON has it."""
+    yield from table(_COLUMNS, [_lock(lock) for lock in locks["listed"]])
+    if len(locks["listed"]) < locks["awaited"]:
+        shown = f"{len(locks['listed'])} of {locks['awaited']:,} locks with waiters"
+        yield f"These are {shown}. In all: {locks['held']:,} held, {locks['waiters']:,} waiters."
+
+
+def _lock(lock: dict[str, Any]) -> list[object]:
+    age, wait = lock["holder_age"], lock["longest_wait"]
+    return [
+        lock["name"],
+        lock["holder"],
+        "unknown" if age is None else f"{duration_text(age)} ago",
+        lock["waiters"],
+        lock["first_waiter"],
+        "unknown" if wait is None else duration_text(wait),
+    ]

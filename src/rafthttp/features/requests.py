@@ -1,0 +1,58 @@
+"""The base classes of the requests that a `Client` sends (`node/operations/client_format.py`)."""
+
+from __future__ import annotations
+
+from typing import Any, ClassVar, Protocol
+
+from msgspec import Struct, msgpack
+
+from rafthttp.state.sessions.envelope import SessionRequest
+
+
+class Request(Struct, array_like=True, tag=str.lower, frozen=True):
+    """Any request. Its kind is the name of its class, so that name must never change."""
+
+    is_background: ClassVar[bool] = False
+    """Whether the client sends it on its own, so that no worker of a web server waits for it."""
+
+
+class Use(Request, frozen=True):
+    """Read or change a feature, which has its own subclass. A member that lacks it answers 400.
+
+    Attributes:
+        operation: encoded. Decoded, it has an attribute `is_query`: whether it only reads.
+        request_id: lets a change be applied once; None for a read.
+        is_stale: whether a read may be answered from a copy that is behind.
+        subject: the feature in a sentence, such as "the cache".
+        decoder: checks and decodes `operation`.
+    """
+
+    operation: bytes
+    request_id: SessionRequest | None
+    is_stale: bool
+
+    subject: ClassVar[str]
+    decoder: ClassVar[msgpack.Decoder[Any]]
+
+
+class PlainRequest(Request, frozen=True):
+    """A request of a feature that needs no session, because a repetition changes nothing.
+
+    It takes no call stream. If it has a field `wait`, a member may take so many seconds more.
+    """
+
+
+class FeatureCall(Protocol):
+    """What a feature passes to `_use` of a `Node` or a client, which returns the encoded answer.
+
+    Attributes:
+        kind: the request that carries it.
+        operation: see `Use`.
+        data: the same, encoded.
+        is_stale: see `Use`.
+    """
+
+    kind: ClassVar[type[Use]]
+    operation: Any
+    data: bytes
+    is_stale: bool

@@ -1,0 +1,32 @@
+"""`FeatureState`: what the code that applies entries knows of the state of a feature."""
+
+from __future__ import annotations
+
+from typing import ClassVar
+
+from rafthttp.state.machine import StateMachine
+
+
+class FeatureState(StateMachine):
+    """The fields and commands of a feature, as a base class of `ClusterState`.
+
+    Attributes:
+        quiet_commands: the commands of this class that do not wake `ClusterClient.wait_until`.
+            List those that are frequent, so that they cost the other features nothing.
+    """
+
+    __slots__ = ()
+
+    quiet_commands: ClassVar[tuple[str, ...]] = ()
+
+    @classmethod
+    def all_quiet_commands(cls) -> frozenset[str]:
+        """Return those of all base classes, by their names in the log."""
+        lists = (vars(base).get("quiet_commands", ()) for base in cls.__mro__)
+        return frozenset(cls._prefix + name for names in lists for name in names)
+
+    def wake_all(self) -> None:
+        """Wake the feature's own waiters, on any thread. An override calls `super()`.
+
+        A snapshot has replaced the state, or the web server stops and waits for open requests.
+        """

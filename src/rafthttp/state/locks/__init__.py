@@ -1,1 +1,0 @@
-"""How a process takes, renews and gives back a lock. `builtin` has who holds it."""

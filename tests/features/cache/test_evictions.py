@@ -1,0 +1,42 @@
+"""When the log warns of evictions, with a clock that the test sets."""
+
+from rafthttp.features.cache.evictions import EvictionLog
+from rafthttp.features.cache.namespace import Namespace
+
+
+def logged(caplog):
+    lines = [(one.values["namespace"], one.values["evictions"]) for one in caplog.records]
+    caplog.clear()
+    return lines
+
+
+def test_a_namespace_is_logged_at_once_and_then_every_ten_minutes_with_all_new_evictions(caplog):
+    log, space = EvictionLog("n1"), Namespace(size_bytes_max=500)
+    for now, evictions, lines in [
+        (0, 0, []),
+        (1, 3, [("a", 3)]),
+        (600, 5, []),
+        (601, 9, [("a", 6)]),
+        (2000, 9, []),
+        (2001, 2, []),  # a backup was restored
+        (2002, 3, [("a", 1)]),
+    ]:
+        space.evictions = evictions
+        log.look({"a": space}, now, warns=True)
+        assert logged(caplog) == lines
+
+
+def test_a_new_leader_does_not_log_what_it_saw_as_a_follower(caplog):
+    log = EvictionLog("n1")
+    log.look({"a": Namespace(evictions=7)}, 0, warns=False)
+    log.look({"a": Namespace(evictions=8)}, 1, warns=True)
+    assert logged(caplog) == [("a", 1)]
+
+
+def test_many_namespaces_get_five_lines_a_minute_and_none_hides_another(caplog):
+    log, spaces = EvictionLog("n1"), {str(number): Namespace() for number in range(100)}
+    for now in range(0, 20 * 60, 20):
+        for space in spaces.values():
+            space.evictions += 1
+        log.look(spaces, now, warns=True)
+    assert [name for name, _ in logged(caplog)] == list(spaces)

@@ -1,0 +1,46 @@
+"""The leader removes the claims of a dead process with few entries."""
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from harness.waiting import until
+from rafthttp.features.locks.abandoned_claims import remove_abandoned_claims
+from rafthttp.features.locks.leases import Silences
+from rafthttp.features.locks.state import Locks
+
+
+@pytest.mark.parametrize(("is_active", "entries"), [(True, 3), (False, 2500)])
+async def test_claims_are_removed_together_once_all_members_know_how(is_active, entries):
+    locks, sent = Locks(), []
+    for number in range(2500):
+        locks.acquire(str(number), "dead", "request", 0.01)
+    alive, _ = locks.acquire("bystander", "alive", "request", 600)
+
+    async def call_within(_, command, *arguments):
+        sent.append(command)
+        return command(locks, *arguments)
+
+    cluster = SimpleNamespace(state=locks, call_within=call_within, is_active=lambda _: is_active)
+    task = asyncio.create_task(remove_abandoned_claims(cluster, lambda: True, lambda: True))
+    await until(lambda: list(locks.claims) == [alive])
+    task.cancel()
+    assert len(sent) == entries
+
+
+def test_a_new_leader_goes_on_with_its_count_but_first_waits_for_renewals():
+    locks, now = Locks(), 0.0
+    locks.acquire("x", "dead", "request", 10)
+    silences = Silences(locks, lambda: now)
+
+    def seconds_until_removal(*, as_follower):
+        nonlocal now
+        began = now
+        while not silences.find_abandoned(has_leader=True, leads=now - began >= as_follower):
+            now += 0.25
+        return now - began
+
+    assert seconds_until_removal(as_follower=5) == 10
+    locks.renew(list(locks.claims))
+    assert seconds_until_removal(as_follower=9.25) == 11

@@ -1,0 +1,1 @@
+"""A small feature outside `src`: texts that one process puts, and another waits for and takes."""

@@ -1,0 +1,27 @@
+"""`InboxState`: the fields and commands that every copy has."""
+
+from rafthttp import command
+from rafthttp.state.builtin.feature_state import FeatureState
+
+TEXTS_MAX = 2
+
+
+class InboxState(FeatureState):
+    """Texts, the oldest first."""
+
+    texts: list[str]
+
+    @command
+    def put_text(self, text: str) -> None:
+        """Add a text."""
+        self.texts.append(text)
+
+    @command
+    def take_text(self) -> str | None:
+        """Remove the oldest text and return it, if there is one."""
+        return self.texts.pop(0) if self.texts else None
+
+    @command
+    def trim_texts(self) -> None:
+        """Keep only the newest texts."""
+        del self.texts[:-TEXTS_MAX]

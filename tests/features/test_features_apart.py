@@ -1,0 +1,91 @@
+"""The generic parts name no feature, except in its typed properties."""
+
+import ast
+import re
+
+import pytest
+
+from harness.pages import ROOT
+from rafthttp.features import FOLDERS
+
+SOURCE = ROOT / "src/rafthttp"
+GENERIC = [
+    *("state/replica/fsm.py", "state/builtin_client.py", "state/calls.py"),
+    *("features/feature.py", "features/requests.py", "client/*.py", "node/operations/*.py"),
+    *("node/workers/questions.py", "node/workers/worker_parts.py", "node/workers/link*.py"),
+    *("node/member_process/calls.py", "node/member_process/feed*.py"),
+    *("node/assembly.py", "node/parts.py", "node/serving.py", "node/given_state.py"),
+    *("node/monitoring/*.py", "node/web/metrics.py", "cli/commands/status.py"),
+    *("admin/*.py", "admin/web/*"),
+]
+
+NAMES = {folder.rpartition(".")[2] for folder in FOLDERS}
+WORDS = NAMES | {name.removesuffix("s") for name in NAMES} | {"claims", "namespaces", "turns"}
+
+# These have the same words, and are no features.
+OTHERS = re.compile(
+    r"asyncio\.Lock|thread(ing\.|_)R?lock|functools import .*|@(lru_)?cache\b|cache: \"no-store\""
+    r"|Cache-Control|no-cache|allocate_lock|async methods of a cache",
+    re.IGNORECASE,
+)
+TYPED_PROPERTIES = {
+    "client/client.py": {"cache", "lock", "locks"},
+    "node/monitoring/overview.py": {"cache", "job", "jobs", "lock", "locks"},
+}
+
+
+def is_docstring(node):
+    return isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)
+
+
+class _Code(ast.NodeTransformer):
+    """Removes docstrings, and with `typed` also the typed properties and their imports."""
+
+    def __init__(self, typed):
+        self._typed = typed
+
+    def visit(self, node):
+        target = getattr(node, "name", None) or getattr(getattr(node, "target", None), "id", None)
+        is_typed = target in (*self._typed, "_PARTS") or (
+            isinstance(node, ast.ImportFrom) and node.module.startswith("rafthttp.features")
+        )
+        if is_docstring(node) or (self._typed and isinstance(node, ast.stmt) and is_typed):
+            return ast.Pass()
+        return self.generic_visit(node)
+
+
+def named_in(text, suffix=".py", typed=()):
+    """Return the words for features in the code of a file, also inside names and texts."""
+    if suffix == ".py":
+        text = ast.unparse(_Code(typed).visit(ast.parse(text)))
+    words = re.findall(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])", OTHERS.sub("", text))
+    return WORDS & {word.lower() for word in words}
+
+
+@pytest.mark.parametrize("pattern", GENERIC)
+def test_a_generic_part_names_no_feature(pattern):
+    paths = {path.relative_to(SOURCE).as_posix(): path for path in SOURCE.glob(pattern)}
+    assert paths
+    found = {
+        name: named_in(path.read_text("utf-8"), path.suffix, TYPED_PROPERTIES.get(name, ()))
+        for name, path in paths.items()
+    }
+    assert {name: words for name, words in found.items() if words} == {}
+
+
+@pytest.mark.parametrize(
+    ("code", "word"),
+    [
+        ("_CACHE_COMMANDS = ()", "cache"),
+        ('name == "raft.change_cache"', "cache"),
+        ("from rafthttp.features.locks.requests import Wait", "locks"),
+        ("def f(status: JobStatus): ...", "job"),
+    ],
+)
+def test_the_check_finds_a_name(code, word):
+    assert named_in(code) == {word}
+
+
+def test_a_typed_property_excuses_nothing_else_in_its_file():
+    code = "class Client:\n def lock(self): return locks.block()\n def close(self): jobs.stop()"
+    assert named_in(code, typed={"lock"}) == {"jobs"}

@@ -126,10 +126,12 @@ class Features:
     def __init__(self, node: Any, cluster: ClusterClient, owner: str) -> None:
         self.node, self.cluster, self.owner = node, cluster, owner
         self.by_name = {name: kind(self) for name, kind in kinds().items()}
+        self._by_kind: dict[type, Any] = {type(one): one for one in self.by_name.values()}
         self.by_request = {kind: one for one in self.by_name.values() for kind in one.requests}
 
     def __getitem__(self, kind: type[_F]) -> _F:
-        return next(one for one in self.by_name.values() if isinstance(one, kind))
+        feature: _F = self._by_kind[kind]
+        return feature
 
     def start(self, tasks: Supervisor, has_leader: Callable[[], bool], raft: Raft | None) -> None:
         """Start all of them. `tasks` must end before the server is shut down."""

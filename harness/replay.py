@@ -8,13 +8,14 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
+from msgspec.msgpack import decode
+
 from rafthttp.raft.fsm import FSM, BytesSnapshot
 from rafthttp.raft.storage.sqlite import SqliteStore
 from rafthttp.raft.types import Log, LogType, ServerID
 from rafthttp.raft.wire.entries import decode_log
 from rafthttp.state.encoding.methods import MAGIC
 from rafthttp.state.sessions.fsm import SessionFSM
-from rafthttp.state.values.format1.shapes import decode_plain
 from rafthttp.testing.replicas import results_of
 
 _READ_BYTES: Final = 1 << 20
@@ -60,5 +61,5 @@ def applied_commands(data_dir: Path, node_id: str) -> list[bytes]:
 
 def written_keys(data_dir: Path, node_id: str) -> list[str]:
     """Return the key of each write that the key-value service has applied, in order."""
-    calls = (decode_plain(data[len(MAGIC) :]) for data in applied_commands(data_dir, node_id))
+    calls = (decode(data[len(MAGIC) :]) for data in applied_commands(data_dir, node_id))
     return [arguments[1]["key"] for name, arguments in calls if name in {"put", "delete"}]

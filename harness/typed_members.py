@@ -7,10 +7,10 @@ from collections.abc import Callable
 from typing import Any
 
 from rafthttp import Log, StateMachine
+from rafthttp.compat.format1.rules import old_schema
 from rafthttp.raft.types import LogType
-from rafthttp.state.replica.active_rules import ACTIVATION_HEAD
+from rafthttp.state.replica.active_rules import encode_activation
 from rafthttp.state.replica.fsm import TypedFSM
-from rafthttp.state.values.format1.values import ENCODER
 
 _EPOCH_NS = 1_700_000_000_000_000_000
 
@@ -23,10 +23,10 @@ _FORMAT_1_COMMANDS = [
 def format_1_activation(machine: type[StateMachine]) -> bytes:
     """Return the first entry of a cluster as a release writes it that only has format 1."""
     fsm = TypedFSM(machine)
-    cluster = fsm.cluster._definition.old_schema(1)
+    cluster = old_schema(fsm.cluster._definition, 1)
     cluster.commands = {name: cluster.commands[name] for name in _FORMAT_1_COMMANDS}
-    schemas = {"": fsm.application._definition.old_schema(machine.version), "raft.": cluster}
-    return ACTIVATION_HEAD + ENCODER.encode({"schemas": schemas})
+    schemas = {"": old_schema(fsm.application._definition, machine.version), "raft.": cluster}
+    return encode_activation(schemas)
 
 
 class Member:

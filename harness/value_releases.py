@@ -13,8 +13,7 @@ import pydantic
 
 from harness.typed_members import Member
 from rafthttp.state.encoding.schema import with_descriptions
-from rafthttp.state.replica.active_rules import ACTIVATION_HEAD
-from rafthttp.state.values.format1.values import ENCODER
+from rafthttp.state.replica.active_rules import encode_activation
 
 
 def _dataclass(**options: bool) -> Callable[..., Any]:
@@ -69,4 +68,4 @@ def activation_under(version: int, member: Member) -> bytes:
     descriptions = {prefix: one.description() for prefix, one in rules.of.items()}
     descriptions["raft."].version = version
     schemas = with_descriptions(rules.active, descriptions, ())
-    return ACTIVATION_HEAD + ENCODER.encode({"schemas": schemas})
+    return encode_activation(schemas)

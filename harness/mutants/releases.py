@@ -13,7 +13,7 @@ from rafthttp.raft.copy_control import CopyControl
 from rafthttp.raft.errors import ShutdownError
 from rafthttp.raft.reading import Reads
 from rafthttp.raft.runtime.snapshots.take import Snapshots
-from rafthttp.state.replica import fsm, snapshots
+from rafthttp.state.replica import fsm, rules
 from rafthttp.state.replica.replay import ReplayCheck
 from rafthttp.state.values.fields import FieldWriter
 
@@ -87,12 +87,12 @@ def no_reset_at_an_activation(patch: Patch) -> None:
 
 def inactive_fields_in_snapshots(patch: Patch) -> None:
     """A snapshot has the fields of a release that is not active."""
-    original = snapshots._capture
+    original = rules.capture
 
-    def capture(number: int, rules: Any, _: object, writer: FieldWriter) -> Any:
-        return original(number, rules, rules.machine._definition.fields, writer)
+    def capture(machine: Any, table: Any, _: object, writer: FieldWriter) -> Any:
+        return original(machine, table, machine._definition.fields, writer)
 
-    patch.set(snapshots, "_capture", capture)
+    patch.set(rules, "capture", capture)
 
 
 def _found(invariant: str, change: str, scope: str, way: str, **how: bool) -> ExpectedRelease:

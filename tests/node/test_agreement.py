@@ -331,7 +331,7 @@ async def test_the_leader_names_the_members_that_hold_up_its_release(tmp_path, c
     [
         (agreement.Agreement, "_ask_all"),
         (agreement.Agreement, "_sweep_when_due"),
-        (agreement.FormatChange, "run"),
+        (agreement.Agreement, "_follow_upgrades"),
     ],
 )
 async def test_an_internal_error_is_logged_and_the_work_goes_on(

@@ -5,32 +5,24 @@ from __future__ import annotations
 import hashlib
 import inspect
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from functools import lru_cache
-from typing import Any, Final, NamedTuple, Protocol
-
-import msgspec
+from typing import Any, NamedTuple, Protocol
 
 from rafthttp.node.operations.client_format import Call, ClientRequest, Invoke
 from rafthttp.raft.errors import (
     CommandError,
     ConfigError,
     EntryTooLargeError,
-    VersionError,
-    describe_error,
 )
 from rafthttp.state.encoding import results
 from rafthttp.state.encoding.callers import caller_id, describe_caller
 from rafthttp.state.encoding.definition import KIND, OWNER, Definition
+from rafthttp.state.encoding.format1 import format1
 from rafthttp.state.encoding.methods import PLAIN, Method
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.sessions.envelope import SessionRequest
-from rafthttp.state.values.format1.values import ENCODER
-from rafthttp.state.values.packing import pack, unpack
-from rafthttp.state.values.reader import Reader
+from rafthttp.state.values.packing import pack
 from rafthttp.state.values.table import Table
-
-_decode_given: Final = msgspec.msgpack.Decoder(tuple[str, list[tuple[str, msgspec.Raw]]]).decode
 
 
 class _CalledClass(NamedTuple):
@@ -127,21 +119,9 @@ class Invocation:
 
     def old_request(self) -> Call:
         """Return the request for a member that only has format 1, or raise `VersionError`."""
-        values = unpack(self._arguments[len(PLAIN) :])
-        Reader(self._table).values(values)
-        try:
-            encoded = {name: msgspec.Raw(ENCODER.encode(one)) for name, one in values.items()}
-        except Exception as error:
-            raise VersionError(
-                f"{self._method.label} has an argument that the member's earlier release of"
-                f" raft-http cannot store ({describe_error(error)}). Upgrade the members first"
-            ) from error
-        if self._payload:  # the member takes its fingerprint of these, so they stay unconverted
-            encoded = dict(_decode_given(self._payload)[1])
-        old = self._method.old()
-        if old is not None and not self._arguments.startswith(PLAIN):
-            with suppress(Exception):  # the member refuses them, and says why
-                self._method.report_changes(values, old.decode(ENCODER.encode(encoded)), False)
+        encoded = format1().encode_request(
+            self._method, self._table, self._arguments, self._payload
+        )
         return Call(self._method.function.__name__, encoded, self.request_id)
 
     def explain(self, error: EntryTooLargeError | CommandError) -> Exception:

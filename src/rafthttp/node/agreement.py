@@ -17,6 +17,7 @@ import math
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import cached_property
 from typing import Any, Final
 
 import msgspec
@@ -26,12 +27,12 @@ from rafthttp.http.layer import Layer
 from rafthttp.node.copies.guard import CopyGuard
 from rafthttp.node.copies.judge import Judge, Sweep
 from rafthttp.node.copies.reports import ANSWER_SECONDS, STATE, Question, StateReport
-from rafthttp.node.format_change import OUTDATED, UNCHECKED, UNFIT, FormatChange
 from rafthttp.raft.errors import EntryTooLargeError, ForwardError, RaftError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import Index, Leader, Server, ServerAddress, ServerID, State
 from rafthttp.state.builtin.state import ClusterState
+from rafthttp.state.encoding.format1 import OUTDATED, UNCHECKED, UNFIT, format1
 from rafthttp.state.replica.comparison import StateDivider
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.whole_state import WholeState
@@ -113,7 +114,6 @@ class Agreement:
         self._fsm = fsm
         self._guard = guard
         self._judge = Judge(raft, fsm, self._ask)
-        self._format = FormatChange(raft, fsm)
         self._swept: Index = 0
         """The last command before the last comparison of the whole state began."""
         self._last_sweep = Sweep()
@@ -137,13 +137,14 @@ class Agreement:
 
     def start(self, tasks: Supervisor) -> None:
         """Start the background tasks. The member can serve without them."""
-        tasks.keep("changes to format 2", self._format.run, is_needed=False)
+        tasks.keep("changes to format 2", self._follow_upgrades, is_needed=False)
         tasks.keep("compares the whole state", self._sweep_when_due, is_needed=False)
         tasks.keep("compares programs and copies", self._ask_again_and_again, is_needed=False)
 
     def repeat_check(self) -> None:
         """Check again that format 2 can keep the state, if the last check is outdated."""
-        self._format.repeat_check()
+        if self._fsm.rules.is_format_1:
+            self._format.repeat_check()
 
     def report(self, body: bytes) -> bytes:
         """Return this member's `StateReport` for the body of a request, encoded."""
@@ -156,7 +157,34 @@ class Agreement:
     def _offered(self) -> bytes:
         """The digest of this member. A leader of any release activates nothing with `MIXED`."""
         fsm = self._fsm
-        return fsm.digest + MIXED if fsm.has_unlike_copies() else self._format.digest
+        digest: bytes = self._format.digest if fsm.rules.is_format_1 else fsm.digest
+        return fsm.digest + MIXED if fsm.has_unlike_copies() else digest
+
+    @cached_property
+    def _format(self) -> Any:
+        """The `FormatChange` of this member. Only a cluster in format 1 needs it."""
+        return format1().FormatChange(self._raft, self._fsm)
+
+    async def _follow_upgrades(self) -> None:
+        """Warn after each upgrade that the member cannot go back, also after an old backup."""
+        fsm = self._fsm
+        while True:
+            await fsm.cluster_waiters.until(lambda: fsm.earlier_version)
+            earlier = fsm.earlier_version
+            while fsm.rules.earlier_version:
+                if fsm.rules.is_format_1:
+                    await self._format.run()
+                await fsm.cluster_waiters.until(
+                    lambda: fsm.rules.is_format_1 or not fsm.rules.earlier_version
+                )
+            fsm.earlier_version = 0
+            version = f"version {ClusterState.version} of ClusterState"
+            _log.warning(
+                "%s: the cluster has changed to %s. No member can go back to an earlier release of"
+                " raft-http that lacks this version. You need not do anything",
+                self._raft.id,
+                f"format 2 and {version}" if earlier == 1 else version,
+            )
 
     async def _ask_again_and_again(self) -> None:
         while True:
@@ -261,7 +289,8 @@ class Agreement:
         if digests == {digest}:
             return rules.activation()
         checked = {digest, digest + OUTDATED, digest + UNFIT}
-        return rules.old_activation() if digest + UNFIT in digests and digests <= checked else None
+        must_stay = rules.is_format_1 and digest + UNFIT in digests and digests <= checked
+        return self._format.activation() if must_stay else None
 
     def _waits_for_outdated_checks(self, reports: Sequence[StateReport | None]) -> bool:
         """Return whether nothing else keeps the cluster from changing to format 2."""

@@ -15,12 +15,13 @@ from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import Any, Final, TypeAlias
 
+from msgspec.msgpack import decode
+
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.state.encoding.methods import MAGIC, PLAIN, WALKED, decode_call
 from rafthttp.state.replica import history
 from rafthttp.state.replica.fsm import TypedFSM
-from rafthttp.state.values.format1.shapes import decode_plain
 from rafthttp.state.values.packing import unpack
 from rafthttp.state.values.plain import as_plain
 from rafthttp.state.values.reader import Reader
@@ -64,7 +65,7 @@ class _Call:
         self.name, raw = decode_call(memoryview(entry)[len(MAGIC) :])
         data = memoryview(raw)
         form = bytes(data[: len(PLAIN)])
-        values = unpack(data[len(PLAIN) :]) if form in (PLAIN, WALKED) else decode_plain(data)
+        values = unpack(data[len(PLAIN) :]) if form in (PLAIN, WALKED) else decode(data)
         if form == WALKED:
             table = fsm.rules.of[fsm.application._prefix].table
             Reader(table).values(values)

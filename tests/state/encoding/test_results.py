@@ -8,7 +8,7 @@ import pytest
 
 from rafthttp import CommandError
 from rafthttp.state.builtin.state import ClusterState
-from rafthttp.state.encoding.results import decode_result, encode_error
+from rafthttp.state.encoding.results import decode_result, encode_plain_error
 
 
 def trap(*arguments: object) -> None:
@@ -72,4 +72,4 @@ class Text(str):
 )
 def test_an_exception_that_format_1_cannot_encode_arrives_as_text(error: Exception) -> None:
     with pytest.raises(CommandError):
-        decode_result(METHOD, METHOD.table, encode_error(None, error))
+        decode_result(METHOD, METHOD.table, encode_plain_error(error))

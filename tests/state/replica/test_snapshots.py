@@ -12,7 +12,7 @@ from harness.portraits import assert_same
 from harness.typed_members import Member, Members
 from harness.value_releases import ITEM_CLASSES, activation_under
 from rafthttp import ReplicaFailedError, StateMachine, command
-from rafthttp.state.replica import snapshots
+from rafthttp.state.replica.capture import capture
 from rafthttp.state.replica.whole_state import WholeState
 from rafthttp.state.values import fields
 from rafthttp.state.values.fields import FieldWriter
@@ -119,7 +119,7 @@ def snapshot_with_all_fields(member):
     rules = member.fsm.rules.of[""]
     names = sorted(vars(member.state), key=lambda name: name not in rules.fields)
     member.state.credit += 3
-    taken._captured[-1] = snapshots._capture(0, rules, names, FieldWriter(rules.compared))
+    taken._captured[-1] = 0, capture(member.state, rules.table, names, FieldWriter(rules.compared))
     taken.persist(file)
     file.seek(0)
     return file

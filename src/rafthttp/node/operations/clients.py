@@ -26,7 +26,8 @@ from rafthttp.raft.errors import (
     describe_error,
 )
 from rafthttp.state.calls import Calls
-from rafthttp.state.encoding.callers import Caller, answer_in_format_1, caller_id
+from rafthttp.state.encoding.callers import Caller, caller_id
+from rafthttp.state.encoding.format1 import format1
 from rafthttp.state.encoding.methods import Method
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions.client import ClientSession
@@ -191,7 +192,7 @@ class ClientEndpoint:
 
     async def _call(self, call: messages.Call, seconds: float) -> bytes:
         method = self._method(call)
-        old = method.old()
+        old = format1().old_method(method)
         if old is None:
             raise VersionError(f"{method.label} has types that need a later release of the client")
         try:
@@ -201,7 +202,7 @@ class ClientEndpoint:
         payload = method.encode_given(call.arguments) if isinstance(call.request_id, str) else None
         given = {name: values[name] for name in call.arguments}
         answer = await self._run(call, method, given, payload, seconds)
-        return _sendable(method, answer_in_format_1(method, self._fsm.table_of(method), answer))
+        return _sendable(method, old.converted(self._fsm.table_of(method), answer))
 
     async def _run(
         self,

@@ -24,7 +24,6 @@ from rafthttp.state.values.annotations.descriptions import (
     describe_fields,
 )
 from rafthttp.state.values.checksums import Checksums
-from rafthttp.state.values.format1.methods import encode_text
 from rafthttp.state.values.packing import SCALARS, unpack
 from rafthttp.state.values.reader import Reader
 from rafthttp.state.values.table import Table
@@ -126,7 +125,7 @@ class Caller:
         if results.is_portable(answer):
             return answer
         if results.is_error(answer):
-            return results.encode_noted_error(self._table, results.decode_error(table, answer))
+            return results.encode_error(self._table, results.decode_error(table, answer))
         shared = self._shared.get(method.is_query)
         if shared is None or shared[0] is not table:
             shared = self._shared[method.is_query] = (table, self._has_classes_of(table))
@@ -155,16 +154,3 @@ def _is_foreign(client: _Described, definition: Definition, methods: Collection[
     is_part = len(common) > 1 and len(common) in (len(client.methods), len(methods))
     is_same = theirs == own and client.methods.keys() == set(methods)
     return not (has_name or is_part or is_same)
-
-
-def answer_in_format_1(method: Method, table: Table, answer: bytes) -> bytes:
-    """Return an answer as a client reads it that only has format 1."""
-    old = method.old()
-    if results.is_old(answer) or old is None:
-        return answer
-    if results.is_error(answer):
-        return results.encode_noted_error(None, results.decode_error(table, answer))
-    try:
-        return old.encode_result(results.read_result(method, table, answer)[0])
-    except CommandError as error:
-        return encode_text(str(error))

@@ -7,19 +7,17 @@ import sys
 import warnings
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterator
-from functools import cached_property
 from types import GenericAlias, NoneType
 from typing import Any, ClassVar, Final, NamedTuple, get_args, get_origin, get_type_hints
 
 from rafthttp.state.encoding.methods import Method, MethodSignature, copier
-from rafthttp.state.encoding.schema import Description, Schema
+from rafthttp.state.encoding.schema import Description
 from rafthttp.state.values import library
 from rafthttp.state.values.annotations.aliases import unwrapped
 from rafthttp.state.values.annotations.declared import NO_DEFAULT
 from rafthttp.state.values.annotations.descriptions import Typed, describe_classes, describe_fields
 from rafthttp.state.values.annotations.kinds import Check, Kind, MisfitError
 from rafthttp.state.values.annotations.types import Types
-from rafthttp.state.values.format1.fields import OldFields
 from rafthttp.state.values.table import Table
 
 KIND: Final = "_raft_kind"
@@ -62,6 +60,7 @@ class Definition:
         name: of the class, for errors.
         methods: commands and queries, by their names in the log.
         fields: the type and the default of each field.
+        annotations: of the fields, with `dict` in the place of its subclasses.
         types: the classes that its annotations name.
         table: those that fields and commands name, which the log and snapshots may have.
         whole_table: also those that queries name.
@@ -77,7 +76,7 @@ class Definition:
         self.types = Types()
         self.fields: dict[str, Typed] = {}
         self.factories: dict[str, type] = {}
-        self._annotations: dict[str, Any] = {}
+        self.annotations: dict[str, Any] = {}
         for name, annotation in get_type_hints(machine, include_extras=True).items():
             if get_origin(annotation) is not ClassVar and annotation is not ClassVar:
                 self._add_field(name, annotation)
@@ -104,11 +103,11 @@ class Definition:
             raise TypeError(f"{where} needs another name: StateMachine uses this one")
         plain = annotation if hasattr(machine, name) else unwrapped(annotation)
         origin: Any = get_origin(plain)
-        self._annotations[name] = checked = annotation
+        self.annotations[name] = checked = annotation
         is_subclass = _is_dict_subclass(origin) and len(get_args(plain)) == 2
         if is_subclass:  # format 1 writes it like a dictionary
-            self._annotations[name] = GenericAlias(dict, get_args(plain))
-            checked = annotation if library.name_of(origin) else self._annotations[name]
+            self.annotations[name] = GenericAlias(dict, get_args(plain))
+            checked = annotation if library.name_of(origin) else self.annotations[name]
         kind = self.types.add(checked, where)
         if hasattr(machine, name):
             default = getattr(machine, name)
@@ -180,18 +179,6 @@ class Definition:
             known = self.types.classes[kind]
             for name in self.table.defaults[kind]:
                 yield Default(kind, kind, known.name, name, known.defaults[name])
-
-    @cached_property
-    def old_fields(self) -> OldFields:
-        """The fields in format 1."""
-        fields = {name: (self._annotations[name], one.default) for name, one in self.fields.items()}
-        return OldFields(self.name, fields)
-
-    def old_schema(self, version: int) -> Schema:
-        """Return what format 1 can describe of a program with this class and version."""
-        olds = {name: one.old() for name, one in self.commands().items()}
-        commands = {name: old.shape for name, old in olds.items() if old is not None}
-        return Schema(version, self.old_fields.shape, commands)
 
     def why_hidden(self, base: type, name: str) -> str | None:
         """Say why a call of a base class's method would run an unrelated one, or return None."""

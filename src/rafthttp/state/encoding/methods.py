@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import copy
 import inspect
-import logging
 import warnings
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -20,15 +19,13 @@ from typing import Any, Final, NoReturn, get_type_hints
 import msgspec
 from msgspec.structs import asdict, astuple
 
-from rafthttp.raft.errors import VersionError
 from rafthttp.state.values.annotations.declared import NO_DEFAULT
 from rafthttp.state.values.annotations.descriptions import Typed
 from rafthttp.state.values.annotations.kinds import Check, Kind, MisfitError
 from rafthttp.state.values.annotations.nested_kinds import conform_fields
 from rafthttp.state.values.annotations.types import Types
 from rafthttp.state.values.checksums import Checksums
-from rafthttp.state.values.format1.methods import OldMethod
-from rafthttp.state.values.format1.values import ENCODER
+from rafthttp.state.values.conversion import ENCODER
 from rafthttp.state.values.packing import (
     ARGUMENT_DEPTH_MAX,
     SCALARS,
@@ -42,8 +39,6 @@ from rafthttp.state.values.packing import (
 from rafthttp.state.values.reader import Reader, load
 from rafthttp.state.values.table import NotActiveError, Table, UnkeptError
 from rafthttp.state.values.writer import Writer, dump
-
-_log = logging.getLogger("rafthttp.node")
 
 MAGIC: Final = b"\xf7RHCAL\x01"
 """Begins each command of a `StateMachine` in the log, in both formats. A release that only has
@@ -141,7 +136,7 @@ class Method:
         bind: takes the same arguments as the function, adds the defaults, and returns a struct.
         read_plain: returns that struct for the arguments behind `PLAIN`.
         with_values: the function, with all arguments by position.
-        with_old_values: the same without the application's decorators, as format 1 runs it.
+        old: where `compat.format1` keeps its own form of this method.
     """
 
     def __init__(
@@ -158,25 +153,25 @@ class Method:
             name: Typed(one.kind, _conformed_default(one, table))
             for name, one in signature.arguments.items()
         }
-        self._signature = signature
+        self.signature = signature
         self._kinds = {name: one.kind for name, one in self.arguments.items()}
         self._keywords = tuple(signature.keywords)
         first = len(self.arguments) - len(self._keywords)
         self._positional = tuple(self.arguments)[:first]
-        fields = [(name, Any, _default(one.default, table)) for name, one in self.arguments.items()]
+        fields = [
+            (name, Any, struct_default(one.default, table)) for name, one in self.arguments.items()
+        ]
         base = msgspec.defstruct("Positional", fields[:first], forbid_unknown_fields=True)
         self.bind: Any = msgspec.defstruct("Arguments", fields[first:], bases=(base,), kw_only=True)
         self.read_plain: Callable[[bytes], Any] = msgspec.msgpack.Decoder(
             self.bind, ext_hook=unescape
         ).decode
-        self.with_values = self._by_position(signature.decorated)
-        self.with_old_values = self._by_position(self.function)
+        self.with_values = self.by_position(signature.decorated)
         self.head = head_of(self.name)
         self._plain_head = self.head + PLAIN
         self._free = [kind.free for kind in self._kinds.values()]
         """For each argument, the types that need neither a check nor the writer."""
-        self._reported: set[str] = set()
-        self._old: list[OldMethod | None] = []
+        self.old: Any = None
 
     def __deepcopy__(self, memo: object) -> Method:
         return self  # it belongs to the class, and `copy` cannot create a compiled one
@@ -184,20 +179,6 @@ class Method:
     def typed(self) -> dict[str, Typed]:
         """Return the arguments, and the result as `RETURN`."""
         return {**self.arguments, RETURN: Typed(self.result)}
-
-    def old(self) -> OldMethod | None:
-        """Return the method in format 1, or None if that cannot describe it."""
-        if not self._old:
-            hints = self._signature.hints
-            arguments = {
-                name: (hints.get(name, Any), one.default)
-                for name, one in self._signature.arguments.items()
-            }
-            try:
-                self._old.append(OldMethod(arguments, hints.get(RETURN, Any)))
-            except TypeError:
-                self._old.append(None)
-        return self._old[0]
 
     def encode(self, args: Sequence[Any], kwargs: Mapping[str, Any], table: Table) -> bytes:
         """Return a call of this method as it is written to the log.
@@ -331,26 +312,8 @@ class Method:
             checksums = [[name, Checksums(self.table).of(one)] for name, one in arguments]
             return pack([self.name, checksums])
 
-    def report_changes(
-        self, values: Mapping[str, Any], arriving: Mapping[str, Any], is_refused: bool
-    ) -> None:
-        """Log, once for each, the arguments that format 1 changes; or raise `VersionError`."""
-        checksums = Checksums(self.table)
-        for name, value in values.items():
-            if checksums.of(value) == checksums.of(arriving[name]):
-                continue
-            text = f"{self.label}.{name} is not kept exactly until all members run this release"
-            if is_refused:
-                raise VersionError(text)
-            if name not in self._reported:
-                self._reported.add(name)
-                _log.warning(
-                    "%s of raft-http: it may lose a time zone, a secret, or which fields of a model"
-                    " were set. Upgrade all members",
-                    text,
-                )
-
-    def _by_position(self, function: Callable[..., Any]) -> Callable[..., Any]:
+    def by_position(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        """Return a form of the function that takes its keyword arguments by position, too."""
         return partial(self._with_keywords, function) if self._keywords else function
 
     def _with_keywords(self, function: Callable[..., Any], machine: object, *values: object) -> Any:
@@ -363,7 +326,7 @@ class Method:
     ) -> NoReturn:
         """Raise the same error as Python for a wrong call."""
         try:
-            self._signature.python.bind(None, *args, **kwargs)
+            self.signature.python.bind(None, *args, **kwargs)
         except TypeError as wrong_call:
             raise TypeError(f"{self.label}: {wrong_call}") from None
         raise TypeError(f"{self.label}: {error}") from error
@@ -388,7 +351,7 @@ def _conformed_default(argument: Typed, table: Table) -> Any:
     return argument.default
 
 
-def _default(value: Any, table: Table) -> Any:
+def struct_default(value: Any, table: Table) -> Any:
     """Return a default for a struct, which gets its own copy of a value that can change."""
     if value is NO_DEFAULT or type(value) in SCALARS:
         return value

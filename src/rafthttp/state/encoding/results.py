@@ -2,7 +2,9 @@
 
 An answer is a msgpack array whose first element says what it is. It has the format of its call.
 
-    [0, result], [1, ...]      a result and an exception in format 1; `[0, nil]` is in both formats
+    [0, nil]                   no result. Format 1 has every result in this form
+    [1, name, [...], {...}]    an exception with plain arguments and attributes: `module:Class`, or
+                               an empty name for a `CommandError`. Format 1 has no other form
     [2, result]                a plain result
     [3, tree, [warning, ...]]  any other result
     [4, tree]                  an exception
@@ -13,33 +15,35 @@ Empty bytes stand for a result that the table of sessions has dropped.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
+import msgspec
+
 from rafthttp.raft.errors import CommandError, ResultUnavailableError, describe_error
+from rafthttp.state.encoding.format1 import format1
 from rafthttp.state.encoding.methods import Method
 from rafthttp.state.sessions import answers
 from rafthttp.state.values import exceptions
 from rafthttp.state.values.annotations.kinds import Check
-from rafthttp.state.values.checksums import whole_as_int
-from rafthttp.state.values.format1 import methods as format1
-from rafthttp.state.values.format1.unusual_values import UNFIT
+from rafthttp.state.values.conversion import ENCODER, UNFIT
 from rafthttp.state.values.packing import SCALARS, RefusedError, UnreadableError, pack, unpack
 from rafthttp.state.values.reader import Reader
 from rafthttp.state.values.table import Table
 from rafthttp.state.values.writer import Writer
 
-NONE: Final = format1.RESULT + b"\xc0"
+NONE: Final = b"\x92\x00\xc0"
 """The answer of a command that returns nothing."""
 
-_OLD_RESULT: Final = 0
-_OLD_ERROR: Final = 1
+_PLAIN_ERROR: Final = 1
 _PLAIN: Final = 2
 _WALKED: Final = 3
 _ERROR: Final = 4
 _UNSENDABLE: Final = 5
 _PLAIN_HEAD: Final = b"\x92\x02"
+
+_PLAIN_ERROR_TYPE: Final[Any] = tuple[int, str, tuple[Any, ...], dict[str, Any]]
 
 _DROPPED: Final = (
     "the command has succeeded once, and was not applied again. Its result is no longer known: it"
@@ -47,16 +51,6 @@ _DROPPED: Final = (
 )
 _TEXT_MAX: Final = 1000
 """Characters that are kept of an exception that is too large to keep."""
-
-
-class _ErrorReader(Reader):
-    """A `Reader` for an exception."""
-
-    def other(self, name: Any, tree: dict[str, Any]) -> Any:
-        """Return a value that is neither plain nor a record (`Reader.other`)."""
-        if name == exceptions.LOADED:
-            return exceptions.loaded(*tree["v"])
-        return super().other(name, tree)
 
 
 def encode_result(method: Method, table: Table, result: Any, losses: Sequence[str] = ()) -> bytes:
@@ -73,12 +67,13 @@ def encode_result(method: Method, table: Table, result: Any, losses: Sequence[st
             conformed = method.result.conform(result, check)
             return _result(table, conformed, [*losses, *check.losses])
     except (TypeError, ValueError, RecursionError) as error:
-        if not method.is_query:
-            return encode_unavailable(format1.unsendable(result, error))
-        return encode_unavailable(
-            f"the query's result of type {type(result).__name__} cannot be sent:"
-            f" {describe_error(error)}"
-        )
+        return encode_unavailable(why_unsendable(result, error, method.is_query))
+
+
+def why_unsendable(result: object, error: BaseException, is_query: bool) -> str:
+    """Return the text for the caller of a method whose result cannot be sent."""
+    whose = "the query's" if is_query else "the command was applied, but its"
+    return f"{whose} result of type {type(result).__name__} cannot be sent: {describe_error(error)}"
 
 
 def encode_unavailable(text: str) -> bytes:
@@ -94,36 +89,16 @@ def _result(table: Table, result: Any, losses: Sequence[str]) -> bytes:
     return pack([_WALKED, tree, list(dict.fromkeys(losses))])
 
 
-def comparable(result: Any, answer: bytes, is_tolerant: bool) -> bytes:
-    """Return what of an answer is the same on all copies whose states are equal.
-
-    The bytes of a nested value also depend on which of its objects are shared. For
-    `is_tolerant`, see `Table`.
-    """
-    kind = type(result)
-    if kind is float and is_tolerant:
-        return _PLAIN_HEAD + pack(whole_as_int(result))
-    if kind in SCALARS:
-        return answer
-    if not is_tolerant and (kind is list or kind is tuple or kind is dict):
-        keys_are_plain = SCALARS.issuperset(map(type, result))
-        if keys_are_plain and (kind is not dict or SCALARS.issuperset(map(type, result.values()))):
-            return answer
-    return b""
-
-
-def encode_error(table: Table | None, error: Exception) -> bytes:
+def with_place(error: Exception, encode: Callable[[Exception], bytes]) -> bytes:
     """Encode what a method raised, with the line that raised it as a note.
 
-    Args:
-        table: the classes that the exception may hold; None for format 1.
-        error: the exception. It stays as it is.
+    The exception stays as it is.
     """
     attributes = vars(error)
     notes = attributes.get("__notes__")
     attributes["__notes__"] = [*(notes or ()), _place(error)]
     try:
-        return encode_noted_error(table, error)
+        return encode(error)
     finally:
         if notes is None:
             del attributes["__notes__"]
@@ -131,34 +106,57 @@ def encode_error(table: Table | None, error: Exception) -> bytes:
             attributes["__notes__"] = notes
 
 
-def encode_noted_error(table: Table | None, error: Exception) -> bytes:
-    """Do the same as `encode_error` for an exception that has its note."""
-    if table is None:
-        return format1.encode_error(error)
+def encode_error(table: Table, error: Exception) -> bytes:
+    """Encode an exception, which may hold the classes of a table."""
     writer = Writer(table)
     writer.takes_exceptions = True
     try:
         return pack([_ERROR, writer.tree(error)])
     except (TypeError, ValueError, RecursionError) as refusal:
-        answer, text = format1.encode_error(error), describe_error(error)
-        if answer != format1.encode_text(text):
+        answer, text = encode_plain_error(error), describe_error(error)
+        if answer != encode_text(text):
             return answer
-        return format1.encode_text(f"{text} (it has lost its class, because {refusal})")
+        return encode_text(f"{text} (it has lost its class, because {refusal})")
+
+
+def encode_plain_error(error: Exception) -> bytes:
+    """Encode an exception without a table. One with other than plain values becomes text."""
+    kind = type(error)
+    attributes = vars(error)
+    if _is_plain(error.args) and _is_plain(attributes):
+        try:
+            name = f"{kind.__module__}:{kind.__qualname__}"
+            return ENCODER.encode((_PLAIN_ERROR, name, error.args, attributes))
+        except UNFIT:
+            pass  # a number of more than 64 bits, a surrogate, or a subclass of a plain type
+    return encode_text(describe_error(error))
+
+
+def encode_text(text: str) -> bytes:
+    """Encode a `CommandError`."""
+    return ENCODER.encode(
+        (_PLAIN_ERROR, "", (text.encode("utf-8", "backslashreplace").decode(),), {})
+    )
+
+
+def _is_plain(value: Any, depth: int = 8) -> bool:
+    """Return whether a value is the same after it was encoded and decoded without its type."""
+    if value is None or isinstance(value, bool | int | float | str | bytes):
+        return True
+    if isinstance(value, dict) and all(isinstance(key, str) for key in value):
+        value = list(value.values())
+    is_open = depth > 0 and isinstance(value, list | tuple)
+    return is_open and all(_is_plain(item, depth - 1) for item in value)
 
 
 def is_error(answer: bytes) -> bool:
     """Return whether an answer is an exception."""
-    return len(answer) > 1 and answer[1] in (_OLD_ERROR, _ERROR)
+    return len(answer) > 1 and answer[1] in (_PLAIN_ERROR, _ERROR)
 
 
 def is_portable(answer: bytes) -> bool:
     """Return whether an answer names no class of a table."""
     return len(answer) < 2 or answer[1] not in (_WALKED, _ERROR)
-
-
-def is_old(answer: bytes) -> bool:
-    """Return whether an answer is in format 1."""
-    return len(answer) > 1 and answer[1] in (_OLD_RESULT, _OLD_ERROR)
 
 
 def to_remember(answer: bytes) -> bytes:
@@ -167,7 +165,7 @@ def to_remember(answer: bytes) -> bytes:
     if is_refusal and len(answer) > answers.ANSWER_SIZE_BYTES_MAX - 8:
         parts = unpack(answer)
         name, text = (parts[1]["c"], parts[1]["v"]) if parts[0] == _ERROR else parts[1:3]
-        answer = format1.encode_text(
+        answer = encode_text(
             f"{name.rpartition(':')[2]}: {str(text)[:_TEXT_MAX]} (the command has raised this, and"
             " it was too large to keep whole)"
         )
@@ -210,8 +208,8 @@ def read_result(method: Method, table: Table, answer: bytes) -> tuple[Any, list[
             return Reader(table).value(tree), losses
         if kind == _UNSENDABLE:
             raise ResultUnavailableError(unpack(answer)[1])
-        old = method.old()
-        if kind != _OLD_RESULT or old is None:
+        old = format1().old_method(method) if kind == NONE[1] else None
+        if old is None:
             raise UnreadableError("it is of another release")
         return old.decode_result(answer), []
     except UNFIT as error:
@@ -223,12 +221,12 @@ def read_result(method: Method, table: Table, answer: bytes) -> tuple[Any, list[
 
 def decode_error(table: Table, answer: bytes) -> Exception:
     """Return the exception in an answer, or a `CommandError` in its place."""
-    if answer[1] == _OLD_ERROR:
-        _, name, arguments, attributes = format1.decode_error(answer)
+    if answer[1] == _PLAIN_ERROR:
+        _, name, arguments, attributes = msgspec.msgpack.decode(answer, type=_PLAIN_ERROR_TYPE)
         error = exceptions.blank(name, arguments)
         exceptions.fill(error, attributes)
         return error
-    reader = _ErrorReader(table)
+    reader = Reader(table)
     reader.takes_exceptions = True
     tree = unpack(answer)[1]
     name = str(tree.get("c")).rpartition(":")[2]

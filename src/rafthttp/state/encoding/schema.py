@@ -8,15 +8,18 @@ the activation, is always in format 1, so that every release can tell whether it
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
 
 import msgspec
 
 from rafthttp.state.encoding.context import DecimalSettings
+from rafthttp.state.encoding.format1 import format1
 from rafthttp.state.values.annotations.descriptions import Classes, Fields
-from rafthttp.state.values.format1.shapes import Shape, aligned, decode_plain, first_difference
+
+Shape: TypeAlias = dict[str, Any]
+"""A type as format 1 describes it."""
 
 FORMAT_2: Final = "format 2"
 """The key of the `Schema` that holds the descriptions of format 2. Its `version` counts their
@@ -42,46 +45,6 @@ class Schema:
     version: int
     fields: Shape
     commands: dict[str, Shape]
-
-    def why_unfit(self, active: Schema, name: str) -> str | None:
-        """Say why a program with this schema cannot run while another is active, or return None.
-
-        Args:
-            active: The schema that is active in the cluster.
-            name: The name of the state machine, for the text.
-        """
-        if self.version < active.version:
-            return f"version {active.version} of {name} is active, and it has {self.version}"
-        found = first_difference(self.fields, active.fields, name)
-        for command, shape in active.commands.items():
-            if command in self.commands:
-                own = self.commands[command]
-                found = found or first_difference(own, shape, f"{name}.{command}()")
-            elif self.version == active.version:
-                found = found or f"{name}.{command}() is missing"
-        return found
-
-    def aligned(self, active: Schema) -> Schema:
-        """Return this schema with the active one's descriptions wherever these are not stable."""
-        commands = {
-            name: aligned(shape, active.commands.get(name, shape))
-            for name, shape in self.commands.items()
-        }
-        return Schema(self.version, aligned(self.fields, active.fields), commands)
-
-
-def changed_defaults(
-    own: Shape, active: Shape, where: str
-) -> Iterator[tuple[str, list[Any], list[Any]]]:
-    """Yield the place and both descriptions of each field in format 1 that has another default."""
-    for name, stored in active.get("object", {}).items():
-        if field := own.get("object", {}).get(name):
-            if stored[1:] and field[1:] != stored[1:]:
-                yield f"{where}.{name}", field, stored
-            yield from changed_defaults(field[0], stored[0], f"{where}.{name}")
-    for kind in ("list", "dict", "tuple"):
-        for pair in zip(own.get(kind, ()), active.get(kind, ()), strict=False):
-            yield from changed_defaults(pair[0], pair[1], where)
 
 
 Schemas: TypeAlias = dict[str, Schema]
@@ -145,7 +108,7 @@ def with_descriptions(
         else Schema(one.version, {"object": {}}, {})
         for prefix, one in descriptions.items()
     }
-    plain = decode_plain(msgspec.msgpack.encode(descriptions))
+    plain = msgspec.msgpack.decode(msgspec.msgpack.encode(descriptions))
     marks: dict[str, Shape] = {_WAS_FORMAT_1: {}} if was_format_1(active) else {}
     kept = {name for one in descriptions.values() for name in one.commands}
     if removed := {*removed_commands(active), *commands} - kept:
@@ -168,7 +131,7 @@ def may_follow(schemas: Schemas, active: Schemas) -> bool:
     if FORMAT_2 in active:
         return _count(schemas) == _count(active) + 1
     return _count(schemas) <= 1 and all(
-        prefix in schemas and not schemas[prefix].why_unfit(one, "")
+        prefix in schemas and not format1().why_unfit(schemas[prefix], one, "")
         for prefix, one in active.items()
     )
 

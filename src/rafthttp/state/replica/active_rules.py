@@ -14,6 +14,7 @@ from typing import Any, Final, TypeAlias
 import msgspec
 
 from rafthttp.state.builtin.state import CHECKED_REPLAYS, SMALL_SAMPLES, ClusterState
+from rafthttp.state.encoding.format1 import format1
 from rafthttp.state.encoding.methods import PLAIN, WALKED, Method, head_of
 from rafthttp.state.encoding.schema import (
     FORMAT_2,
@@ -24,14 +25,12 @@ from rafthttp.state.encoding.schema import (
     with_descriptions,
 )
 from rafthttp.state.machine import StateMachine
-from rafthttp.state.replica.rules import ExactRules, OldRules, Rules
+from rafthttp.state.replica.rules import ACTIVATE, ExactRules, Rules
 from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES
 from rafthttp.state.sessions.envelope import MAGIC as ENVELOPE_MAGIC
-from rafthttp.state.values.format1.values import ENCODER
+from rafthttp.state.values.conversion import ENCODER
 from rafthttp.state.values.samples import sample
 
-ACTIVATE: Final = "raft.activate"
-"""The only command that is always active."""
 ACTIVATION_HEAD: Final = head_of(ACTIVATE)
 
 CANNOT_GO_ON: Final = "this program cannot go on with the state of its cluster"
@@ -79,7 +78,7 @@ class ActiveRules:
         else:
             for machine in machines:
                 if machine._prefix in active:
-                    self.of[machine._prefix] = OldRules(machine, active[machine._prefix])
+                    self.of[machine._prefix] = format1().OldRules(machine, active[machine._prefix])
         for rules in self.of.values():
             found = found or rules.why_unfit
         self.refusal = None if found is None else f"{CANNOT_GO_ON}: {found}"
@@ -165,17 +164,8 @@ class ActiveRules:
         descriptions = {prefix: rules.description() for prefix, rules in self.of.items()}
         prefix, own = next(iter(self.of.items()))
         descriptions[prefix].decimals = own.machine._decimals.settings()
-        return _encode(with_descriptions(self.active, descriptions, self._commands()))
-
-    def _commands(self) -> list[str]:
-        return [name for rules in self.of.values() for name in rules.commands]
-
-    def old_activation(self) -> bytes | None:
-        """Return the same for a state that must stay in format 1, or None if nothing is new."""
-        prefix, rules = next(iter(self.of.items()))
-        if not isinstance(rules, OldRules) or rules.program == self.active[prefix]:
-            return None
-        return _encode({**self.active, prefix: rules.program})
+        commands = [name for rules in self.of.values() for name in rules.commands]
+        return encode_activation(with_descriptions(self.active, descriptions, commands))
 
 
 def _read_in_context(rules: Rules, method: Method, data: bytes) -> Any:
@@ -183,5 +173,6 @@ def _read_in_context(rules: Rules, method: Method, data: bytes) -> Any:
     return rules.machine._context.run(method.read_walked, rules.table, data)
 
 
-def _encode(schemas: Schemas) -> bytes:
+def encode_activation(schemas: Schemas) -> bytes:
+    """Return the log entry that makes schemas active."""
     return ACTIVATION_HEAD + ENCODER.encode({"schemas": schemas})

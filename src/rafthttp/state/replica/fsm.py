@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -18,29 +17,20 @@ from rafthttp.raft.support.object_graphs import discard
 from rafthttp.raft.types import Log, LogType
 from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.encoding import results
-from rafthttp.state.encoding.methods import (
-    HEAD_SIZES,
-    MAGIC,
-    NAME_AT,
-    PLAIN,
-    WALKED,
-    Method,
-    decode_call,
-)
-from rafthttp.state.encoding.schema import digest, schemas_in
+from rafthttp.state.encoding.methods import HEAD_SIZES, MAGIC, NAME_AT, Method, decode_call
+from rafthttp.state.encoding.schema import digest
 from rafthttp.state.machine import NoState, StateMachine
 from rafthttp.state.replica import inspection
-from rafthttp.state.replica.active_rules import ACTIVATE, ActiveRules
+from rafthttp.state.replica.active_rules import ActiveRules
 from rafthttp.state.replica.comparison import COMPARE, checksum_of
 from rafthttp.state.replica.history import History
 from rafthttp.state.replica.inspection import Inspector
 from rafthttp.state.replica.new_parts import reset_new_parts
 from rafthttp.state.replica.replay import ReplayCheck
-from rafthttp.state.replica.rules import OldRules, Rules
+from rafthttp.state.replica.rules import ACTIVATE, Rules
 from rafthttp.state.replica.snapshots import Snapshot, SnapshotContents, read_snapshot
 from rafthttp.state.replica.waiters import Waiters
 from rafthttp.state.sessions import answers
-from rafthttp.state.values.format1.methods import encode_text
 from rafthttp.state.values.table import Table
 
 _S = TypeVar("_S", bound=StateMachine)
@@ -219,7 +209,7 @@ class TypedFSM(FSM, Generic[_S]):
                 method.function.__name__, partial(method.with_values, machine, *values)
             )
         except Exception as error:  # noqa: BLE001 - the caller's
-            return results.encode_error(method.table, error)
+            return results.with_place(error, partial(results.encode_error, method.table))
         return results.encode_result(method, method.table, result)
 
     # -- for the consensus server
@@ -233,25 +223,24 @@ class TypedFSM(FSM, Generic[_S]):
         data = log.data
         size = HEAD_SIZES[data[NAME_AT]] if len(data) > NAME_AT else 0
         found = self.rules.by_head.get(data[:size])
-        if found is None:  # a long name, format 1, or no active command
+        if found is None:  # a long name, another format, or no active command
             return self.application._context.run(self._apply_other, log)
         rules, method, function, read = found
         try:
             values = astuple(read(data[size:]))
         except Exception as error:
             raise _unreadable(log, describe_error(error)) from error
-        return self._run(log, rules, method, function, values, False)
+        return self._run(log, rules, method, function, values)
 
     def _apply_other(self, log: Log) -> bytes:
         read = self._read_entry(log)
         if isinstance(read, str):
-            return encode_text(read)
-        rules, method, values, is_old = read
-        function = partial(method.with_old_values if is_old else method.with_values, rules.machine)
-        return self._run(log, rules, method, function, values, is_old)
+            return results.encode_text(read)
+        rules, method, function, values = read
+        return self._run(log, rules, method, partial(function, rules.machine), values)
 
-    def _read_entry(self, log: Log) -> tuple[Rules, Method, tuple[Any, ...], bool] | str:
-        """Return an entry's rules, its command, its arguments, and whether it has format 1.
+    def _read_entry(self, log: Log) -> tuple[Rules, Method, Callable[..., Any], Any] | str:
+        """Return an entry's rules, its command, its function, and its arguments (`Rules.read`).
 
         Returns:
             Or why every copy refuses the entry, which its caller is told.
@@ -274,7 +263,6 @@ class TypedFSM(FSM, Generic[_S]):
         except (msgspec.MsgspecError, ValueError, RecursionError) as damaged:
             raise _unreadable(log, describe_error(damaged)) from damaged
         arguments = bytes(raw)
-        is_old = not arguments.startswith((PLAIN, WALKED))
         found = active.find(name)
         if name != ACTIVATE:
             if (refusal := active.refusal_of(name)) is not None:
@@ -283,14 +271,15 @@ class TypedFSM(FSM, Generic[_S]):
             if is_lacking and (active.is_active(name) or not active.may_have_had(name)):
                 raise _unreadable(log, f"the log has the command {name}, which this program lacks")
             # A call can be under way while its command is removed, or an older backup is restored.
-            if not active.is_active(name) or not (is_old or active.is_format_2):
+            if found is None or not found[0].may_apply(found[1], arguments):
                 return f"there is no command {name}, and nothing was done"
         assert found is not None, "the program has every active command"
         rules, method = found
         try:
-            return rules, method, _arguments(rules, method, arguments, is_old), is_old
+            rules, function, values = rules.read(method, arguments)
         except Exception as error:
             raise _unreadable(log, describe_error(error)) from error
+        return rules, method, function, values
 
     def _run(
         self,
@@ -299,7 +288,6 @@ class TypedFSM(FSM, Generic[_S]):
         method: Method,
         function: Callable[..., Any],
         values: tuple[Any, ...],
-        is_old: bool,
     ) -> bytes:
         machine, data, before = rules.machine, log.data, self.rules
         has_raised = False
@@ -307,17 +295,13 @@ class TypedFSM(FSM, Generic[_S]):
             result = machine._run(log, function, values)
         except BaseException as error:  # noqa: BLE001 - a result, or raised again
             raised = _refusal(error, method, log)
-            answer = results.encode_error(None if is_old else rules.answers, raised)
+            answer = results.with_place(raised, rules.encode_error)
             seen, data, has_raised = type(raised).__name__.encode(), b"", True
         else:
             if result is None:
                 answer = seen = results.NONE
-            elif is_old:
-                answer = _old_answer(rules, method, result)
-                seen = b"" if self.rules.is_format_2 else answer
             else:
-                answer = results.encode_result(method, rules.answers, result)
-                seen = results.comparable(result, answer, rules.compared.is_tolerant)
+                answer, seen = rules.answer(method, result)
         history = self.history
         if machine is self.application:
             self.changed_index = log.index
@@ -350,7 +334,7 @@ class TypedFSM(FSM, Generic[_S]):
 
     def _activate(self, before: ActiveRules, log: Log) -> None:
         """Go on with the schemas that an activation has just stored."""
-        self._adopt_rules(was_format_1=before.is_format_1)
+        self._adopt_rules(before.of)
         if before.active:
             self.activated_index = log.index
         if self.rules.is_checked:
@@ -394,7 +378,7 @@ class TypedFSM(FSM, Generic[_S]):
         self.history = restored.history
         self.changed_index = self.snapshot_index = self.history.index
         self.earlier_version = self.activated_index = 0
-        self._adopt_rules(was_format_1=False)
+        self._adopt_rules({})
         self.waiters.wake()
         self.cluster_waiters.wake()
         self.cluster.wake_all()
@@ -404,30 +388,13 @@ class TypedFSM(FSM, Generic[_S]):
         """Return the values of the fields of both states."""
         return [vars(one).get(name) for one in self.machines for name in one._definition.fields]
 
-    def _adopt_rules(self, *, was_format_1: bool) -> None:
+    def _adopt_rules(self, before: Mapping[str, Rules]) -> None:
         """Apply later entries by the schemas that are active now."""
         self.asked_term = 0
         self.rules = ActiveRules(self.machines, self.cluster.schemas)
-        for rules in self.rules.of.values():
-            rules.machine._go_on_with(rules.version, rules.decimals)
-        is_format_1 = self.rules.is_format_1
+        for prefix, rules in self.rules.of.items():
+            rules.take_over(before.get(prefix))
         self.earlier_version = self.earlier_version or self.rules.earlier_version
-        if is_format_1 != was_format_1:  # in format 1, these fields have no factory
-            for name, factory in self.application._definition.factories.items():
-                field = getattr(self.application, name)
-                if type(field) is defaultdict and (is_format_1 or field.default_factory is None):
-                    field.default_factory = None if is_format_1 else factory
-
-
-def _arguments(rules: Rules, method: Method, data: bytes, is_old: bool) -> tuple[Any, ...]:
-    if not is_old:
-        return astuple(method.read(rules.table, data))
-    if method.name == ACTIVATE:
-        return (schemas_in(data),)
-    old = method.old()
-    if old is None:
-        raise TypeError(f"{method.label} has a type that format 1 does not know")
-    return astuple(method.bind(**old.decode_committed(data)))
 
 
 def _refusal(error: BaseException, method: Method, log: Log) -> Exception:
@@ -444,13 +411,6 @@ def _refusal(error: BaseException, method: Method, log: Log) -> Exception:
     except BaseException:  # it may come from a signal, and must end the process
         error.add_note(f"It was in the command {method.label}.")
         raise
-
-
-def _old_answer(rules: Rules, method: Method, result: Any) -> bytes:
-    old = method.old()
-    assert old is not None, "it has read the arguments"
-    answer = old.encode_result(result)
-    return rules.reduce_answer(method, answer) if isinstance(rules, OldRules) else answer
 
 
 def _unreadable(log: Log, cause: str) -> ReplicaFailedError:

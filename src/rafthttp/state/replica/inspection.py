@@ -14,7 +14,7 @@ from typing import Final
 
 from rafthttp.state.replica.active_rules import ActiveRules
 from rafthttp.state.replica.comparison import whole_checksum
-from rafthttp.state.replica.snapshots import trial
+from rafthttp.state.replica.snapshots import Trial
 
 reporter: Callable[[str], None] | None = None
 """If it is set, every node that is created afterwards has an `Inspector` that calls it."""
@@ -109,7 +109,7 @@ class Inspector:
         rules = next(iter(self._rules().of.values()))
         with self._commands.timed():
             try:
-                trial(rules)()
+                Trial(rules).persist()
             except TypeError as error:
                 failure = str(error)
         is_new, self._failure = failure not in ("", self._failure), failure

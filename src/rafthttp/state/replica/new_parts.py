@@ -9,9 +9,9 @@ from __future__ import annotations
 import logging
 from typing import Any, Final
 
+from rafthttp.state.encoding.format1 import format1
 from rafthttp.state.encoding.schema import Schema
 from rafthttp.state.replica.rules import ExactRules, Rules
-from rafthttp.state.values.format1.shapes import new_attributes
 from rafthttp.state.values.resets import with_defaults
 from rafthttp.state.values.table import Table
 from rafthttp.state.values.writer import dump
@@ -34,7 +34,7 @@ def reset_new_parts(before: Rules, schema: Schema | None) -> None:
         active, parts = list(before.fields), table.new_parts
     else:
         active = list(schema.fields["object"])
-        parts = new_attributes(definition.old_fields.types, schema.fields)
+        parts = format1().OldFields(definition).new_parts(schema.fields)
     discarded = []
     for name in sorted(definition.fields.keys() - set(active)):
         default = definition.initial_value(name)

@@ -1,5 +1,7 @@
 """The rules for one state machine while a certain schema is active, in either format.
 
+`Rules` and `ExactRules` have format 2. `compat.format1` overrides what differs in format 1.
+
 In a rolling upgrade, some members run an old program and some a new one. The new program leaves out
 of its entries what the old one does not know, and refuses calls that need it.
 """
@@ -7,29 +9,31 @@ of its entries what the old one does not know, and refuses calls that need it.
 from __future__ import annotations
 
 import copy
-from collections.abc import Collection, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final
 
-import msgspec
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
-from rafthttp.raft.errors import VersionError, describe_error
+from rafthttp.raft.errors import VersionError
+from rafthttp.state.encoding import results
 from rafthttp.state.encoding.context import DecimalSettings
-from rafthttp.state.encoding.methods import PLAIN, RETURN, Method
-from rafthttp.state.encoding.schema import Description, Schema, changed_defaults
+from rafthttp.state.encoding.format1 import format1
+from rafthttp.state.encoding.methods import PLAIN, RETURN, WALKED, Method
+from rafthttp.state.encoding.schema import Description, schemas_in
 from rafthttp.state.machine import StateMachine
-from rafthttp.state.values.annotations.acceptance import advice, is_accepted
+from rafthttp.state.replica.capture import Captured, capture, check_unused
 from rafthttp.state.values.annotations.admission import Admission
 from rafthttp.state.values.annotations.binding import Binding
-from rafthttp.state.values.checksums import Checksums
-from rafthttp.state.values.format1.methods import RESULT
-from rafthttp.state.values.format1.shapes import UnknownPartError, decode_plain, reduced
-from rafthttp.state.values.format1.values import ENCODER
+from rafthttp.state.values.checksums import Checksums, whole_as_int
+from rafthttp.state.values.fields import FieldWriter
+from rafthttp.state.values.packing import SCALARS
 from rafthttp.state.values.samples import old_sample
-from rafthttp.state.values.table import NotActiveError, Table, UnkeptError
+from rafthttp.state.values.table import NotActiveError, Table
 
-_UNTIL: Final = (
+ACTIVATE: Final = "raft.activate"
+"""The only command that is always active."""
+
+UNTIL: Final = (
     "Nothing was done. It can be used soon after the last member was started with this release"
 )
 
@@ -83,7 +87,72 @@ class Rules:
             TypeError: the arguments do not fit the function, or cannot be kept.
             VersionError: the command, or a part of an argument, is new.
         """
-        raise _new(method.label)
+        self.check_not_too_old()
+        values = method.bound(args, kwargs)
+        if method.name not in self.commands:
+            raise new_error(method.label)
+        return method.head + self._write(method, values, is_exact)
+
+    def _write(self, method: Method, values: dict[str, Any], is_exact: bool) -> bytes:
+        """Return the arguments of an active command as bytes."""
+        raise NotImplementedError
+
+    def may_apply(self, method: Method, arguments: bytes) -> bool:
+        """Return whether a command is active, and so is the format of its encoded arguments."""
+        return method.name in self.commands
+
+    def read(self, method: Method, arguments: bytes) -> tuple[Rules, Callable[..., Any], Any]:
+        """Return the rules that answer a call, its function, and its arguments as a tuple.
+
+        A call in format 1 may still be under way when format 2 becomes active. Damaged arguments
+        may raise any exception.
+        """
+        if arguments.startswith((PLAIN, WALKED)):
+            return self, method.with_values, astuple(method.read(self.table, arguments))
+        if method.name == ACTIVATE:
+            return self, method.with_values, (schemas_in(arguments),)
+        old: Rules = format1().OldCallRules(self.machine)
+        return old.read(method, arguments)
+
+    def answer(self, method: Method, result: Any) -> tuple[bytes, bytes]:
+        """Return the answer with a command's result, and what of it is the same on equal copies.
+
+        The bytes of a nested value also depend on which of its objects are shared.
+        """
+        answer = results.encode_result(method, self.answers, result)
+        kind, is_tolerant = type(result), self.compared.is_tolerant
+        if kind is float and is_tolerant:
+            return answer, results.encode_result(method, self.answers, whole_as_int(result))
+        is_flat = kind in SCALARS
+        if not is_flat and not is_tolerant and (kind is list or kind is tuple or kind is dict):
+            is_flat = SCALARS.issuperset(map(type, result))
+            if is_flat and kind is dict:
+                is_flat = SCALARS.issuperset(map(type, result.values()))
+        return answer, answer if is_flat else b""
+
+    def encode_error(self, error: Exception) -> bytes:
+        """Return the answer with a command's exception."""
+        return results.encode_error(self.answers, error)
+
+    def capture(self, is_checked: bool) -> Captured:
+        """Capture the active fields for a snapshot. For `is_checked`, see `ActiveRules`.
+
+        Raises:
+            TypeError: a value cannot be kept, or is not active. The text names its field.
+        """
+        if not is_checked:
+            check_unused(self.machine, self.table, self.fields)
+        names = [name for name in self.machine._definition.fields if name in self.fields]
+        return capture(self.machine, self.table, names, FieldWriter(self.compared, is_strict=True))
+
+    def take_over(self, before: Rules | None) -> None:
+        """Let the state machine go on with these rules, after others or after a restore."""
+        self.machine._go_on_with(self.version, self.decimals)
+        if before is not None:
+            before._hand_over(self)
+
+    def _hand_over(self, after: Rules) -> None:
+        """Prepare the state for the rules that an activation has put in the place of these."""
 
     def newest_items(self) -> bytes:
         """Encode the last items of each field: the sample until `SMALL_SAMPLES` is active."""
@@ -134,36 +203,27 @@ class ExactRules(Rules):
                 one: field for one, field in active.commands[command].items() if one != RETURN
             }
             binding.require(arguments, f"{name}.{command}()")
-        self.compared, self.answers = _compared(self.table, was_format_1), copy.copy(self.table)
+        self.compared, self.answers = for_comparing(self.table, was_format_1), copy.copy(self.table)
         self.why_unfit = next(iter(binding.differences), None)
         self.why_too_old = self._why_too_old()
         self.decimals, self.kept_defaults = active.decimals, binding.kept_defaults
         self._active, self._own = active, self.description()
         self.differ = self._own != replace(active, decimals=None)
 
-    def encode(
-        self, method: Method, args: Sequence[Any], kwargs: Mapping[str, Any], is_exact: bool
-    ) -> bytes:
-        """Return a call as it is written to the log (`Rules.encode`)."""
-        self.check_not_too_old()
-        if not self.differ:
-            return method.encode(args, kwargs, self.table)
-        values = method.bound(args, kwargs)
-        active = self._active.commands.get(method.name)
-        if active is None:
-            raise _new(method.label)
-        _leave_out_new(method, values, active)
+    def _write(self, method: Method, values: dict[str, Any], is_exact: bool) -> bytes:
+        active = self._active.commands[method.name]
+        leave_out_new(method, values, active)
         try:
             data = method.write(values, self.table)
         except NotActiveError as error:
-            raise _new(f"{error} in {method.label}") from None
+            raise new_error(f"{error} in {method.label}") from None
         own = self._own.commands[method.name]
         by_all = Admission(self.table, self._active.classes).admits
         by_this = Admission(self.table, self._own.classes).admits
         for name, value in values.items():
             if not by_all(active[name].shape, value) and by_this(own[name].shape, value):
-                raise _new(f"this value of {method.label}.{name}")
-        return method.head + data
+                raise new_error(f"this value of {method.label}.{name}")
+        return data
 
     def newest_items(self) -> bytes:
         """Encode the last items of each field (`Rules.newest_items`)."""
@@ -171,130 +231,23 @@ class ExactRules(Rules):
         return b"".join(old_sample(self.compared, values.get(name)) for name in self.fields)
 
 
-class OldRules(Rules):
-    """The rules in format 1.
-
-    Attributes:
-        program: what format 1 can describe of this program.
-    """
-
-    def __init__(self, machine: StateMachine, active: Schema) -> None:
-        super().__init__(machine)
-        definition = machine._definition
-        self.version, self.commands = active.version, active.commands
-        self.program = definition.old_schema(machine.version).aligned(active)
-        changed = self._accept_defaults(active)
-        self.why_unfit = self.program.why_unfit(active, definition.name)
-        if changed and self.why_unfit is not None and self.why_unfit.endswith(" another default"):
-            self.why_unfit += advice(changed)
-        self.why_too_old = self._why_too_old()
-        if self.why_unfit is not None and self.why_unfit.endswith(" is missing"):
-            self.why_unfit += self._hint()
-        self._active = active
-        self.compared = _compared(self.table, True)
-        self._has_grown = self.program != active
-
-    def _accept_defaults(self, active: Schema) -> list[str]:
-        """Give `program` the active default where a change is accepted, and name the others."""
-        definition = self.machine._definition
-        self.program = program = copy.deepcopy(self.program)
-        found = list(changed_defaults(program.fields, active.fields, definition.name))
-        for name in sorted(program.commands.keys() & active.commands.keys()):
-            where = f"{definition.name}.{name}()"
-            found += changed_defaults(program.commands[name], active.commands[name], where)
-        # In format 1, the data of such a struct lack each value that was equal to the old default.
-        omitted = {
-            one.encode_name
-            for kind in definition.types.classes
-            if issubclass(kind, msgspec.Struct) and kind.__struct_config__.omit_defaults
-            for one in msgspec.structs.fields(kind)
-        }
-        found = [one for one in found if one[0].rpartition(".")[2] not in omitted]
-        for where, own, stored in found:
-            if is_accepted(where):
-                own[1:] = stored[1:]
-        return [where for where, *_ in found if not is_accepted(where)]
-
-    def _hint(self) -> str:
-        definition = self.machine._definition
-        has_all_fields = definition.old_fields.types.keys() == definition.fields.keys()
-        if has_all_fields and self.program.commands.keys() == definition.commands().keys():
-            return ""
-        return (
-            ", or has a type that the earlier release of raft-http cannot store. Upgrade raft-http"
-            " on all members first, and change the type in a later release"
-        )
-
-    def encode(
-        self, method: Method, args: Sequence[Any], kwargs: Mapping[str, Any], is_exact: bool
-    ) -> bytes:
-        """Return a call as it is written to the log (`Rules.encode`)."""
-        self.check_not_too_old()
-        values, old = method.bound(args, kwargs), method.old()
-        active = self._active.commands.get(method.name)
-        if old is None or active is None:
-            raise _new(method.label)
-        _leave_out_new(method, values, old.names.intersection(active["object"]))
-        is_plain = False
-        with suppress(UnkeptError):  # the earlier release has accepted it
-            is_plain = method.write(values, self.table).startswith(PLAIN)
-        try:
-            data = old.encode(values)
-            arriving = old.decode(data)
-            if self._has_grown:
-                shape = self.program.commands[method.name]
-                data = ENCODER.encode(reduced(decode_plain(data), shape, active, method.label))
-        except UnknownPartError as part:
-            raise _new(str(part)) from None
-        except Exception as error:
-            raise VersionError(
-                f"{method.label} has an argument that an earlier release of raft-http cannot store"
-                f" ({describe_error(error)}), and not all members are upgraded yet. {_UNTIL}"
-            ) from error
-        if not is_plain:
-            method.report_changes(values, arriving, is_exact)
-        return method.head + data
-
-    def newest_items(self) -> bytes:
-        """Encode the last items of each field (`Rules.newest_items`)."""
-        fields, own = self.machine._definition.old_fields, self.program.fields["object"]
-        parts: list[bytes] = []
-        for name, (shape, *_) in self._active.fields["object"].items():
-            # All members leave out a value that does not fit its type.
-            with suppress(Exception):
-                part = fields.newest_items(name, getattr(self.machine, name))
-                if self._has_grown:
-                    part = ENCODER.encode(reduced(decode_plain(part), own[name][0], shape, name))
-                parts.append(part)
-        return b"".join(parts)
-
-    def reduce_answer(self, method: Method, answer: bytes) -> bytes:
-        """Return a result as the program gives it that has only what is active."""
-        if not self._has_grown or not answer.startswith(RESULT):
-            return answer
-        result = {RETURN: decode_plain(answer[len(RESULT) :])}
-        shapes = self.program.commands[method.name], self._active.commands[method.name]
-        try:
-            return RESULT + ENCODER.encode(reduced(result, *shapes, "")[RETURN])
-        except UnknownPartError:
-            return answer
-
-
-def _compared(table: Table, was_format_1: bool) -> Table:
+def for_comparing(table: Table, was_format_1: bool) -> Table:
+    """Return a copy of a table for `Rules.compared`."""
     compared = copy.copy(table)
     compared.compares_copies, compared.is_tolerant = True, was_format_1
     return compared
 
 
-def _leave_out_new(method: Method, values: dict[str, Any], active: Collection[str]) -> None:
+def leave_out_new(method: Method, values: dict[str, Any], active: Collection[str]) -> None:
     """Remove the arguments that are not active, or raise `VersionError` if one is needed."""
     for name in [name for name in values if name not in active]:
         value, argument = values.pop(name), method.arguments[name]
         is_same_number = type(value) is int and type(argument.default) is float
         given = float(value) if is_same_number and value == argument.default else value
         if Checksums(method.table).of(given) != Checksums(method.table).of(argument.default):
-            raise _new(f"{method.label}.{name}")
+            raise new_error(f"{method.label}.{name}")
 
 
-def _new(what: str) -> VersionError:
-    return VersionError(f"{what} is new, and not all members of the cluster know it yet. {_UNTIL}")
+def new_error(what: str) -> VersionError:
+    """Return the error for a call that needs something that is not active."""
+    return VersionError(f"{what} is new, and not all members of the cluster know it yet. {UNTIL}")

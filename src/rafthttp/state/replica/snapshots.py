@@ -13,30 +13,23 @@ from __future__ import annotations
 import copy
 import itertools
 import struct
-from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator, Sequence, Sized
-from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
+from collections.abc import Iterator, Sequence
 from functools import partial
 from operator import itemgetter
 from typing import Any, BinaryIO, Final, NamedTuple
 
-from rafthttp.raft.errors import ReplicaFailedError, describe_error
+from rafthttp.raft.errors import ReplicaFailedError
 from rafthttp.raft.support.object_graphs import free
-from rafthttp.state.encoding.definition import Definition
-from rafthttp.state.encoding.schema import Schema
+from rafthttp.state.encoding.format1 import format1
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.active_rules import CANNOT_GO_ON, ActiveRules
+from rafthttp.state.replica.capture import capture, field_error
 from rafthttp.state.replica.history import History
-from rafthttp.state.replica.rules import ExactRules, OldRules, Rules
+from rafthttp.state.replica.rules import ExactRules, Rules
 from rafthttp.state.sessions.snapshot import read_parts, read_up_to
-from rafthttp.state.values.checksums import Checksums
 from rafthttp.state.values.fields import FieldReader, FieldWriter
-from rafthttp.state.values.format1.shapes import UnknownPartError, decode_plain, reduced
-from rafthttp.state.values.format1.unusual_values import encode_piece
-from rafthttp.state.values.large_trees import Data, joined, pack_in_steps
-from rafthttp.state.values.packing import RefusedError
-from rafthttp.state.values.settings import check_like_default
-from rafthttp.state.values.table import NotActiveError, Table
+from rafthttp.state.values.large_trees import Data, joined
+from rafthttp.state.values.table import NotActiveError
 
 _OLD_MAGIC: Final = b"\xf7RHSTA\x01"
 _MAGIC: Final = b"\xf7RHSTA\x02"
@@ -47,17 +40,6 @@ _RESULTS_SIZE_BYTES: Final = 4
 _PIECE: Final = struct.Struct(">BHQ")
 """Number of the state machine, and the sizes of a field's name and of its content."""
 _END: Final = _PIECE.pack(0xFF, 0, 0)
-_NOT_YET: Final = (
-    "can only be stored once all members run this release. Until then, this member keeps its log"
-)
-
-
-class _Captured(NamedTuple):
-    """The pieces of one state machine, with their fields' names, and what makes their encoder."""
-
-    number: int
-    pieces: list[tuple[str, Any]]
-    encoder: Callable[[], AbstractContextManager[Callable[[str, Any], Data]]]
 
 
 class Snapshot:
@@ -81,12 +63,12 @@ class Snapshot:
             self._head += history.results.to_bytes(_RESULTS_SIZE_BYTES)
         # Before the first activation no command has run, and every release can read "no pieces".
         numbered = list(enumerate(rules.of.values())) if rules.active else []
-        self._captured = [_capture_active(number, one, rules) for number, one in reversed(numbered)]
+        self._captured = [(at, one.capture(rules.is_checked)) for at, one in reversed(numbered)]
 
     def persist(self, sink: BinaryIO) -> None:
         """Write the pieces (`FSMSnapshot`)."""
         sink.write(self._head)
-        for number, pieces, encoder in self._captured:
+        for number, (pieces, encoder) in self._captured:
             with encoder() as encode:  # it reads each piece back, as the snapshot replaces the log
                 for name, piece in pieces:
                     field, data = name.encode(), encode(name, piece)
@@ -99,113 +81,27 @@ class Snapshot:
         free(self._captured)
 
 
-def trial(rules: Rules) -> Callable[[], None]:
-    """Capture one state machine in format 2, and return what writes it to nowhere.
+class Trial:
+    """An `FSMSnapshot` of all fields of one state machine in format 2, which writes nothing.
 
-    Both steps raise `TypeError` if a snapshot could not keep a field.
+    It raises `TypeError`, here or in `persist`, if a snapshot could not keep a field.
     """
-    definition, table = rules.machine._definition, copy.copy(rules.compared)
-    table.new_parts, table.is_checked = {}, True  # as after the activation of this program
-    _, pieces, encoder = _capture(0, rules, definition.fields, FieldWriter(table))
 
-    def write() -> None:
-        with encoder() as encode:
-            for name, piece in pieces:
+    def __init__(self, rules: Rules) -> None:
+        machine, table = rules.machine, copy.copy(rules.compared)
+        table.new_parts, table.is_checked = {}, True  # as after the activation of this program
+        writer = FieldWriter(table)
+        self._captured = capture(machine, rules.table, machine._definition.fields, writer)
+
+    def persist(self, sink: BinaryIO | None = None) -> None:
+        """Encode each piece, and read it back (`FSMSnapshot`)."""
+        with self._captured.encoder() as encode:
+            for name, piece in self._captured.pieces:
                 encode(name, piece)
 
-    return write
-
-
-def _capture_active(number: int, rules: Rules, active: ActiveRules) -> _Captured:
-    if not active.is_format_2:
-        return _capture_old(number, rules, active.active.get(rules.machine._prefix))
-    if not active.is_checked:
-        _check_unused(rules, rules.fields)
-    table = copy.copy(rules.compared)
-    table.is_checked = active.is_checked
-    names = [name for name in rules.machine._definition.fields if name in rules.fields]
-    return _capture(number, rules, names, FieldWriter(table, is_strict=True))
-
-
-def _check_unused(rules: Rules, active: Collection[str]) -> None:
-    """Raise `TypeError` unless each field that is not active has its initial value."""
-    definition, checksums = rules.machine._definition, Checksums(rules.table)
-    for name in definition.fields:
-        if name not in active:
-            value, initial = vars(rules.machine)[name], definition.initial_value(name)
-            if type(value) is type(initial) is defaultdict:  # format 1 takes some factories away
-                initial.default_factory = value.default_factory
-            sizes = {len(one) if isinstance(one, Sized) else 0 for one in (value, initial)}
-            if len(sizes) > 1 or checksums.of(value) != checksums.of(initial):
-                raise TypeError(f"the field {name} of {definition.name} {_NOT_YET}")
-
-
-def _capture(number: int, rules: Rules, names: Collection[str], writer: FieldWriter) -> _Captured:
-    definition, values = rules.machine._definition, vars(rules.machine)
-    pieces: list[tuple[str, Any]] = []
-    for name in names:
-        try:
-            captured = writer.capture(values[name], definition.fields[name].default)
-            pieces += zip(itertools.repeat(name), captured)
-        except Exception as error:
-            raise _field_error(definition, name, error) from error
-    writer.close()
-    return _Captured(number, pieces, partial(_encoder, definition, rules.table, writer.referred))
-
-
-@contextmanager
-def _encoder(
-    definition: Definition, table: Table, referred: set[int]
-) -> Iterator[Callable[[str, Any], Data]]:
-    with closing(FieldReader(table, referred)) as reader:
-        yield partial(_encode, definition, reader)
-
-
-def _encode(definition: Definition, reader: FieldReader, name: str, piece: Any) -> Data:
-    try:
-        data = pack_in_steps(piece)
-        reader.read(data, partial(definition.initial_value, name))
-    except Exception as error:
-        raise _field_error(definition, name, error) from error
-    return data
-
-
-def _field_error(definition: Definition, name: str, error: Exception) -> TypeError:
-    text = str(error) if isinstance(error, RefusedError) else describe_error(error)
-    if isinstance(error, NotActiveError | UnknownPartError):
-        text = f"{error} {_NOT_YET}"
-    return TypeError(f"the field {name} of {definition.name}: {text}")
-
-
-def _capture_old(number: int, rules: Rules, schema: Schema | None) -> _Captured:
-    definition, values = rules.machine._definition, vars(rules.machine)
-    fields = definition.old_fields
-    active = {} if schema is None else schema.fields["object"]
-    own = rules.program.fields["object"] if isinstance(rules, OldRules) else {}
-    names = [name for name in fields.types if name in active]
-    _check_unused(rules, names)
-    for name in names:  # a dictionary is read into its default
-        value, default = values[name], definition.fields[name].default
-        is_alike = type(value) is type(default) and name not in definition.factories
-        if is_alike and isinstance(value, dict):
-            try:
-                check_like_default(value, default)
-            except RefusedError as error:
-                raise _field_error(definition, name, error) from error
-
-    def encode(name: str, piece: Any) -> bytes:
-        data = encode_piece(piece)
-        if own[name][0] != active[name][0]:
-            try:
-                data = encode_piece(
-                    reduced(decode_plain(data), own[name][0], active[name][0], name)
-                )
-            except Exception as error:
-                raise _field_error(definition, name, error) from error
-        fields.decode_piece(name, data)
-        return data
-
-    return _Captured(number, list(fields.capture(values, names)), lambda: nullcontext(encode))
+    def release(self) -> None:
+        """Free the pieces (`FSMSnapshot`)."""
+        del self._captured
 
 
 class SnapshotContents(NamedTuple):
@@ -240,12 +136,10 @@ def read_snapshot(source: BinaryIO, machines: Sequence[StateMachine]) -> Snapsho
     for number, group in itertools.groupby(_read_pieces(source), itemgetter(0)):
         pieces = map(itemgetter(1, 2), group)
         try:
-            definition = machines[number]._definition
             if magic != _OLD_MAGIC:
                 _read_fields(known[number], pieces, values[number], magic == _CHECKED_MAGIC)
             else:
-                old_pieces = ((name, bytes(data)) for name, data in pieces)
-                definition.old_fields.decode(old_pieces, values[number])
+                format1().OldFields(machines[number]._definition).decode(pieces, values[number])
         except (LookupError, TypeError, AttributeError) as error:
             raise ValueError(f"the snapshot cannot be read: {error}") from error
         if number == len(machines) - 1:
@@ -279,7 +173,7 @@ def _read_fields(
                 if isinstance(error, NotActiveError):
                     raise _declared_error(error) from None
                 if name in rules.fields or not isinstance(rules, ExactRules):
-                    raise _field_error(definition, name, error) from error
+                    raise field_error(definition, name, error) from error
                 reader.give_up()
                 withdrawn.add(name)
                 values[name] = definition.initial_value(name)

@@ -6,8 +6,9 @@ from collections import deque
 from contextlib import suppress
 from typing import Any
 
-from rafthttp.state.values.format1.shapes import decode_plain
-from rafthttp.state.values.format1.values import ENCODER
+from msgspec.msgpack import decode
+
+from rafthttp.state.values.conversion import ENCODER
 from rafthttp.state.values.packing import SCALARS
 from rafthttp.state.values.table import Table
 
@@ -24,7 +25,7 @@ def as_plain(table: Table, value: Any, seen: dict[int, Any] | None = None) -> An
         return seen[id(value)]
     if not isinstance(value, list | tuple | deque | dict):
         with suppress(Exception):  # also of the application's serializers
-            return decode_plain(ENCODER.encode(value))
+            return decode(ENCODER.encode(value))
     record = table.records.get(type(value))
     if record is not None:
         attributes = record.attributes(value)

@@ -164,8 +164,8 @@ class Reader:
             if found is _UNFINISHED:
                 raise LookupError(f"object {name} is not known")
             return found
-        if name == EXCEPTION and self.takes_exceptions:
-            return self._exception(tree)
+        if self.takes_exceptions and name in (EXCEPTION, exceptions.LOADED):
+            return self._exception(tree) if name == EXCEPTION else exceptions.loaded(*tree["v"])
         if name == CUSTOM:
             model, field, data = tree["v"]
             return load_field(self.table.class_named(model), field, data)

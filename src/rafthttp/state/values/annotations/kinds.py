@@ -17,7 +17,7 @@ from enum import Enum
 from typing import Any, Final, TypeAlias
 
 from rafthttp.state.values import library, limits
-from rafthttp.state.values.format1.values import ENCODER, make_decoder
+from rafthttp.state.values.conversion import ENCODER, make_decoder
 from rafthttp.state.values.packing import SCALARS
 from rafthttp.state.values.stand_ins import stand_in
 from rafthttp.state.values.table import Table, enum_key

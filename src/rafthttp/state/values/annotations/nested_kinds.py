@@ -21,7 +21,7 @@ from rafthttp.state.values.annotations.kinds import (
     loss,
     with_known_zone,
 )
-from rafthttp.state.values.format1.values import ENCODER, make_decoder
+from rafthttp.state.values.conversion import ENCODER, make_decoder
 from rafthttp.state.values.packing import SCALARS
 from rafthttp.state.values.records import ABSENT, GIVEN, is_model, slot_names
 from rafthttp.state.values.table import Table, is_set, set_error

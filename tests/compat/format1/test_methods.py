@@ -239,3 +239,43 @@ def test_a_type_that_format_1_lacks_cannot_come_with_the_same_release():
 
     with pytest.raises(ReplicaFailedError, match="Upgrade raft-http on all members first"):
         Members(program(Order), format_number=1).first.restarted(program(MoreOrder))
+
+
+class Purse(StateMachine):
+    balance: int
+
+    @command
+    def draw(self, amount: int) -> int:
+        if amount > 5:
+            raise ValueError("too much", amount)
+        self.balance -= amount
+        return self.balance
+
+
+def test_a_call_that_is_under_way_during_the_change_is_answered_in_format_1():
+    members = Members(Purse, format_number=1)
+    fsm = members.first.fsm
+    small, large = (fsm.encode(Purse.draw, (amount,), {})[1] for amount in (2, 9))
+    members.apply(fsm.activation())
+    assert fsm.rules.is_format_2
+    assert msgspec.msgpack.decode(members.apply(small)) == [0, -2]
+    error = msgspec.msgpack.decode(members.apply(large))
+    assert error[:3] == [1, "builtins:ValueError", ["too much", 9]]
+    assert msgspec.msgpack.decode(members.apply(fsm.encode(Purse.draw, (1,), {})[1])) == [2, -3]
+
+
+def test_a_result_lacks_the_attributes_that_are_not_active():
+    def printer(*fields):
+        receipt = msgspec.defstruct("Receipt", [("number", int), *fields])
+
+        class Printer(StateMachine):
+            @command
+            def issue(self) -> receipt:
+                return receipt(7)
+
+        return Printer
+
+    earlier = printer()
+    members = Members(earlier, printer(("note", str, "")), format_number=1)
+    answer = members.apply(members.first.fsm.encode(earlier.issue, (), {})[1])
+    assert msgspec.msgpack.decode(answer) == [0, {"number": 7}]

@@ -1,10 +1,7 @@
-"""`FormatChange`: what each member does before and after its cluster changes to format 2.
+"""`FormatChange`: each member checks that format 2 can keep its state, before the cluster uses it.
 
-Before, it checks that format 2 can keep its state: otherwise no snapshot could be taken afterwards.
-The check costs a snapshot. So a member that has passed repeats it only when the leader requests
-that, just before the change.
-
-After, it warns that it cannot go back, as it does for each new version of `ClusterState`.
+Otherwise no snapshot could be taken afterwards. The check costs a snapshot. So a member that has
+passed repeats it only when the leader requests that, just before the change.
 """
 
 from __future__ import annotations
@@ -14,23 +11,21 @@ import io
 import logging
 import time
 from functools import partial
-from typing import Any, BinaryIO, Final
+from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
+from rafthttp.compat.format1.rules import OldRules
 from rafthttp.raft.errors import RaftError
 from rafthttp.raft.fsm import CaptureLostError
-from rafthttp.raft.raft import Raft
-from rafthttp.state.builtin.state import ClusterState
+from rafthttp.state.encoding.format1 import OUTDATED, UNCHECKED, UNFIT
+from rafthttp.state.replica.active_rules import encode_activation
 from rafthttp.state.replica.forking import Forker
 from rafthttp.state.replica.fsm import TypedFSM
-from rafthttp.state.replica.rules import Rules
-from rafthttp.state.replica.snapshots import trial
+from rafthttp.state.replica.snapshots import Trial
+
+if TYPE_CHECKING:  # a client needs no server
+    from rafthttp.raft.raft import Raft
 
 _log = logging.getLogger("rafthttp.node")
-
-UNCHECKED: Final = b"?"
-UNFIT: Final = b"!"
-OUTDATED: Final = b"~"
-"""These follow the digest of a member that must not change to format 2."""
 
 _PAUSE_SECONDS: Final = 0.05
 _READ_SECONDS: Final = 1.0
@@ -54,9 +49,15 @@ class FormatChange:
     @property
     def digest(self) -> bytes:
         """The digest of this program, as the member offers it to the leader."""
-        if not self._fsm.rules.is_format_1:
-            return self._fsm.digest
         return self._fsm.digest + (OUTDATED if self._is_outdated() else self._mark)
+
+    def activation(self) -> bytes | None:
+        """Return the entry that activates this program in format 1, or None if nothing is new."""
+        active, prefix = self._fsm.rules.active, self._fsm.application._prefix
+        rules = self._fsm.rules.of[prefix]
+        if not isinstance(rules, OldRules) or rules.program == active[prefix]:
+            return None
+        return encode_activation({**active, prefix: rules.program})
 
     def repeat_check(self) -> None:
         """Let `run` check the state again, if the last check is outdated."""
@@ -72,29 +73,13 @@ class FormatChange:
         )
 
     async def run(self) -> None:
-        """Do so whenever an earlier release is active, also after an old backup. Never return."""
+        """Check the state whenever that is due, and return once format 1 is no longer active."""
         fsm = self._fsm
-        while True:
-            await fsm.cluster_waiters.until(lambda: fsm.earlier_version)
-            earlier = fsm.earlier_version
-            while fsm.rules.earlier_version:
-                if self._needs_check():
-                    await self._check()
-                await fsm.cluster_waiters.until(
-                    lambda: self._needs_check() or not fsm.rules.earlier_version
-                )
-            self._mark, fsm.earlier_version = UNCHECKED, 0
-            version = f"version {ClusterState.version} of ClusterState"
-            change = f"format 2 and {version}" if earlier == 1 else version
-            _log.warning(
-                "%s: the cluster has changed to %s. No member can go back to an earlier release of"
-                " raft-http that lacks this version. You need not do anything",
-                self._raft.id,
-                change,
-            )
-
-    def _needs_check(self) -> bool:
-        return bool(self._mark) and self._fsm.rules.is_format_1
+        while fsm.rules.is_format_1:
+            if self._mark:
+                await self._check()
+            await fsm.cluster_waiters.until(lambda: self._mark or not fsm.rules.is_format_1)
+        self._mark = UNCHECKED
 
     async def _check(self) -> None:
         fsm = self._fsm
@@ -127,7 +112,7 @@ class FormatChange:
     async def _try_format_2(self) -> None:
         """Raise `TypeError` if format 2 cannot keep the state."""
         fsm = self._fsm
-        take = partial(_Trial, fsm.rules.of[fsm.application._prefix])
+        take = partial(Trial, fsm.rules.of[fsm.application._prefix])
         tried = await self._raft._read_state(lambda: self._forker.capture(take, fsm.field_values()))
 
         def write(sink: BinaryIO) -> None:
@@ -138,16 +123,3 @@ class FormatChange:
 
         with io.BytesIO() as sink:  # a cancellation closes it, which ends a forked process
             await asyncio.to_thread(write, sink)
-
-
-class _Trial:
-    """An `FSMSnapshot` in format 2 that writes nothing."""
-
-    def __init__(self, rules: Rules) -> None:
-        self._write = trial(rules)
-
-    def persist(self, sink: BinaryIO) -> None:
-        self._write()
-
-    def release(self) -> None:
-        del self._write

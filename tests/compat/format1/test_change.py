@@ -11,10 +11,11 @@ from harness.servers.typed_nodes import EmptyFSM, TypedNodes
 from harness.typed_members import Members
 from harness.waiting import until
 from rafthttp import Node, StateMachine, command
-from rafthttp.node import format_change
+from rafthttp.compat.format1 import change
 from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.replica import forking
 from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.replica.rules import Rules
 
 MIDNIGHT = datetime(2026, 1, 2, tzinfo=timezone(timedelta(hours=2)))
 
@@ -75,7 +76,7 @@ async def test_a_member_warns_once_that_it_cannot_go_back(tmp_path, caplog, monk
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks")
 @pytest.mark.parametrize("is_killed", [False, True])
 async def test_a_forked_process_checks_a_large_state(tmp_path, caplog, monkeypatch, is_killed):
-    parent, trial, own_checks = os.getpid(), format_change.trial, []
+    parent, trial, own_checks = os.getpid(), change.Trial, []
 
     def check(rules):
         if is_killed and os.getpid() != parent:
@@ -83,7 +84,7 @@ async def test_a_forked_process_checks_a_large_state(tmp_path, caplog, monkeypat
         own_checks.append(rules)
         return trial(rules)
 
-    monkeypatch.setattr(format_change, "trial", check)
+    monkeypatch.setattr(change, "Trial", check)
     monkeypatch.setattr(forking, "is_large", lambda _: True)
     members = Members(Notes, format_number=1)
     members.call(Notes.tag)
@@ -110,9 +111,9 @@ async def test_an_outdated_check_is_repeated_when_the_last_member_is_there(
     tmp_path, caplog, monkeypatch, is_fit
 ):
     checks = []
-    trial = format_change.trial
-    monkeypatch.setattr(format_change, "trial", lambda rules: checks.append(1) or trial(rules))
-    monkeypatch.setattr(format_change, "_VALID_SECONDS", 0.0)
+    trial = change.Trial
+    monkeypatch.setattr(change, "Trial", lambda rules: checks.append(1) or trial(rules))
+    monkeypatch.setattr(change, "_VALID_SECONDS", 0.0)
     nodes = TypedNodes[Any](tmp_path, EmptyFSM)
     try:
         node, _ = [await nodes.start(number, EmptyFSM()) for number in (0, 1)]
@@ -131,10 +132,10 @@ async def test_an_outdated_check_is_repeated_when_the_last_member_is_there(
         assert len(checks) == 2
         if not is_fit:  # the last member would find the value in its first check
             monkeypatch.setattr(
-                format_change,
-                "trial",
-                lambda rules: (
-                    trial(rules) if rules.machine in (node.state, other.state) else lambda: None
+                change,
+                "Trial",
+                lambda rules: trial(
+                    rules if rules.machine in (node.state, other.state) else Rules(Notes())
                 ),
             )
         await nodes.start(2, Notes)
@@ -152,7 +153,7 @@ async def test_an_outdated_check_is_repeated_when_the_last_member_is_there(
 async def test_a_state_that_format_2_cannot_keep_is_named_and_a_release_can_mend_it(
     tmp_path, caplog, monkeypatch
 ):
-    monkeypatch.setattr(format_change, "_UNFIT_SECONDS", 0.5)
+    monkeypatch.setattr(change, "_UNFIT_SECONDS", 0.5)
     members = Members(Notes, format_number=1)
     members.call(Notes.tag)
     await write_old_log(tmp_path, members)

@@ -20,8 +20,7 @@ import msgspec
 from msgspec import inspect
 from msgspec.msgpack import Ext
 
-from rafthttp.state.values.format1.shapes import decode_plain, is_dict, is_list
-from rafthttp.state.values.format1.values import ENCODER, decode_model, encode_model
+from rafthttp.state.values.conversion import ENCODER, UNFIT, decode_model, encode_model
 from rafthttp.state.values.limits import type_of_rule
 from rafthttp.state.values.records import is_model
 
@@ -31,9 +30,6 @@ _INTEGER: Final = 0
 """Big-endian, in two's complement."""
 _QUOTED: Final = 1
 """Plain msgpack, for a value that is an extension type itself."""
-
-UNFIT: Final = (ArithmeticError, TypeError, ValueError, msgspec.MsgspecError)
-"""What msgspec and pydantic raise for a value that they refuse."""
 
 
 def encode_piece(value: object) -> bytes:
@@ -77,7 +73,7 @@ def _simpler(value: Any) -> object:
 
 
 def _extension(code: int, data: bytes) -> Any:
-    return int.from_bytes(data, signed=True) if code == _INTEGER else decode_plain(data)
+    return int.from_bytes(data, signed=True) if code == _INTEGER else msgspec.msgpack.decode(data)
 
 
 class _KeyFields(dict[Any, Any]):
@@ -87,9 +83,9 @@ class _KeyFields(dict[Any, Any]):
 
 
 def _hashable(key: object) -> object:
-    if is_list(key):
+    if isinstance(key, list):
         return tuple(map(_hashable, key))
-    return _KeyFields(key) if is_dict(key) else key
+    return _KeyFields(key) if isinstance(key, dict) else key
 
 
 def _typed(value: Any, kind: Any) -> Any:
@@ -125,7 +121,7 @@ def _typed_parts(value: Any, kind: Any) -> Any:
             return value
     elif origin is None:
         return _object(value, kind)
-    elif is_dict(value):
+    elif isinstance(value, dict):
         if issubclass(origin, Mapping):
             return {_typed(key, parts[0]): _typed(item, parts[1]) for key, item in value.items()}
     elif origin is tuple:
@@ -139,7 +135,7 @@ def _typed_parts(value: Any, kind: Any) -> Any:
 def _object(value: Any, kind: Any) -> Any:
     """Build an instance of a class. The validators of a model or a dataclass do not run."""
     values: dict[str, Any] = {}
-    if is_model(kind) and is_dict(value):
+    if is_model(kind) and isinstance(value, dict):
         values.update(value)
         for name, field in kind.model_fields.items():
             if (key := field.serialization_alias or name) in value:
@@ -148,10 +144,10 @@ def _object(value: Any, kind: Any) -> Any:
                 raise TypeError(f"a value is no {kind}")
         return kind.model_construct(**values)
     info: Any = inspect.type_info(kind)
-    if isinstance(info, inspect.NamedTupleType) and not is_dict(value):
+    if isinstance(info, inspect.NamedTupleType) and not isinstance(value, dict):
         value = dict(zip(kind._fields, value, strict=True))
     if (
-        not (is_dict(value) and hasattr(info, "fields"))
+        not (isinstance(value, dict) and hasattr(info, "fields"))
         or any(field.required and field.encode_name not in value for field in info.fields)
         or (isinstance(info, inspect.StructType) and value.get(info.tag_field) != info.tag)
     ):

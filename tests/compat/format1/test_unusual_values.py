@@ -13,8 +13,8 @@ from pydantic import BaseModel, Field, RootModel
 
 from harness.typed_members import Members
 from rafthttp import StateMachine
-from rafthttp.state.values.format1.unusual_values import decode_unusual
-from rafthttp.state.values.format1.values import ENCODER
+from rafthttp.compat.format1.unusual_values import decode_unusual
+from rafthttp.state.values.conversion import ENCODER
 
 HUGE = 1 << 64
 Count = Annotated[int, msgspec.Meta(ge=0)]

@@ -13,26 +13,18 @@ from __future__ import annotations
 
 import typing
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, Final, TypeAlias, TypeGuard
+from typing import Any, Final
 
 import msgspec
 import msgspec.inspect as kinds
 
-from rafthttp.state.values.format1.values import ENCODER
+from rafthttp.state.encoding.schema import Schema, Shape
+from rafthttp.state.values.annotations.declared import NO_DEFAULT
+from rafthttp.state.values.conversion import ENCODER
 from rafthttp.state.values.records import is_model
-
-Shape: TypeAlias = dict[str, Any]
-
-NO_DEFAULT: Final = msgspec.NODEFAULT
+from rafthttp.state.values.table import NotActiveError
 
 _CONTAINERS: Final = ("list", "dict", "tuple")
-
-decode_plain: Final = msgspec.msgpack.Decoder().decode
-"""Decodes a value without its type."""
-
-
-class UnknownPartError(ValueError):
-    """A value has a part that not all members know yet. The text names the part."""
 
 
 class _Made(list[Any]):
@@ -74,6 +66,40 @@ def _aligned_field(own: list[Any], active: list[Any]) -> list[Any]:
     return [aligned(own[0], active[0]), *default]
 
 
+def why_unfit(schema: Schema, active: Schema, name: str) -> str | None:
+    """Say why a program with one schema cannot run while another is active, or return None.
+
+    Args:
+        schema: The schema of the program.
+        active: The schema that is active in the cluster.
+        name: The name of the state machine, for the text.
+    """
+    if schema.version < active.version:
+        return f"version {active.version} of {name} is active, and it has {schema.version}"
+    found = first_difference(schema.fields, active.fields, name)
+    for command, shape in active.commands.items():
+        if command in schema.commands:
+            own = schema.commands[command]
+            found = found or first_difference(own, shape, f"{name}.{command}()")
+        elif schema.version == active.version:
+            found = found or f"{name}.{command}() is missing"
+    return found
+
+
+def changed_defaults(
+    own: Shape, active: Shape, where: str
+) -> Iterator[tuple[str, list[Any], list[Any]]]:
+    """Yield the place and both descriptions of each field that has another default."""
+    for name, stored in active.get("object", {}).items():
+        if field := own.get("object", {}).get(name):
+            if stored[1:] and field[1:] != stored[1:]:
+                yield f"{where}.{name}", field, stored
+            yield from changed_defaults(field[0], stored[0], f"{where}.{name}")
+    for kind in _CONTAINERS:
+        for pair in zip(own.get(kind, ()), active.get(kind, ()), strict=False):
+            yield from changed_defaults(pair[0], pair[1], where)
+
+
 def first_difference(shape: Shape, active: Shape, where: str) -> str | None:
     """Say why a program with one shape cannot work with the active one, or return None.
 
@@ -108,20 +134,20 @@ def reduced(value: Any, shape: Shape, active: Shape, where: str) -> Any:
     """Return a value as members see it that only know the active type.
 
     Args:
-        value: A value of the type `shape`, from `decode_plain`.
+        value: A value of the type `shape`, from `decode`.
         shape: The type in this program. It is the active one, or has grown from it.
         active: The type that all members know.
         where: What has this value, for the error.
 
     Raises:
-        UnknownPartError: The value needs the grown type.
+        NotActiveError: The value needs the grown type.
     """
     if shape == active:
         return value
     if value is None:
         if "none" in shape and "none" not in active:
-            raise UnknownPartError(f"{where}=None")
-    elif is_dict(value):
+            raise NotActiveError(f"{where}=None")
+    elif isinstance(value, dict):
         if "object" in active:
             return _reduced_object(value, shape["object"], active["object"], where)
         if "dict" in active:
@@ -130,14 +156,14 @@ def reduced(value: Any, shape: Shape, active: Shape, where: str) -> Any:
                 reduced(name, own_key, key, where): reduced(part, own_item, item, where)
                 for name, part in value.items()
             }
-    elif is_list(value):
+    elif isinstance(value, list):
         if "tuple" in active:
             parts = zip(value, shape["tuple"], active["tuple"], strict=True)
             return [reduced(part, own, known, where) for part, own, known in parts]
         if "list" in active:
             return [reduced(part, shape["list"][0], active["list"][0], where) for part in value]
     elif value in shape.get("enum", ()) and value not in active["enum"]:
-        raise UnknownPartError(f"{where}={value!r}")
+        raise NotActiveError(f"{where}={value!r}")
     return value
 
 
@@ -186,16 +212,6 @@ def _attributes(info: Any) -> list[tuple[str, str, kinds.Type]]:
     return found
 
 
-def is_dict(value: object) -> TypeGuard[dict[Any, Any]]:
-    """Return whether a value is a dictionary, in words that both type checkers accept."""
-    return isinstance(value, dict)
-
-
-def is_list(value: object) -> TypeGuard[list[Any]]:
-    """Return whether a value is a list, as `is_dict`."""
-    return isinstance(value, list)
-
-
 def _different_field(own: dict[str, Any], active: dict[str, Any], where: str) -> str | None:
     for name, (shape, *default) in active.items():
         if name not in own:
@@ -219,7 +235,7 @@ def _reduced_object(
         if name in active:
             known[name] = reduced(item, own[name][0], active[name][0], f"{where}.{name}")
         elif item != own[name][1]:
-            raise UnknownPartError(f"{where}.{name}")
+            raise NotActiveError(f"{where}.{name}")
     return known
 
 
@@ -296,5 +312,9 @@ def _default(value: Any, factory: object) -> Any:
 
 
 def _field(shape: Shape, default: Any, factory: object = None) -> list[Any]:
-    field = [shape] if default is NO_DEFAULT else [shape, decode_plain(ENCODER.encode(default))]
+    field = (
+        [shape]
+        if default is NO_DEFAULT
+        else [shape, msgspec.msgpack.decode(ENCODER.encode(default))]
+    )
     return _Made(field) if isinstance(typing.get_origin(factory) or factory, type) else field

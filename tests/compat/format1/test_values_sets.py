@@ -5,7 +5,7 @@ from dataclasses import dataclass
 import pydantic
 import pytest
 
-from rafthttp.state.values.format1.values import check_type
+from rafthttp.compat.format1.values import has_type
 
 
 @dataclass
@@ -19,5 +19,13 @@ class Model(pydantic.BaseModel):
 
 @pytest.mark.parametrize("kind", [set[int], dict[str, frozenset[int]], Record, Model])
 def test_a_set_is_found_at_any_depth(kind):
-    with pytest.raises(TypeError, match=r"^the field.* is or has a set"):
-        check_type(kind, "the field")
+    assert not has_type(kind)
+
+
+class Tree(pydantic.BaseModel):
+    children: list["Tree"]
+
+
+@pytest.mark.parametrize("kind", [list[int], dict[str, tuple[int, ...]], Tree])
+def test_a_type_without_a_set_has_a_form(kind):
+    assert has_type(kind)

@@ -9,16 +9,16 @@ from typing import Annotated, Any, Literal, NamedTuple
 
 import msgspec
 import pytest
+from msgspec.msgpack import decode
 from pydantic import BaseModel, Field
 
-from rafthttp.state.values.format1.shapes import (
-    UnknownPartError,
-    decode_plain,
+from rafthttp.compat.format1.shapes import (
     describe,
     first_difference,
     reduced,
 )
-from rafthttp.state.values.format1.values import ENCODER, make_decoder
+from rafthttp.state.values.conversion import ENCODER, make_decoder
+from rafthttp.state.values.table import NotActiveError
 
 
 class Row(Enum):
@@ -129,7 +129,7 @@ def test_any_other_difference_is_another_type(old: Any, new: Any, text: str) -> 
     ],
 )
 def test_a_value_loses_what_others_do_not_know(value: Any, old: Any, new: Any) -> None:
-    plain = decode_plain(ENCODER.encode(value))
+    plain = decode(ENCODER.encode(value))
     known = ENCODER.encode(reduced(plain, describe(new), describe(old), "it"))
     make_decoder(old).decode(known)
     assert b"notes" not in known
@@ -155,6 +155,6 @@ def test_a_value_loses_what_others_do_not_know(value: Any, old: Any, new: Any) -
 def test_a_value_that_others_cannot_have_is_refused(
     value: Any, old: Any, new: Any, unknown: str
 ) -> None:
-    plain = decode_plain(ENCODER.encode(value))
-    with pytest.raises(UnknownPartError, match=re.escape(unknown)):
+    plain = decode(ENCODER.encode(value))
+    with pytest.raises(NotActiveError, match=re.escape(unknown)):
         reduced(plain, describe(new), describe(old), "it")

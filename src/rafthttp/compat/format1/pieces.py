@@ -15,8 +15,8 @@ from typing import Any, Final
 import msgspec
 from msgspec import inspect
 
-from rafthttp.state.values.format1.shapes import is_dict, is_list
-from rafthttp.state.values.format1.unusual_values import encode_piece
+from rafthttp.compat.format1.unusual_values import encode_piece
+from rafthttp.state.values.packing import SCALARS
 
 _ITEMS_MAX: Final = 10_000
 """Items of a dictionary or list that are encoded at a time. msgspec holds Python's global lock for
@@ -24,8 +24,6 @@ so long (about a millisecond), and no heartbeat is sent meanwhile."""
 
 _LENGTH_MAX: Final = 1 << 20
 """Total length of the text and bytes in a piece of several items, for the same reason."""
-
-_IMMUTABLE: Final = frozenset({type(None), bool, int, float, str, bytes})
 
 
 def can_split(info: inspect.Type) -> bool:
@@ -44,15 +42,15 @@ def can_split(info: inspect.Type) -> bool:
 
 def capture(value: Any, items_max: int = _ITEMS_MAX, *, split: bool = True) -> Iterator[Any]:
     """Yield a field in pieces for `encode_piece`, which later commands do not change."""
-    if not split or not (is_dict(value) or is_list(value)):
-        yield value if type(value) in _IMMUTABLE else _encoded(value)
+    if not split or not isinstance(value, dict | list):
+        yield value if type(value) in SCALARS else _encoded(value)
         return
-    items: Iterator[Any] = iter(_items(value) if is_dict(value) else value)
+    items: Iterator[Any] = iter(_items(value) if isinstance(value, dict) else value)
     for _ in range(0, max(len(value), 1), items_max):
         taken = itertools.islice(items, items_max)
-        piece = dict(taken) if is_dict(value) else list(taken)
-        parts: Iterable[Any] = piece.values() if is_dict(piece) else piece
-        if not _IMMUTABLE.issuperset(map(type, parts)):
+        piece = dict(taken) if isinstance(value, dict) else list(taken)
+        parts: Iterable[Any] = piece.values() if isinstance(piece, dict) else piece
+        if not SCALARS.issuperset(map(type, parts)):
             yield _encoded(piece)
         elif len(piece) > 1 and (excess := sum(map(length_hint, parts)) // _LENGTH_MAX):
             yield from capture(piece, max(len(piece) // (excess + 1), 1))

@@ -1,0 +1,84 @@
+"""Capture the fields of one state machine for a snapshot, in format 2."""
+
+from __future__ import annotations
+
+import itertools
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterator, Sized
+from contextlib import AbstractContextManager, closing, contextmanager
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from rafthttp.raft.errors import describe_error
+from rafthttp.state.encoding.definition import Definition
+from rafthttp.state.machine import StateMachine
+from rafthttp.state.values.checksums import Checksums
+from rafthttp.state.values.fields import FieldReader, FieldWriter
+from rafthttp.state.values.large_trees import Data, pack_in_steps
+from rafthttp.state.values.packing import RefusedError
+from rafthttp.state.values.table import NotActiveError, Table
+
+NOT_YET: Final = (
+    "can only be stored once all members run this release. Until then, this member keeps its log"
+)
+
+
+class Captured(NamedTuple):
+    """The pieces of one state machine, with their fields' names, and what makes their encoder."""
+
+    pieces: list[tuple[str, Any]]
+    encoder: Callable[[], AbstractContextManager[Callable[[str, Any], Data]]]
+
+
+def check_unused(machine: StateMachine, table: Table, active: Collection[str]) -> None:
+    """Raise `TypeError` unless each field that is not active has its initial value."""
+    definition, checksums = machine._definition, Checksums(table)
+    for name in definition.fields:
+        if name not in active:
+            value, initial = vars(machine)[name], definition.initial_value(name)
+            if type(value) is type(initial) is defaultdict:  # format 1 takes some factories away
+                initial.default_factory = value.default_factory
+            sizes = {len(one) if isinstance(one, Sized) else 0 for one in (value, initial)}
+            if len(sizes) > 1 or checksums.of(value) != checksums.of(initial):
+                raise TypeError(f"the field {name} of {definition.name} {NOT_YET}")
+
+
+def capture(
+    machine: StateMachine, table: Table, names: Collection[str], writer: FieldWriter
+) -> Captured:
+    """Capture some fields with a writer. The encoder reads each piece back with the table."""
+    definition, values = machine._definition, vars(machine)
+    pieces: list[tuple[str, Any]] = []
+    for name in names:
+        try:
+            captured = writer.capture(values[name], definition.fields[name].default)
+            pieces += zip(itertools.repeat(name), captured)
+        except Exception as error:
+            raise field_error(definition, name, error) from error
+    writer.close()
+    return Captured(pieces, partial(_encoder, definition, table, writer.referred))
+
+
+@contextmanager
+def _encoder(
+    definition: Definition, table: Table, referred: set[int]
+) -> Iterator[Callable[[str, Any], Data]]:
+    with closing(FieldReader(table, referred)) as reader:
+        yield partial(_encode, definition, reader)
+
+
+def _encode(definition: Definition, reader: FieldReader, name: str, piece: Any) -> Data:
+    try:
+        data = pack_in_steps(piece)
+        reader.read(data, partial(definition.initial_value, name))
+    except Exception as error:
+        raise field_error(definition, name, error) from error
+    return data
+
+
+def field_error(definition: Definition, name: str, error: Exception) -> TypeError:
+    """Return the error for a field that a snapshot cannot keep."""
+    text = str(error) if isinstance(error, RefusedError) else describe_error(error)
+    if isinstance(error, NotActiveError):
+        text = f"{error} {NOT_YET}"
+    return TypeError(f"the field {name} of {definition.name}: {text}")

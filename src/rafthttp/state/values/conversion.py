@@ -1,0 +1,40 @@
+"""Values as msgspec and pydantic write and validate them, which does not keep all of them exactly.
+
+This encoder converts an argument of another type, shows a value as plain ones, and writes
+activations and the fingerprints of `call_once`. Format 1 writes all values with it, so its bytes
+must not change.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import msgspec
+
+from rafthttp.state.values.records import is_model
+
+UNFIT: Final = (ArithmeticError, TypeError, ValueError, msgspec.MsgspecError)
+"""What msgspec and pydantic raise for a value that they refuse."""
+
+
+def encode_model(value: Any) -> object:
+    """Return a model as plain values. Raise `TypeError` for any other value."""
+    if is_model(type(value)):
+        return value.model_dump(mode="json", by_alias=True, round_trip=True)
+    raise TypeError(
+        f"a value of type {type(value).__name__} cannot be sent: use str, bytes, int, float, bool,"
+        " None, list, dict, tuple, dates, enums, dataclasses or models of pydantic"
+    )
+
+
+def decode_model(kind: Any, value: object) -> object:
+    """Return the model that `encode_model` was called with."""
+    return kind.model_validate(value)
+
+
+ENCODER: Final = msgspec.msgpack.Encoder(enc_hook=encode_model)
+
+
+def make_decoder(kind: Any) -> msgspec.msgpack.Decoder[Any]:
+    """Return a decoder that accepts only values of the type `kind`."""
+    return msgspec.msgpack.Decoder(kind, dec_hook=decode_model)

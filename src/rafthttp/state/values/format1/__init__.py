@@ -1,5 +1,0 @@
-"""Format 1: values as msgspec and pydantic write and validate them. It is frozen.
-
-It reads the logs and snapshots of earlier releases, and answers their clients. It also writes, as
-long as a member runs such a release. Its bytes must stay those of that release.
-"""

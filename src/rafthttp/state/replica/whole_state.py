@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 import io
 from dataclasses import dataclass
 
@@ -51,8 +50,7 @@ def _checksum(fsm: TypedFSM[StateMachine]) -> int:
     """Return the checksum of what a snapshot has: under `CHECKED_REPLAYS`, only what is active."""
     checksum = 0
     for rules in fsm.rules.of.values():
-        table, values = copy.copy(rules.compared), vars(rules.machine)
-        table.is_checked = fsm.rules.is_checked
-        names = rules.fields if table.is_checked else sorted(values)
-        checksum ^= Checksums(table).of([values[name] for name in names])
+        values = vars(rules.machine)
+        names = rules.fields if fsm.rules.is_checked else sorted(values)
+        checksum ^= Checksums(rules.compared).of([values[name] for name in names])
     return checksum

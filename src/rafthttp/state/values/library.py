@@ -13,6 +13,7 @@ import importlib
 import sys
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Collection, Iterable, Sequence
+from dataclasses import dataclass
 from datetime import date, datetime, time, timedelta, timezone, tzinfo
 from functools import cache, partial
 from typing import Any, Final, TypeAlias
@@ -22,6 +23,7 @@ import msgspec
 from rafthttp.state.values.packing import SCALARS, RefusedError
 
 
+@dataclass(slots=True, eq=False)
 class Value:
     """A class whose objects cannot change, and so have no identity.
 
@@ -32,21 +34,13 @@ class Value:
         is_leaf: whether the parts cannot change either.
     """
 
-    __slots__ = ("build", "is_leaf", "name", "parts")
-
-    def __init__(
-        self,
-        name: str,
-        parts: Callable[[Any], Sequence[Any]],
-        build: Callable[..., Any],
-        is_leaf: bool = True,
-    ) -> None:
-        self.name = name
-        self.parts = parts
-        self.build = build
-        self.is_leaf = is_leaf
+    name: str
+    parts: Callable[[Any], Sequence[Any]]
+    build: Callable[..., Any]
+    is_leaf: bool = True
 
 
+@dataclass(slots=True, eq=False)
 class Box:
     """A container that can change.
 
@@ -54,22 +48,11 @@ class Box:
         name: in the data.
         settings: returns what a container has beside its items, such as `maxlen`.
         build: makes an empty container from its settings.
-        is_map: whether it has keys.
     """
 
-    __slots__ = ("build", "is_map", "name", "settings")
-
-    def __init__(
-        self,
-        name: str,
-        settings: Callable[[Any], Sequence[Any]],
-        build: Callable[..., Any],
-        is_map: bool,
-    ) -> None:
-        self.name = name
-        self.settings = settings
-        self.build = build
-        self.is_map = is_map
+    name: str
+    settings: Callable[[Any], Sequence[Any]]
+    build: Callable[..., Any]
 
 
 Row: TypeAlias = Value | Box
@@ -100,9 +83,10 @@ def put_all(container: Any, pairs: Iterable[tuple[Any, Any]]) -> None:
         container.update(pairs)
 
 
-def _no_settings(container: Any) -> Sequence[Any]:
-    if getattr(container, "__dict__", None):
-        raise RefusedError(f"the attributes of a {type(container).__name__} cannot be kept")
+def no_attributes(value: Any, slots: Sequence[str] = ()) -> Sequence[Any]:
+    """Return no settings, or raise `RefusedError` if a value has an attribute or a filled slot."""
+    if getattr(value, "__dict__", None) or (slots and any(hasattr(value, one) for one in slots)):
+        raise RefusedError(f"the attributes of a {type(value).__name__} cannot be kept")
     return ()
 
 
@@ -197,17 +181,17 @@ def _sorted_dict(name: str, kind: Any) -> Row:
             raise RefusedError("a SortedDict with a key function can only be a field itself")
         return ()
 
-    return Box(name, settings, lambda: kind(), True)  # noqa: PLW0108 - it takes no settings
+    return Box(name, settings, lambda: kind())  # noqa: PLW0108 - it takes no settings
 
 
 _ROWS: Final[dict[type, Row]] = {
-    list: Box(".list", _no_settings, lambda: [], False),  # noqa: PIE807 - it takes no settings
-    dict: Box(".dict", _no_settings, lambda: {}, True),  # noqa: PIE807 - as above
-    OrderedDict: Box(".OrderedDict", _no_settings, partial(OrderedDict, ()), True),
-    Counter: Box(".Counter", _no_settings, partial(Counter, ()), True),
-    defaultdict: Box(".defaultdict", lambda one: (factory_of(one),), defaultdict, True),
-    deque: Box(".deque", lambda one: (one.maxlen,), partial(deque, ()), False),
-    bytearray: Box(".bytearray", lambda one: (bytes(one),), bytearray().__add__, False),
+    list: Box(".list", no_attributes, lambda: []),  # noqa: PIE807 - it takes no settings
+    dict: Box(".dict", no_attributes, lambda: {}),  # noqa: PIE807 - as above
+    OrderedDict: Box(".OrderedDict", no_attributes, partial(OrderedDict, ())),
+    Counter: Box(".Counter", no_attributes, partial(Counter, ())),
+    defaultdict: Box(".defaultdict", lambda one: (factory_of(one),), defaultdict),
+    deque: Box(".deque", lambda one: (one.maxlen,), partial(deque, ())),
+    bytearray: Box(".bytearray", lambda one: (bytes(one),), bytearray().__add__),
     tuple: Value(".tuple", tuple, lambda *items: items, False),
     datetime: Value(".datetime", _clock_parts, partial(_clock, datetime)),
     time: Value(".time", _clock_parts, partial(_clock, time)),

@@ -204,7 +204,7 @@ def tuple_layout(kind: Any) -> Value:
     fields: tuple[str, ...] = kind._fields
 
     def parts(value: Any) -> Sequence[Any]:
-        _check_no_attributes(value)
+        library.no_attributes(value)
         return tuple(tuple.__iter__(value))
 
     def build(*items: Any) -> Any:
@@ -225,7 +225,7 @@ def scalar_layout(kind: type) -> Value | None:
     slots = slot_names(kind)
 
     def parts(value: Any) -> Sequence[Any]:
-        _check_no_attributes(value, slots)
+        library.no_attributes(value, slots)
         return (bases[base](value),)
 
     return Value("", parts, partial(_new_scalar, base, kind))
@@ -235,8 +235,3 @@ def _new_scalar(base: Any, kind: type, value: Any) -> Any:
     if type(value) is not base:
         raise TypeError(f"a {kind.__name__} is no {type(value).__name__}")
     return base.__new__(kind, value)
-
-
-def _check_no_attributes(value: Any, slots: Sequence[str] = ()) -> None:
-    if getattr(value, "__dict__", None) or any(hasattr(value, name) for name in slots):
-        raise RefusedError(f"the attributes of a {type(value).__name__} cannot be kept")

@@ -196,7 +196,7 @@ async def test_a_watch_that_is_cut_among_expired_keys_loses_none(services):
                 return [await anext(events) for _ in range(count)]
 
         await expire_together(member.node, keys)
-        last_put = member.node._typed.fsm.history.after(0)[-2][0]
+        last_put = member.node._typed.fsm.history.after(0)[-2]
         await expire_together(member.node, keys)
         seen = await following(last_put, 12)
         assert client.cuts == 1

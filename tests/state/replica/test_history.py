@@ -67,9 +67,9 @@ def test_only_the_last_commands_are_kept(monkeypatch: pytest.MonkeyPatch) -> Non
     kept = History()
     for index in (2, 3, 5, 8):
         kept.add(index, b"data", b"answer")
-    assert [applied.log_index for applied in kept.after(kept.floor)] == [3, 5, 8]
+    assert kept.after(kept.floor) == [3, 5, 8]
     assert kept.floor == 2
-    assert [applied.log_index for applied in kept.after(5)] == [8]
+    assert kept.after(5) == [8]
     assert kept.checksum_at(4) is kept.checksum_at(1) is None
     assert kept.checksum_at(2) == zlib.crc32(b"answer")
     monkeypatch.setattr(history, "SIZE_BYTES_MAX", 10)

@@ -244,7 +244,7 @@ class Judge:
         """Return the last index at which a member had the checksums of this one."""
         history = self._fsm.history
         agreed = max(agreed, history.floor)
-        indexes = [at for at, *_ in history.after(agreed) if at < question.index]
+        indexes = [at for at in history.after(agreed) if at < question.index]
         first, end = 0, len(indexes)  # the answer is before `end`
         while first < end:
             middle = (first + end) // 2

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import struct
 from bisect import bisect_left
-from typing import BinaryIO, Final, NamedTuple
+from typing import BinaryIO, Final
 from zlib import crc32
 
 from rafthttp.state.sessions.snapshot import read_up_to
@@ -31,20 +31,6 @@ _MASK: Final = 0xFFFF_FFFF
 _SAMPLE_INTERVAL_NS: Final = 1_000_000_000
 _SAMPLE_BYTES: Final = 64 << 10
 """A sample that is larger makes the pause before the next one longer, in proportion."""
-
-
-class AppliedCommand(NamedTuple):
-    """A command that was applied.
-
-    Attributes:
-        log_index: Of its log entry.
-        checksum: `History.checksum` after this command.
-        data: The log entry, or b"" if the command raised an exception or is not the application's.
-    """
-
-    log_index: int
-    checksum: int
-    data: bytes
 
 
 class History:
@@ -65,7 +51,7 @@ class History:
         self.time_ns = 0
         self.results = self._floor_results = 0
         self._size_bytes = 0
-        # The fields of `AppliedCommand`, without an object for each command.
+        # One item for each command, so that a command needs no object of its own.
         self._indexes: list[int] = []
         self._checksums: list[int] = []
         self._datas: list[bytes] = []
@@ -103,7 +89,7 @@ class History:
 
         Args:
             index: Of its log entry.
-            data: As for `AppliedCommand`.
+            data: The log entry, or b"" if the command has raised or is not the application's.
             result: What of it is the same on every member if the states are; None if it has raised.
         """
         if result is None:
@@ -118,7 +104,7 @@ class History:
 
         Args:
             index: Of its log entry.
-            data: As for `AppliedCommand`.
+            data: As for `add_checked`.
             answer: What is the same on every member if the states are.
         """
         self.checksum = crc32(answer, self.checksum)
@@ -167,12 +153,9 @@ class History:
         """
         return self.checksum_at(index) is not None
 
-    def after(self, index: int) -> list[AppliedCommand]:
-        """Return all commands behind an index, which must not be lower than `floor`."""
-        first = bisect_left(self._indexes, index + 1)
-        return list(
-            map(AppliedCommand, self._indexes[first:], self._checksums[first:], self._datas[first:])
-        )
+    def after(self, index: int) -> list[int]:
+        """Return the indexes of all commands behind one, which must not be lower than `floor`."""
+        return self._indexes[bisect_left(self._indexes, index + 1) :]
 
     def next_after(self, index: int) -> tuple[int, bytes] | None:
         """Return the index and the data of the command behind one, on any thread.

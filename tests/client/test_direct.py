@@ -52,7 +52,7 @@ async def test_callers_number_their_commands_in_one_session_on_both_paths(kind, 
         assert sorted(values) == list(range(2, 102))
         assert 0 < caller.handed_over < 100
         assert node.handler.client_streams.count <= 3
-        assert caller.client._background().sender.session._current.span == 0
+        assert caller.client._background().sender.numbering.session.span == 0
 
 
 async def test_a_command_whose_answer_is_lost_keeps_its_number(kind):
@@ -103,11 +103,11 @@ async def test_one_silent_connection_ends_all_idle_ones_to_its_address(
         try:
             own = caller.client._background().sender
             await caller.call(Tally.add)
-            while len(own._http._members[address].idle) < 2:
+            while len(own._access.http._members[address].idle) < 2:
                 await asyncio.gather(*(caller.call(Tally.get) for _ in range(8)))
             if has_stream:
                 await caller.use_stream()
-                await until(lambda: own._streams._demands[address].opening.done())
+                await until(lambda: own._access.streams._demands[address].opening.done())
             own.first_attempt_seconds = 0.1
             silenced.extend(opened)
             assert await caller.call(Tally.add) == 2

@@ -67,7 +67,7 @@ async def test_calls_of_any_size_get_their_own_answers_on_kept_connections():
     async with connected() as ends:
         for _ in range(3):
             bodies = [bytes([size % 251]) * size for size in (0, 1, 70_000, 1 << 20)]
-            answers = await asyncio.gather(*(ends.client.call(body, 60) for body in bodies))
+            answers = await asyncio.gather(*(ends.client.attempt(body, 60) for body in bodies))
             assert answers == [(200, body) for body in bodies]
         assert len(ends.sockets) == 4 + 1  # the last one is watched
         assert {(one.op, one.client) for one in ends.requests} == {("call", "ann")}
@@ -75,25 +75,25 @@ async def test_calls_of_any_size_get_their_own_answers_on_kept_connections():
 
 async def test_a_request_that_is_too_large_is_refused():
     async with connected() as ends:
-        assert (await ends.client.call(bytes(4 << 20), 60))[0] == 413
-        assert (await ends.client.call(b"next", 60))[1] == b"next"
+        assert (await ends.client.attempt(bytes(4 << 20), 60))[0] == 413
+        assert (await ends.client.attempt(b"next", 60))[1] == b"next"
 
 
 async def test_nobody_gets_an_answer_that_comes_after_its_timeout():
     async with connected() as ends:
-        await ends.client.call(b"first", 60)
+        await ends.client.attempt(b"first", 60)
         with pytest.raises(ForwardError, match="no answer") as caught:
-            await ends.client.call(b"slow", 0.01)
+            await ends.client.attempt(b"slow", 0.01)
         assert caught.value.outcome is Outcome.UNKNOWN
         ends.released.set()
-        assert (await ends.client.call(b"next", 60))[1] == b"next"
+        assert (await ends.client.attempt(b"next", 60))[1] == b"next"
 
 
 async def test_a_member_that_does_not_greet_gets_no_call():
     ours, theirs = socket.socketpair()
     with theirs:
         with pytest.raises(ForwardError, match="no answer") as caught:
-            await LocalSocket(lambda: HELLO, Pool(Supervisor("ann")), lambda: ours, print).call(
+            await LocalSocket(lambda: HELLO, Pool(Supervisor("ann")), lambda: ours, print).attempt(
                 b"a", 0.01
             )
         assert caught.value.outcome is Outcome.DEFINITE
@@ -103,6 +103,6 @@ async def test_a_member_that_does_not_greet_gets_no_call():
 
 async def test_the_client_learns_at_once_that_a_state_in_memory_has_ended():
     async with connected() as ends:
-        await ends.client.call(b"first", 60)
+        await ends.client.attempt(b"first", 60)
         await ends.member.close()
         await until(lambda: [*map(len, ends.memories)] == [16, 16, 0])

@@ -7,7 +7,7 @@ import pytest
 
 from harness.waiting import until
 from rafthttp import Node, StateMachine, command, query
-from rafthttp.client import sender as sender_module
+from rafthttp.client import order
 from rafthttp.client.invocation import Invocation
 from rafthttp.client.order import LOCAL, NoMemberError
 from rafthttp.client.sender import Sender
@@ -100,7 +100,7 @@ async def test_a_stale_query_goes_to_the_own_member_while_that_is_cut_off_but_no
 
 
 async def test_stale_queries_return_to_an_own_member_without_a_local_socket(monkeypatch):
-    monkeypatch.setattr(sender_module, "_RETURN_SECONDS", 0)
+    monkeypatch.setattr(order, "_RETURN_SECONDS", 0)
     members = Members()
     members.errors = {LOCAL: NoMemberError, OWN: NoMemberError}
     assert await members.call_stale() == [LOCAL, OWN, SECOND]

@@ -68,7 +68,7 @@ def key_file(tmp_path):
 def scripted(key_file):
     def make(*responses):
         sender = Sender(ClientSettings([FIRST, SECOND], key_file, None, "/raft", None, 60))
-        sender._http = members = ScriptedMembers(responses)
+        sender._access.http = members = ScriptedMembers(responses)
         return sender, members
 
     return make

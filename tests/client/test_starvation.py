@@ -30,8 +30,7 @@ class Cluster:
 
     async def ask(self, address, request, seconds):
         await asyncio.sleep(0)
-        if self.errors[address] is not None:
-            raise self.errors[address]
+        return self.errors[address]
 
 
 @pytest.fixture

@@ -80,7 +80,7 @@ async def test_calls_of_any_size_go_over_a_stream(name, kind, has_tls, files):
             assert await caller.call(Tally.echo, data, 2) == 2 * data
         assert await caller.call(Tally.add) == 2
         assert caller.handed_over == 0
-        (demand,) = caller.client._background().sender._streams._demands.values()
+        (demand,) = caller.client._background().sender._access.streams._demands.values()
         await until(demand.opening.done, "no further stream is being opened")
         node.handler.client_streams.stop()
         await until(lambda: not len(caller.pool(f"127.0.0.1:{port}")), "the client closes its end")

@@ -30,6 +30,7 @@ from harness.server_simulator.loop import Process
 from harness.server_simulator.machine import COMMAND
 from harness.server_simulator.run import SimulatedCluster
 from rafthttp.http.incoming.handler import Handler
+from rafthttp.node.forwarding.once import OnceClient
 from rafthttp.raft.calls import CallChecks
 from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.core.election import Campaign
@@ -41,7 +42,6 @@ from rafthttp.raft.reading import Reads
 from rafthttp.raft.runtime.log.disk import ThreadDiskQueue, _QueuedWrite
 from rafthttp.raft.transport.pipeline import Pipeline
 from rafthttp.raft.types import Configuration, LogWrite, ServerID, State
-from rafthttp.state.sessions.client import OnceClient
 from rafthttp.state.sessions.envelope import plain
 
 # -- the loop

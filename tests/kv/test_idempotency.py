@@ -107,7 +107,7 @@ async def test_the_client_opens_a_session_for_more_than_one_write(services: Any)
         assert members[0].node.raft.last_index == before + 1  # a key, and no session
         await asyncio.gather(*(client.put(f"k{number}", b"v") for number in range(50)))
         assert members[0].node.raft.last_index == before + 1 + 51
-        session = client._numbering._session
+        session = client._numbering.session
         assert session is not None
         assert session.span == 0
 
@@ -116,7 +116,7 @@ async def test_the_client_opens_another_session_when_its_own_has_expired(service
     async with services() as (member,), KVClient([member.url]) as client:
         await client.put("a", b"1")
         await client.put("a", b"2")
-        client._numbering._session = ClientSession(b"forgotten" + bytes(7))
+        client._numbering.session = ClientSession(b"forgotten" + bytes(7))
         await client.put("a", b"3")
         assert await client.get("a") == b"3"
 

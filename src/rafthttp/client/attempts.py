@@ -1,11 +1,13 @@
-"""One attempt of a client at one member: its request, its answer, and what a failure means."""
+"""One attempt of a client at one member: its route, its answer, and what a failure means."""
 
 from __future__ import annotations
 
-from typing import Any, Final, Literal, NamedTuple, NoReturn
+from collections.abc import Awaitable, Callable
+from typing import Any, Final, Literal, NamedTuple, TypeAlias
 
 import msgspec
 
+from rafthttp.client.connection import Frame
 from rafthttp.client.order import NoMemberError
 from rafthttp.http.streams.call_frames import NOT_DONE
 from rafthttp.http.streams.handshake import printable
@@ -15,23 +17,23 @@ from rafthttp.raft.errors import (
     EntryTooLargeError,
     ForwardError,
     Outcome,
-    OverloadedError,
     RaftError,
-    RequestReusedError,
-    SessionExpiredError,
     TimedOutError,
     VersionError,
 )
 from rafthttp.raft.types import ServerAddress
+from rafthttp.state.sessions.attempts import FINAL_ERRORS, Attempts, Effect, NoAccessError, Pace
 
 REFUSALS: Final = (NOT_DONE, 401, 403)
 """The codes with which a member refuses a request before it has looked at it."""
 
+PACE: Final = Pace(pause_first=0.13, pause_max=0.13, attempt_min=0.05)
+"""A client pauses after it has tried all members, for about as long as a fast failover takes."""
+
 _MEMBER_SHARE: Final = 0.8
 """The member gives up after this part of an attempt, so that its reason reaches the client."""
 
-_FINAL: Final = (EntryTooLargeError, OverloadedError, RequestReusedError, SessionExpiredError)
-"""Errors that another member would report, too."""
+_TOO_LATE: Final = "no member carried the request out in time"
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode_bytes: Final = msgspec.msgpack.Decoder(
@@ -40,12 +42,26 @@ _decode_bytes: Final = msgspec.msgpack.Decoder(
 """Reads the usual answer of `forwarding/format.py` faster than `decode_answers`."""
 
 
+Route: TypeAlias = Callable[[bytes, float], Awaitable[Frame]]
+"""A way to one member: its local socket, its address, or its event loop in this process.
+
+It sends a body once, waits for so many seconds, and returns the response for `answer_in`. It raises
+`NoMemberError` if there is no member that the client can use. Without an answer it raises
+`ForwardError`, which is definite if the member has not got the request, and has a `TimeoutError`
+among its causes if the time is over.
+"""
+
+
 class UnknownRequestError(ForwardError):
     """A member cannot read a request, perhaps because it runs an earlier release."""
 
 
 class ProxyLimitError(ForwardError):
     """A proxy or web server in front of a member finds a request too large; that is not signed."""
+
+
+class WrongKeyError(NoMemberError):
+    """The server at an address does not accept the client's key; that is not signed either."""
 
 
 class FailedAttempt(NamedTuple):
@@ -100,55 +116,76 @@ def answer_in(address: ServerAddress, code: int, body: bytes) -> Any:
     return answer
 
 
-class Failures:
-    """The failed attempts of one request.
+class Rounds(Attempts):
+    """The attempts of one request at one member after the other, and what each has reported.
 
     Attributes:
-        refusal: of a member whose release does not fit, or of its proxy. Other members may differ.
+        reasons: why each member has failed.
         has_found: whether a member of this round may exist: not every connection was refused.
         found_at: the last time that this was so.
+        was_unanswered: whether a member has got the request, and has not answered in time.
     """
 
     def __init__(
-        self, now: float, *, is_command: bool = False, may_be_unknown: bool = False
+        self, effect: Effect, now: float, seconds: float, *, may_be_unknown: bool = False
     ) -> None:
-        self._is_command = is_command
-        self._final = (*_FINAL, UnknownRequestError) if may_be_unknown else _FINAL
-        self.outcome = Outcome.DEFINITE
+        final_errors = (*FINAL_ERRORS, UnknownRequestError) if may_be_unknown else FINAL_ERRORS
+        super().__init__(effect, now + seconds, PACE, final_errors)
         self.reasons: dict[ServerAddress, str] = {}
-        self.texts = self.reasons.values()
-        self.refusal: RaftError | None = None
-        self.has_found = False
+        self.has_found = self.was_unanswered = False
         self.found_at = now
+        self._refusal: RaftError | None = None
+        """Of a member whose release does not fit, or of its proxy. Other members may differ."""
+        self._wrong_keys = 0
+        """How many addresses have refused the key in this round."""
 
-    def note(self, address: ServerAddress, error: RaftError, now: float, deadline: float) -> None:
+    def note(self, address: ServerAddress, error: RaftError, now: float) -> None:
         """Note an attempt, and raise its error if no other member can do better."""
-        if self._is_command and error.outcome is Outcome.UNKNOWN:
-            self.outcome = Outcome.UNKNOWN
-        if isinstance(error, self._final):
-            raise_final(error, self.outcome)
+        if not self.may_repeat(error):
+            raise self.final(error)
         if isinstance(error, VersionError):
-            self.refusal = error
+            self._refusal = error
         elif isinstance(error, ProxyLimitError):
-            self.refusal = EntryTooLargeError(str(error), outcome=self.outcome)
+            self._refusal = EntryTooLargeError(str(error), outcome=self.outcome)
+        self._wrong_keys += isinstance(error, WrongKeyError)
         if not isinstance(error, NoMemberError):
             self.has_found, self.found_at = True, now
-        if address not in self.reasons or now < deadline:  # else it was cut short
+        if error.outcome is Outcome.UNKNOWN and is_caused_by(error, TimeoutError):
+            self.was_unanswered = True
+        if address not in self.reasons or now < self.deadline:  # else it was cut short
             self.reasons[address] = str(error) if address in str(error) else f"{address}: {error}"
 
-    def raise_error(self) -> NoReturn:
-        """End a request for which no attempt is left."""
-        if self.refusal is not None:
-            raise_final(self.refusal, self.outcome)
-        is_definite = self.outcome is Outcome.DEFINITE
-        effect = "nothing was done" if is_definite else "it may still be applied"
-        text = f"no member carried the request out in time, and {effect}"
-        raise TimedOutError("; ".join([text, *self.texts]), outcome=self.outcome)
+    def end_round(self, *, needs_key: bool) -> None:
+        """Begin the next round, or raise the error that it would only repeat.
+
+        One refusal of the key is not enough: the secret may be changing, or another cluster may
+        have got that address. Most addresses must refuse it, or all at which a server listens.
+
+        Args:
+            needs_key: False if the member of this host may answer, which needs none.
+        """
+        if self._refusal is not None:
+            raise self.error()
+        needed = len(self.reasons) // 2 if self.has_found else 0
+        if needs_key and self._wrong_keys > needed:
+            raise self.error(NoAccessError, "the members refuse this client's key")
+        self.has_found, self._wrong_keys = False, 0
+
+    def error(self, kind: type[TimedOutError] = TimedOutError, cause: str = _TOO_LATE) -> RaftError:
+        """Return the error of a request for which no attempt is left."""
+        if self._refusal is not None:
+            return self.final(self._refusal)
+        effect = (
+            "nothing was done" if self.outcome is Outcome.DEFINITE else "it may still be applied"
+        )
+        return kind(
+            "; ".join([f"{cause}, and {effect}", *self.reasons.values()]), outcome=self.outcome
+        )
 
 
-def raise_final(error: RaftError, outcome: Outcome) -> NoReturn:
-    """Raise the error of one attempt with the outcome of all attempts."""
-    if outcome is Outcome.DEFINITE or error.outcome is outcome:
-        raise error
-    text = f"another attempt may have been applied: {error}"
-    raise type(error)(text, outcome=outcome) from error
+def is_caused_by(error: BaseException, kind: type[OSError]) -> bool:
+    """Return whether an error of this kind is among the causes of an error."""
+    cause = error.__cause__
+    while cause is not None and not isinstance(cause, kind):
+        cause = cause.__cause__
+    return cause is not None

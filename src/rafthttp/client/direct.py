@@ -18,8 +18,8 @@ from rafthttp.client.errand import closed_during_call
 from rafthttp.client.invocation import Sendable
 from rafthttp.client.pool import Pool
 from rafthttp.client.sender import Sender
-from rafthttp.client.session import Number
 from rafthttp.raft.errors import CommandError, EntryTooLargeError, Outcome, RaftError, ShutdownError
+from rafthttp.state.sessions.envelope import SessionRequest
 
 
 def send(background: Background, call: Sendable) -> bytes:
@@ -55,7 +55,7 @@ class _Sending:
         self._background = background
         self._call = call
         self._deadline = time.monotonic() + background.sender.timeout
-        self._number: Number | None = None
+        self._number: SessionRequest | None = None
         self._failed: FailedAttempt | None = None
 
     def __enter__(self) -> Self:
@@ -63,7 +63,7 @@ class _Sending:
 
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
         if self._number is not None:
-            self._background.sender.session.end(self._number)
+            self._background.sender.numbering.end(self._number)
         if error is None:
             return
         if isinstance(error, EntryTooLargeError | CommandError):
@@ -76,12 +76,12 @@ class _Sending:
         """Return the arguments of `Pool.call`, if the caller can make the first attempt."""
         sender, call = self._background.sender, self._call
         if call.needs_number:
-            self._number = sender.session.begin_for(call)
+            self._number = sender.numbering.begin_for(call)
             if self._number is None:
                 return None
-        if (route := sender.route(call)) is None:
+        if (stream := sender.take_stream(call)) is None:
             return None
-        self._address, pool, connection = route
+        self._address, pool, connection = stream
         self._states_lost = sender.states_lost
         seconds = sender.first_attempt_seconds
         return pool, connection, body_of(call.request(), seconds), seconds

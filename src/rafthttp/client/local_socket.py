@@ -44,13 +44,8 @@ class LocalSocket:
         self._watched: tuple[Connection, bytes] | None = None
         """Carries no call, so that the end of a member with this `memory` is noticed at once."""
 
-    async def call(self, body: bytes, seconds: float) -> Frame:
-        """Send a request once, and return the answer.
-
-        Raises:
-            NoMemberError: no member listens, or it is that of another node.
-            ForwardError: there is no answer; definite if the member has not got the request.
-        """
+    async def attempt(self, body: bytes, seconds: float) -> Frame:
+        """Implement `Route`. The member of another node counts as none."""
         loop = asyncio.get_running_loop()
         deadline, has_slot = loop.time() + seconds, False
         try:
@@ -66,10 +61,6 @@ class LocalSocket:
         finally:
             if has_slot:
                 self._slots.release()
-
-    def close(self) -> None:
-        """Close the connection that is not in the pool."""
-        self._unwatch()
 
     async def _open(self, seconds: float) -> Connection | None:
         """Return a new connection, or None if that became the watched one."""
@@ -90,7 +81,7 @@ class LocalSocket:
             raise
         self._note_memory(memory)
         if self._watched is not None and self._watched[1] != memory:
-            self._unwatch()
+            self.close()
         if memory and self._watched is None:
             self._watched = connection, memory
             asyncio.get_running_loop().add_reader(connection.fileno(), self._note_end)
@@ -99,10 +90,11 @@ class LocalSocket:
         return connection
 
     def _note_end(self) -> None:
-        self._unwatch()
+        self.close()
         self._note_memory(b"")
 
-    def _unwatch(self) -> None:
+    def close(self) -> None:
+        """Close the watched connection, which is not in the pool."""
         if self._watched is not None:
             (connection, _), self._watched = self._watched, None
             asyncio.get_running_loop().remove_reader(connection.fileno())

@@ -1,18 +1,27 @@
 """`Order`: which member a client asks next.
 
-That is the member of its own host, if it was given a node; then the one that answered last.
+That is the member of its own host, if it was given a node; then the one that answered last. If
+the host's member fails, the client asks it last, until a probe in the background is answered.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Final, Protocol
 
-from rafthttp.raft.errors import ForwardError
+from rafthttp.raft.errors import ForwardError, RaftError, VersionError
+from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import ServerAddress
 
 LOCAL: Final = ServerAddress("this host's member")
 """Stands for the address of the member that is reached without HTTP."""
+
+_RETURN_SECONDS: Final = 1.0
+"""Between two probes that find out whether the member at this host's address is back."""
+
+_LOCAL_RETURN_SECONDS: Final = 0.1
+"""The same for a member that has a local socket."""
 
 
 class NoMemberError(ForwardError):
@@ -38,16 +47,30 @@ class Order:
     Args:
         addresses: of the members.
         local: None for a client without a node.
+        probe: returns the error of a member that could not answer the calls of this order now.
+        tasks: of the client.
+        home: the address of this host's member, if calls should return to it, too.
 
     Attributes:
         avoids_local: whether to ask this host's member last, because it is silent or cut off.
     """
 
-    def __init__(self, addresses: Sequence[ServerAddress], local: Local | None) -> None:
+    def __init__(
+        self,
+        addresses: Sequence[ServerAddress],
+        local: Local | None,
+        probe: Callable[[ServerAddress], Awaitable[RaftError | None]],
+        tasks: Supervisor,
+        home: str | None = None,
+    ) -> None:
         self.avoids_local = False
         self._addresses = addresses
         self._local = local
+        self._probe = probe
+        self._tasks = tasks
+        self._home = home
         self._preferred = 0
+        self._watches: dict[ServerAddress, asyncio.Task[None]] = {}
 
     def first(self) -> ServerAddress | None:
         """Return the member that is likely to get the next request. Any thread may call this."""
@@ -86,3 +109,30 @@ class Order:
             self.avoids_local = False
         else:
             self._preferred = self._addresses.index(address)
+
+    def avoid(self, address: ServerAddress, error: RaftError) -> None:
+        """Note that a member has failed. If it is this host's, find out when it is back."""
+        if self._local is None or len(self._addresses) <= 1 or isinstance(error, VersionError):
+            return
+        if address == LOCAL and not isinstance(error, NoMemberError):
+            self.avoids_local = True
+        elif address != self._home:
+            return
+        if (known := self._watches.get(address)) is None or known.done():
+            watch = self._watch_local() if address == LOCAL else self._watch_home(address)
+            self._watches[address] = self._tasks.start("waits for this host's member", watch)
+
+    async def _watch_home(self, address: ServerAddress) -> None:
+        while True:
+            await asyncio.sleep(_RETURN_SECONDS)
+            if await self._probe(address) is None:
+                return self.prefer(address)
+
+    async def _watch_local(self) -> None:
+        try:
+            while self.avoids_local:
+                if isinstance(await self._probe(LOCAL), NoMemberError | None):
+                    return  # to find out that there is no member costs a call no time
+                await asyncio.sleep(_LOCAL_RETURN_SECONDS)
+        finally:
+            self.avoids_local = False

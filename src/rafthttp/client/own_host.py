@@ -155,13 +155,13 @@ class OwnHost:
             self._has_member or self._process.is_worker or self._shares_port
         )
 
-    async def call(self, body: bytes, seconds: float) -> Frame:
-        """Send a request once; see `LocalSocket.call`."""
+    async def attempt(self, body: bytes, seconds: float) -> Frame:
+        """Implement `Route`, with the node in this process or else with the local socket."""
         self._has_member = True
         try:
             if (running := self._process.running) is not None:
                 return await self._call_here(running, body, seconds)
-            return await self._socket.call(body, seconds)
+            return await self._socket.attempt(body, seconds)
         except NoMemberError:
             self._has_member, self._absent_until = False, time.monotonic() + _ABSENT_SECONDS
             raise
@@ -255,6 +255,7 @@ class OwnHost:
             async with asyncio.timeout(seconds):
                 await ended.wait()
         if not responses:
-            raise ForwardError("the node in this process did not answer", outcome=Outcome.UNKNOWN)
+            cause = None if ended.is_set() else TimeoutError()
+            raise ForwardError("the node in this process did not answer") from cause
         (response,) = responses
         return NOT_DONE if response.headers == NOTHING_DONE else response.status, response.body

@@ -21,8 +21,8 @@ import itertools
 import logging
 import math
 import time
-from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, Protocol
+from collections.abc import Callable, Coroutine, Sequence
+from typing import Any, Final, Protocol
 from weakref import WeakKeyDictionary
 
 from rafthttp.client.order import LOCAL, NoMemberError
@@ -89,7 +89,8 @@ class Starvation:
         node: of the client.
         worker: its process.
         addresses: of the members.
-        ask: sends a request once, to an address or to `LOCAL`, and waits for so many seconds.
+        ask: sends a request once, to an address or to `LOCAL`, waits for so many seconds,
+            and returns its error.
         tasks: of the client.
     """
 
@@ -98,7 +99,7 @@ class Starvation:
         node: object,
         worker: Worker,
         addresses: Sequence[ServerAddress],
-        ask: Callable[[ServerAddress, ClientRequest, float], Awaitable[object]],
+        ask: Callable[[ServerAddress, ClientRequest, float], Coroutine[Any, Any, RaftError | None]],
         tasks: Supervisor,
     ) -> None:
         self._node = node
@@ -167,7 +168,7 @@ class Starvation:
         if await self._why_no_read(others, _PATIENCE_SECONDS) is None:
             return None
         not_taken, error = await asyncio.gather(
-            self._try(own, LOCAL_READ, _KNOCK_SECONDS),
+            self._ask(own, LOCAL_READ, _KNOCK_SECONDS),
             self._why_no_read(others, _KNOCK_SECONDS),
         )
         # A member that is silent, as during a long command, could not use a connection either.
@@ -189,7 +190,7 @@ class Starvation:
         end = time.monotonic() + seconds
         async with asyncio.TaskGroup() as group:
             reads = [
-                group.create_task(self._try(one, CONFIRMED_READ, seconds))
+                group.create_task(self._ask(one, CONFIRMED_READ, seconds))
                 for one in (LOCAL, *others)
             ]
             for read in asyncio.as_completed(reads):
@@ -203,15 +204,6 @@ class Starvation:
                     return None
         await asyncio.sleep(end - time.monotonic())  # some errors come at once
         return reads[0].result()
-
-    async def _try(
-        self, address: ServerAddress, request: ClientRequest, seconds: float
-    ) -> RaftError | None:
-        try:
-            await self._ask(address, request, seconds)
-        except RaftError as error:
-            return error
-        return None
 
 
 def _cause_of(error: RaftError) -> str:

@@ -8,10 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import math
-import random
 import uuid
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Sequence
 from functools import partial
 from ssl import SSLContext
 from typing import Any, Final, Self
@@ -19,24 +17,24 @@ from urllib.parse import quote, urlsplit
 
 import httpx
 
-from rafthttp import ClientSession, Outcome, SessionRequest
+from rafthttp import ClientSession, SessionRequest
 from rafthttp.http.address_lists import split_list
 from rafthttp.kv import answers
 from rafthttp.kv.answers import IdRefusedError, ServiceError
 from rafthttp.kv.consistency import Consistency
 from rafthttp.kv.idempotency import HEADER, render
 from rafthttp.kv.model import Event, KeyInfo, check_key, check_ttl, etag
-from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.support.inputs import parse_choice
+from rafthttp.state.sessions.attempts import Attempts, Effect, Pace
+from rafthttp.state.sessions.client import Numbering
 
 __all__ = ["Consistency", "Event", "IdRefusedError", "KVClient", "KeyInfo", "ServiceError", "etag"]
 
 
 # A working node answers within the service's own timeout of 5 s. This is for one that hangs.
 _ATTEMPT_TIMEOUT: Final = httpx.Timeout(10.0, connect=2.0)
-_BACKOFF_FIRST: Final = 0.05
-_BACKOFF_LAST: Final = 1.0
+_PACE: Final = Pace(pause_first=0.05, pause_max=1.0, attempt_min=0.05)
 _PAGE_KEYS: Final = 1000
 # How often the client requests the list of members. If members are replaced one after the other, it
 # must learn of the new ones before all that it knows are gone.
@@ -44,34 +42,6 @@ _DISCOVER_SECONDS: Final = 60.0
 _UNREADABLE: Final = (ValueError, KeyError, TypeError, RecursionError)
 # HTTP clients and proxies would remove `.` and `..` from a path.
 _DOTS: Final = {".": "%2E", "..": "%2E%2E"}
-
-
-@dataclass(slots=True)
-class _Attempts:
-    """The attempts of one request. The last response counts more than a later lack of one."""
-
-    changes: bool
-    answer: str | None = None
-    silence: str = "no node was asked"
-    status: int | None = None
-    outcome: Outcome = Outcome.DEFINITE
-    pauses: int = 0
-
-    def answered(self, error: str, response: httpx.Response) -> None:
-        self.answer, self.status = error, response.status_code
-        self._may_be_done(unknown=answers.response_outcome(response) is Outcome.UNKNOWN)
-
-    def silent(self, error: str, *, unknown: bool) -> None:
-        self.silence = error
-        self._may_be_done(unknown=unknown)
-
-    def error(self) -> ServiceError:
-        text = self.silence if self.answer is None else self.answer
-        return ServiceError(text, status=self.status, outcome=self.outcome)
-
-    def _may_be_done(self, *, unknown: bool) -> None:
-        if unknown and self.changes:
-            self.outcome = Outcome.UNKNOWN  # for good: a later refusal does not undo the change
 
 
 class KVClient:
@@ -109,7 +79,9 @@ class KVClient:
         self._timeout = seconds_of(timeout, "timeout")
         self._discover_at = -math.inf if discover else math.inf
         """When to ask again who the members are, on the event loop's clock."""
-        self._numbering = _Numbering(self._open_session)
+        self._numbering = Numbering()
+        self._opening = asyncio.Lock()
+        self._has_written = False
         self._calls: set[asyncio.Task[httpx.Response]] = set()
         """Requests in progress, also of cancelled callers. Each ends by its own timeout."""
         # `trust_env=False`: do not use a proxy that the environment configures.
@@ -255,7 +227,7 @@ class KVClient:
             finally:
                 await response.aclose()
             self._use_another_node_than(url)
-            await asyncio.sleep(_BACKOFF_FIRST)
+            await asyncio.sleep(_PACE.pause_first)
 
     async def status(self) -> dict[str, Any]:
         """Return the status of the first node that answers. Raises the same errors as `get`."""
@@ -301,25 +273,44 @@ class KVClient:
         headers = {name: _quoted(tag) for name, tag in conditions.items() if tag is not None}
         deadline = asyncio.get_running_loop().time() + self._timeout
         while True:
-            request_id = await self._numbering.begin(deadline)
-            headers[HEADER] = render(request_id)
+            number = self._numbering.begin() or await self._number_of_new_session(deadline)
+            headers[HEADER] = render(number or uuid.uuid4().hex)
             try:
                 response = await self._request(
                     method, path, params=params, content=content, headers=headers, deadline=deadline
                 )
             except IdRefusedError as error:
-                if error.outcome is Outcome.UNKNOWN:
+                if number is None or not self._numbering.may_renumber(number, error.outcome):
                     raise
-                self._numbering.refused(request_id)
             else:
                 return response.is_success
             finally:
-                self._numbering.end(request_id)
+                if number is not None:
+                    self._numbering.end(number)
 
-    async def _open_session(self, deadline: float) -> ClientSession:
-        """Open a session. If the response is lost, the session stays unused and expires."""
-        response = await self._request("POST", "/sessions", deadline=deadline)
-        return ClientSession(bytes.fromhex(answers.decode(answers.Session, response)["session"]))
+    async def _number_of_new_session(self, deadline: float) -> SessionRequest | None:
+        """Open a session and return its next number, or None if the write should use a random key.
+
+        A session is not worth its cost for a single write, such as one of the command line. If the
+        response is lost, the session stays unused and expires.
+
+        Raises:
+            ServiceError: no session could be opened before the deadline. Nothing was written.
+        """
+        if not self._has_written:
+            self._has_written = True
+            return None
+        async with self._opening:
+            if number := self._numbering.begin():
+                return number
+            try:
+                response = await self._request("POST", "/sessions", deadline=deadline)
+                key = answers.decode(answers.Session, response)["session"]
+                self._numbering.session = ClientSession(bytes.fromhex(key))
+            except ServiceError as error:
+                if asyncio.get_running_loop().time() + _PACE.pause_max >= deadline:
+                    raise ServiceError(str(error), status=error.status) from error
+            return self._numbering.begin()
 
     async def _request(
         self,
@@ -334,10 +325,10 @@ class KVClient:
         """Send a request to one node after the other until one answers or the time is over."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + self._timeout if deadline is None else deadline
-        tries = _Attempts(changes=method != "GET")
+        attempts = Attempts(Effect.HARMLESS if method == "GET" else Effect.ONCE, deadline, _PACE)
+        text, status = "", None  # the last response counts more than a later lack of one
         while True:
             url = self._urls[0]
-            response: httpx.Response | None = None
             try:
                 async with asyncio.timeout_at(deadline):
                     response = await self._call(
@@ -347,24 +338,21 @@ class KVClient:
                 self._use_another_node_than(url)  # the caller may have lost patience with this node
                 raise
             except (httpx.RequestError, TimeoutError) as error:
-                unknown = answers.outcome_of(error) is Outcome.UNKNOWN
-                tries.silent(f"{url}: {answers.sentence(error)}", unknown=unknown)
-            if response is not None:
+                silence = f"{url}: {answers.sentence(error)}"
+                attempts.may_repeat(ServiceError(silence, outcome=answers.outcome_of(error)))
+                text = silence if status is None else text
+            else:
                 if answers.is_done(response):
                     await self._discover(response, url, deadline)
                     return response
-                if not answers.is_worth_another_try(response):
-                    refusal = answers.refusal(response, url)
-                    if tries.outcome is Outcome.UNKNOWN:
-                        refusal.outcome = Outcome.UNKNOWN
-                    raise refusal
-                tries.answered(answers.error_text(response, url), response)
+                refusal = answers.refusal(response, url)
+                if not (attempts.may_repeat(refusal) and answers.is_worth_another_try(response)):
+                    raise attempts.final(refusal)
+                text, status = str(refusal), refusal.status
             self._use_another_node_than(url)
-            pause = backoff(_BACKOFF_FIRST, _BACKOFF_LAST, tries.pauses)
-            if loop.time() + pause >= deadline:
-                raise tries.error()
-            await asyncio.sleep(pause * random.uniform(0.5, 1.0))  # noqa: S311 - jitter
-            tries.pauses += 1
+            await asyncio.sleep(attempts.next_pause(loop.time()))
+            if not attempts.seconds_left(loop.time()):
+                raise ServiceError(text, status=status, outcome=attempts.outcome)
 
     async def _call(self, method: str, url: str, **options: Any) -> httpx.Response:
         """Send one request in a task that continues when the caller is cancelled.
@@ -424,57 +412,6 @@ class KVClient:
             current = {url, *self._given, *found}
             self._urls = [other for other in self._urls if other in current]
         self._urls += [other for other in found if other not in self._urls]
-
-
-class _Numbering:
-    """Gives each write its id: a random key for the first, numbers of a session for the others.
-
-    A session is not worth its cost for a single write, such as one of the command line.
-    """
-
-    def __init__(self, open_session: Callable[[float], Awaitable[ClientSession]]) -> None:
-        self._open_session = open_session
-        self._lock = asyncio.Lock()
-        self._session: ClientSession | None = None
-        self._has_written = False
-
-    async def begin(self, deadline: float) -> str | SessionRequest:
-        """Return the id for a write. Call `end` with it.
-
-        Raises:
-            ServiceError: no session could be opened before the deadline. Nothing was written.
-        """
-        if self._session is not None and self._session.is_full:
-            self._session = None  # an old write hangs, and the service must remember all later ones
-        if self._has_written and self._session is None:
-            async with self._lock:
-                await self._open(deadline)
-        self._has_written = True
-        return uuid.uuid4().hex if self._session is None else self._session.begin()
-
-    def end(self, request_id: str | SessionRequest) -> None:
-        """Note that a write has ended."""
-        if isinstance(request_id, SessionRequest) and self._is_of_session(request_id):
-            assert self._session is not None, "checked by `_is_of_session`"
-            self._session.end(request_id)
-
-    def refused(self, request_id: str | SessionRequest) -> None:
-        """Note that the service does not know the session."""
-        if isinstance(request_id, SessionRequest) and self._is_of_session(request_id):
-            self._session = None  # it has expired
-
-    def _is_of_session(self, request_id: SessionRequest) -> bool:
-        return self._session is not None and self._session.key == request_id.session
-
-    async def _open(self, deadline: float) -> None:
-        if self._session is not None:
-            return
-        try:
-            self._session = await self._open_session(deadline)
-        except ServiceError as error:
-            # If there is time, this write uses a random key instead.
-            if asyncio.get_running_loop().time() + _BACKOFF_LAST >= deadline:
-                raise ServiceError(str(error), status=error.status) from error
 
 
 def _is_event_stream(response: httpx.Response) -> bool:

@@ -17,7 +17,8 @@ from rafthttp import (
     ServerID,
 )
 from rafthttp.node.forwarding import format as messages
-from rafthttp.raft import ForwardError
+from rafthttp.node.workers import questions
+from rafthttp.raft import ForwardError, errors
 from rafthttp.raft.errors import DifferentLeaderError
 
 LEADER = Leader(ServerID("n1"), ServerAddress("127.0.0.1:1"))
@@ -60,7 +61,7 @@ def test_results_keep_their_values(results: list[Any]) -> None:
 
 
 @pytest.mark.parametrize("outcome", list(Outcome))
-@pytest.mark.parametrize("kind", list(messages._KINDS.values()))
+@pytest.mark.parametrize("kind", [getattr(errors, name) for name in sorted(messages._KINDS)])
 def test_errors_keep_their_type_outcome_and_leader(kind: type[RaftError], outcome: Outcome) -> None:
     sent = kind("why", outcome=outcome, leader=OTHER)
     (got,) = messages.decode_answers(messages.encode_answers([sent]), 1)
@@ -171,3 +172,21 @@ def test_answers_of_the_wrong_count_or_form_are_refused(items: list[Any]) -> Non
 def test_an_answer_without_a_read_index_is_a_forward_error(body: bytes) -> None:
     with pytest.raises(ForwardError):
         messages.decode_index(LEADER, body)
+
+
+def test_an_error_has_the_bytes_of_earlier_releases_for_members_and_for_workers() -> None:
+    error = messages.ForwardRefusedError("no", leader=Leader("n1", "a:1"))
+    assert messages.encode_answers([error, errors.LockLostError("no")]) == (
+        b"\x92\x01\x92\x95\x02\xb4DifferentLeaderError\xa2no\xa8definite\x92\xa2n1\xa3a:1"
+        b"\x95\x02\xacForwardError\xa2no\xa7unknown\xc0"
+    )
+    assert questions.encode(questions.Failure.of(error)) == (
+        b'{"kind": "ForwardRefusedError", "text": "no", "outcome": "definite",'
+        b' "leader": ["n1", "a:1"], "status": null, "server_id": null, "address": null}'
+    )
+
+
+def test_an_answer_cannot_name_a_class_that_only_workers_know() -> None:
+    body = b"\x92\x01\x91\x95\x02\xabConfigError\xa2no\xa7unknown\xc0"
+    (got,) = messages.decode_answers(body, 1)
+    assert (type(got), got.outcome) == (errors.ForwardError, Outcome.UNKNOWN)

@@ -36,9 +36,9 @@ from rafthttp import (
     State,
     TimedOutError,
 )
+from rafthttp.node.forwarding.once import OnceClient
 from rafthttp.raft.errors import LeadershipTransferError
 from rafthttp.state.sessions import envelope
-from rafthttp.state.sessions.client import OnceClient
 
 
 class Counting(FSM):
@@ -323,9 +323,9 @@ async def test_an_expired_session_is_replaced() -> None:
         (member,) = members
         assert await member.node.apply(b"a") == 1
         sessions = session_client(member.node)
-        sessions._session = ClientSession(b"expired!" * 2)
+        sessions._numbering.session = ClientSession(b"expired!" * 2)
         assert await asyncio.gather(*(member.node.apply(b"b") for _ in range(9))) == [*range(2, 11)]
-        assert sessions._session.span == 0
+        assert sessions._numbering.session.span == 0
 
 
 async def test_while_a_request_hangs_later_ones_get_a_new_session(
@@ -336,12 +336,12 @@ async def test_while_a_request_hangs_later_ones_get_a_new_session(
     async with cluster(1) as members:
         node = members[0].node
         await node.apply(b"a")
-        session = session_client(node)._session
+        session = session_client(node)._numbering.session
         assert session is not None
         session.begin()  # and never ends
         for _ in range(30):
             await node.apply(b"b")
-        assert session_client(node)._session is not session
+        assert session_client(node)._numbering.session is not session
         assert len(await applied(members)) == 31
 
 

@@ -15,6 +15,7 @@ from rafthttp import (
 from rafthttp.node.forwarding.retries import Retries
 from rafthttp.raft import LeadershipLostError
 from rafthttp.raft.errors import UnknownLeaderError
+from rafthttp.state.sessions.attempts import Effect
 
 UNKNOWN = LeadershipLostError("leadership was lost")
 DEFINITE = UnknownLeaderError("no leader is known")
@@ -41,9 +42,9 @@ async def _no_change() -> None:
 
 
 async def tried(
-    script: Script, timeout: float = 5.0, *, ended: bool = False, **options: bool
+    script: Script, timeout: float = 5.0, *, ended: bool = False, effect: Effect = Effect.EACH_TIME
 ) -> object:
-    return await Retries(lambda: ended, _no_change).run(script, timeout, **options)
+    return await Retries(lambda: ended, _no_change).run(script, timeout, effect)
 
 
 async def test_a_call_is_repeated_after_a_definite_refusal() -> None:
@@ -55,19 +56,19 @@ async def test_a_call_is_repeated_after_a_definite_refusal() -> None:
 async def test_a_call_is_repeated_after_an_unknown_outcome_only_if_that_is_safe() -> None:
     with pytest.raises(LeadershipLostError):
         await tried(Script(UNKNOWN, "done"))
-    assert await tried(Script(UNKNOWN, "done"), repeatable=True) == "done"
-    assert await tried(Script(UNKNOWN, DEFINITE, "done"), applies_once=True) == "done"
+    assert await tried(Script(UNKNOWN, "done"), effect=Effect.HARMLESS) == "done"
+    assert await tried(Script(UNKNOWN, DEFINITE, "done"), effect=Effect.ONCE) == "done"
 
 
 @pytest.mark.parametrize(
-    ("options", "outcome"),
-    [({"repeatable": True}, Outcome.DEFINITE), ({"applies_once": True}, Outcome.UNKNOWN)],
+    ("effect", "outcome"),
+    [(Effect.HARMLESS, Outcome.DEFINITE), (Effect.ONCE, Outcome.UNKNOWN)],
 )
 async def test_an_unknown_outcome_stays_unknown_until_the_deadline(
-    options: dict[str, bool], outcome: Outcome
+    effect: Effect, outcome: Outcome
 ) -> None:
     with pytest.raises(TimedOutError, match=r"not done within 0\.3 s: no leader") as caught:
-        await tried(Script(UNKNOWN, DEFINITE), 0.3, **options)
+        await tried(Script(UNKNOWN, DEFINITE), 0.3, effect=effect)
     assert caught.value.outcome is outcome
 
 
@@ -78,7 +79,7 @@ async def test_there_is_no_attempt_without_time_for_an_answer() -> None:
         raise DEFINITE if remaining > 0.001 else UNKNOWN
 
     with pytest.raises(TimedOutError, match="no leader is known") as caught:
-        await Retries(lambda: False, _no_change).run(once, 0.05)
+        await Retries(lambda: False, _no_change).run(once, 0.05, Effect.EACH_TIME)
     assert caught.value.outcome is Outcome.DEFINITE
 
 
@@ -86,11 +87,11 @@ async def test_there_is_no_attempt_without_time_for_an_answer() -> None:
 async def test_a_final_refusal_does_not_make_an_earlier_unknown_outcome_definite(
     last: RaftError,
 ) -> None:
-    with pytest.raises(type(last), match="an earlier attempt may have been applied") as caught:
-        await tried(Script(UNKNOWN, last), applies_once=True)
+    with pytest.raises(type(last), match="another attempt may have been applied") as caught:
+        await tried(Script(UNKNOWN, last), effect=Effect.ONCE)
     assert caught.value.outcome is Outcome.UNKNOWN
     with pytest.raises(type(last)) as caught:
-        await tried(Script(DEFINITE, last), applies_once=True)
+        await tried(Script(DEFINITE, last), effect=Effect.ONCE)
     assert caught.value is last
 
 
@@ -98,7 +99,7 @@ async def test_a_call_is_not_repeated_once_the_server_has_stopped() -> None:
     for first in (UNKNOWN, ShutdownError("stopped")):
         script = Script(first)
         with pytest.raises(type(first)):
-            await tried(script, ended=True, applies_once=True)
+            await tried(script, ended=True, effect=Effect.ONCE)
         assert script.calls == 1
 
 
@@ -108,5 +109,5 @@ async def test_a_call_that_the_servers_failure_ends_names_that_failure(
 ) -> None:
     retries = Retries(lambda: True, _no_change, lambda: ValueError("an unreadable entry"))
     with pytest.raises(ShutdownError, match="an unreadable entry") as raised:
-        await retries.run(Script(error), 5.0, applies_once=True)
+        await retries.run(Script(error), 5.0, effect=Effect.ONCE)
     assert raised.value.outcome is Outcome[outcome]

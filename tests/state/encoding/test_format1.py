@@ -51,7 +51,8 @@ async def main():
         except CommandError:
             print("refused")
         await node.raft.snapshot()
-        async with AsyncClient([other.address]) as client:
+        key_file = nodes._settings[0]["RAFTHTTP_SECRET_FILE"]
+        async with AsyncClient([other.address], key_file=key_file) as client:
             await client.call(Shop.add, Item("c"))
         for number in range(3):
             await nodes.stop(number)

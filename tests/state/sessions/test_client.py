@@ -6,10 +6,11 @@ from typing import Any
 import pytest
 
 from rafthttp import Outcome, SessionExpiredError, TimedOutError
+from rafthttp.node.forwarding.once import OnceClient
 from rafthttp.node.forwarding.retries import Retries
 from rafthttp.raft import ForwardError
 from rafthttp.raft.errors import UnknownLeaderError
-from rafthttp.state.sessions.client import ClientSession, OnceClient
+from rafthttp.state.sessions.client import ClientSession
 from rafthttp.state.sessions.envelope import HEAD, EnvelopeKind
 
 
@@ -42,7 +43,7 @@ async def applied(replicas: Replicas) -> Any:
     try:
         return await client.apply(b"", 5.0, None, None)
     finally:
-        session = client._session
+        session = client._numbering.session
         assert session is None or session.span == 0
 
 

@@ -42,17 +42,6 @@ _DONE: Final = b"\x00\xc0"
 """As long as every answer of that service, so that the table reaches its limits when it did."""
 
 
-def _decide(table: SessionTable, log: Log) -> object:
-    """Do as `SessionTable.decide`, but read the second number of a request as its `lowest`."""
-    if len(log.data) >= envelope.ENVELOPE_SIZE_BYTES:
-        _, version, kind, key, sequence, lowest = envelope.HEAD.unpack_from(log.data)
-        if (version, kind) == (envelope.VERSION, envelope.REQUEST):
-            if log.appended_at_ns != table.last_ns:
-                table._advance_clock(log.appended_at_ns)
-            return table._request(key, sequence, lowest, 0)
-    return table.decide(log.data, log.appended_at_ns)
-
-
 class OldState:
     """The keys and the sessions of the first key-value service."""
 
@@ -88,7 +77,7 @@ class OldState:
         """
         data = log.data
         if data.startswith(envelope.MAGIC):
-            decided = _decide(self.table, log)
+            decided = self.table.decide(data, log.appended_at_ns, is_format_0=True)
             if not isinstance(decided, AnswerSlot):
                 return
             self.table.remember(decided, _DONE)

@@ -15,6 +15,7 @@ from typing import Any, Final
 from rafthttp.features.locks.claims import CHANGES_MAX, Asking, Claims, Leaving, Place, read_clock
 from rafthttp.features.locks.hold import Hold
 from rafthttp.raft.errors import Outcome, OverloadedError, RaftError, ShutdownError, VersionError
+from rafthttp.state.sessions.attempts import NoAccessError
 
 _ATTEMPT_SECONDS_MIN: Final = 1.0
 """A batch gets this long, however little time its oldest request has left."""
@@ -22,7 +23,7 @@ _ATTEMPT_SECONDS_MIN: Final = 1.0
 _PAUSE_SECONDS: Final = 0.05
 """After a batch in which nothing succeeded. Some errors come at once."""
 
-_FINAL: Final = (OverloadedError, ShutdownError, VersionError)
+_FINAL: Final = (NoAccessError, OverloadedError, ShutdownError, VersionError)
 """Errors after which a request for a lock is not repeated."""
 
 
@@ -156,7 +157,7 @@ class ClaimSender:
             if change.answer.done():
                 continue
             if change.is_release:
-                if is_over or isinstance(error, ShutdownError):
+                if is_over or isinstance(error, NoAccessError | ShutdownError):
                     change.answer.set_result(None)  # the leader removes the claim after its ttl
             elif is_over or is_final:
                 _fail(change.answer, error)

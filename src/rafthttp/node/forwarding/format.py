@@ -19,32 +19,25 @@ Answer to both: `[1, [item, ...]]`, with one item for each command, or one for t
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any, Final, NoReturn, TypeGuard
+from collections.abc import Container, Sequence
+from typing import Any, Final, NoReturn
 
 import msgpack
+import msgspec
 
 from rafthttp.http.headers import Headers
 from rafthttp.http.messages import OUTCOME_HEADER, ForwardResponse
+from rafthttp.raft import errors
 from rafthttp.raft.errors import (
     CommandError,
     DifferentLeaderError,
     EntryTooLargeError,
     ForwardError,
-    LeadershipLostError,
-    LeadershipTransferError,
-    NotLeaderError,
+    MembershipError,
     Outcome,
-    OverloadedError,
     RaftError,
     RaftHttpError,
-    RequestReusedError,
-    SessionExpiredError,
-    ShutdownError,
-    StorageFailedError,
-    TimedOutError,
     UnknownLeaderError,
-    VersionError,
     describe_error,
 )
 from rafthttp.raft.reading import Asker
@@ -68,25 +61,25 @@ ANSWER_SIZE_BYTES_MAX: Final = 64 << 20
 # 49 days. Longer timeouts are cut to this.
 _MILLISECONDS_MAX: Final = (1 << 32) - 1
 
-_KINDS: Final[dict[str, type[RaftError]]] = {
-    kind.__name__: kind
-    for kind in (
-        DifferentLeaderError,
-        EntryTooLargeError,
-        ForwardError,
-        LeadershipLostError,
-        LeadershipTransferError,
-        NotLeaderError,
-        OverloadedError,
-        RequestReusedError,
-        SessionExpiredError,
-        ShutdownError,
-        StorageFailedError,
-        TimedOutError,
-        UnknownLeaderError,
-        VersionError,
-    )
-}
+_KINDS: Final = frozenset(
+    {
+        "DifferentLeaderError",
+        "EntryTooLargeError",
+        "ForwardError",
+        "LeadershipLostError",
+        "LeadershipTransferError",
+        "NotLeaderError",
+        "OverloadedError",
+        "RequestReusedError",
+        "SessionExpiredError",
+        "ShutdownError",
+        "StorageFailedError",
+        "TimedOutError",
+        "UnknownLeaderError",
+        "VersionError",
+    }
+)
+"""The classes that members and clients tell apart, by name."""
 
 
 class ForwardRefusedError(DifferentLeaderError):
@@ -95,6 +88,48 @@ class ForwardRefusedError(DifferentLeaderError):
 
 class ForwardFormatError(RaftHttpError, ValueError):
     """The body of a forwarded request or of its answer cannot be read."""
+
+
+_WORKERS_KINDS: Final[dict[str, Any]] = {**vars(errors), "ForwardRefusedError": ForwardRefusedError}
+"""The classes that a worker tells apart, by name."""
+
+
+class Failure(msgspec.Struct, frozen=True):
+    """An error of this package, with the name of its class and its attributes.
+
+    A worker gets all fields, in JSON. An answer of this module has the first four.
+    """
+
+    kind: str
+    text: str
+    outcome: Outcome = Outcome.DEFINITE
+    leader: Leader | None = None
+    status: int | None = None
+    server_id: ServerID | None = None
+    address: ServerAddress | None = None
+
+    @classmethod
+    def of(cls, error: RaftHttpError, kinds: Container[str] = _WORKERS_KINDS) -> Failure:
+        """Describe an error, by its nearest class that the receiver knows."""
+        names = (one.__name__ for one in type(error).__mro__)
+        kind = next((name for name in names if name in kinds), ForwardError.__name__)
+        if isinstance(error, RaftError):
+            return cls(kind, str(error), error.outcome, error.leader)
+        if isinstance(error, MembershipError):
+            known = error.status, error.server_id, error.address
+            return cls(kind, str(error), Outcome.DEFINITE, None, *known)
+        return cls(kind, str(error))
+
+    def error(self) -> RaftHttpError:
+        """Return the error that was described."""
+        kind: type[RaftHttpError] = _WORKERS_KINDS.get(self.kind, RaftError)
+        if issubclass(kind, RaftError):
+            return kind(self.text, outcome=self.outcome, leader=self.leader)
+        if issubclass(kind, MembershipError):
+            return kind(
+                self.text, status=self.status, server_id=self.server_id, address=self.address
+            )
+        return kind(self.text)
 
 
 def encode_commands(commands: Sequence[tuple[bytes, float]]) -> bytes:
@@ -111,7 +146,7 @@ def decode_commands(body: bytes) -> list[tuple[bytes, float]]:
         ForwardFormatError: the body cannot be read.
     """
     _, timeouts, commands = _unpack(body, 3)[:3]
-    if not _is_list(timeouts) or not _is_list(commands) or len(timeouts) != len(commands):
+    if not (type(timeouts) is type(commands) is list and len(timeouts) == len(commands)):
         raise ForwardFormatError("the request has not one timeout for each command")
     # Checks whole lists: a loop over 1,000 commands would take as long as everything else.
     if not set(map(type, commands)) <= {bytes}:
@@ -157,7 +192,7 @@ def decode_answers(body: bytes, count: int) -> list[object]:
         ForwardFormatError: the body cannot be read, or it does not have `count` answers.
     """
     items: object = _unpack(body, 2)[1]
-    if not _is_list(items) or len(items) != count:
+    if not isinstance(items, list) or len(items) != count:
         raise ForwardFormatError(f"the body does not have {count} answers")
     return [_answer(item) for item in items]
 
@@ -213,22 +248,21 @@ def raise_for_status(
         )
     if status in {400, 401, 403, 404, 411, 415, 426}:
         raise ForwardRefusedError(refused, leader=leader)
-    if status == 409 and nothing_done:
-        # A member of another cluster has got the leader's address, as happens when containers are
+    if status in {409, 500, 503} and nothing_done:
+        # 409: a member of another cluster has got the leader's address, as when containers are
         # replaced. It has looked at no command, and another leader will be known soon.
         raise UnknownLeaderError(refused)
     if status == 413:
         raise EntryTooLargeError(refused, leader=leader)
-    if status in {500, 503} and nothing_done:
-        raise UnknownLeaderError(refused)
     raise ForwardError(refused, outcome=Outcome.UNKNOWN, leader=leader)
 
 
 def _item(packer: msgpack.Packer, answer: object) -> bytes:
     if isinstance(answer, RaftError):
-        kind = next((n for n in _mro_names(answer) if n in _KINDS), ForwardError.__name__)
-        leader = None if answer.leader is None else list(answer.leader)
-        return packer.pack([_REFUSED, kind, str(answer), answer.outcome.value, leader])
+        failure = Failure.of(answer, _KINDS)
+        return packer.pack(
+            [_REFUSED, failure.kind, failure.text, failure.outcome.value, failure.leader]
+        )
     if isinstance(answer, Exception):
         # The text of a remembered exception begins with the name of its type already.
         text = str(answer) if type(answer) is CommandError else describe_error(answer)
@@ -253,10 +287,6 @@ def _applied_without_result(result: str, reason: str) -> str:
     return f"the command was applied, but {result} cannot be sent to another process: {reason}"
 
 
-def _mro_names(error: Exception) -> list[str]:
-    return [cls.__name__ for cls in type(error).__mro__]
-
-
 def _answer(item: Any) -> object:
     match item:
         case [0, result]:
@@ -269,9 +299,8 @@ def _answer(item: Any) -> object:
         case [1, str(text)]:
             return CommandError(text)
         case [2, str(kind), str(text), str(outcome), leader]:
-            return _KINDS.get(kind, ForwardError)(
-                text, outcome=_outcome(outcome), leader=_leader(leader)
-            )
+            known = kind if kind in _KINDS else ForwardError.__name__
+            return Failure(known, text, _outcome(outcome), _leader(leader)).error()
         case _:
             raise ForwardFormatError("an answer has an unknown form")
 
@@ -294,7 +323,7 @@ def _unpack(body: bytes, count: int) -> list[Any]:
         value: object = msgpack.unpackb(body, strict_map_key=False)
     except (ValueError, TypeError, msgpack.UnpackException, RecursionError) as error:
         raise ForwardFormatError(f"the body is not msgpack: {error}") from error
-    if not _is_list(value) or not value:
+    if not isinstance(value, list) or not value:
         raise ForwardFormatError("the body is not an array")
     if value[0] != VERSION:
         raise ForwardFormatError(
@@ -303,7 +332,3 @@ def _unpack(body: bytes, count: int) -> list[Any]:
     if len(value) < count:
         raise ForwardFormatError("the body lacks fields")
     return value
-
-
-def _is_list(value: object) -> TypeGuard[list[Any]]:
-    return isinstance(value, list)

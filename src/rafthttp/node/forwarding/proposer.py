@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from rafthttp.raft.errors import Outcome, TimedOutError
@@ -52,17 +52,10 @@ class Proposer:
         self._released: asyncio.Event | None = None
         """While commands are held back. They go on in the order in which they came."""
 
-    def apply_all(
-        self, raft: Raft, commands: Iterable[tuple[bytes, float]]
-    ) -> list[Awaitable[Any]]:
-        """Do `apply` for each command and its timeout. Small ones usually skip that call."""
+    def checked_size_bytes(self) -> int:
+        """Return from which size on a command needs `apply`. A smaller one can skip that call."""
         is_plain = self.typed is None or not (self.typed.rules.differ or self._released)
-        return [
-            raft.apply(data, timeout=timeout)
-            if is_plain and len(data) < _LARGE_SIZE_BYTES
-            else self.apply(raft, data, timeout)
-            for data, timeout in commands
-        ]
+        return _LARGE_SIZE_BYTES if is_plain else 0
 
     def apply(self, raft: Raft, data: bytes, timeout: float) -> Awaitable[Any]:
         """Do the same as `Raft.apply`."""

@@ -18,6 +18,7 @@ from rafthttp.http.messages import ForwardResponse
 from rafthttp.http.streams.call_frames import Receipt
 from rafthttp.node.forwarding import format as messages
 from rafthttp.node.forwarding.batches import Forwarder
+from rafthttp.node.forwarding.once import OnceClient
 from rafthttp.node.forwarding.proposer import Proposer
 from rafthttp.node.forwarding.retries import Retries
 from rafthttp.node.forwarding.streams import CallClient
@@ -34,7 +35,8 @@ from rafthttp.raft.errors import (
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.reading import Asker
 from rafthttp.raft.types import Index, Leader, ServerAddress, ServerID, State
-from rafthttp.state.sessions.client import ClientSession, OnceClient
+from rafthttp.state.sessions.attempts import Effect
+from rafthttp.state.sessions.client import ClientSession
 from rafthttp.state.sessions.envelope import Payload, SessionRequest, plain
 
 _ATTEMPT_SECONDS_MIN: Final = 1.0
@@ -46,6 +48,8 @@ answers within a round trip, a frozen one never. With sessions, commands can the
 
 _INDEX_RESPONSE_BYTES_MAX: Final = 64 << 10
 """The answer to a read has an index, or an error with its text."""
+
+_HARMLESS, _EACH_TIME = Effect.HARMLESS, Effect.EACH_TIME  # Python 3.11 is slow to look them up
 
 
 class BaseRequests(ABC):
@@ -115,7 +119,7 @@ class BaseRequests(ABC):
             if request_id is not None:
                 raise ConfigError("request_id needs a SessionFSM: Node(SessionFSM(fsm))")
             attempt = partial(self._only_attempt, plain(command))
-            return await self._retry(attempt, self._seconds(timeout))
+            return await self._retry(attempt, self._seconds(timeout), _EACH_TIME)
         except RaftError as error:
             self.failures[error.outcome] += 1
             raise
@@ -128,7 +132,7 @@ class BaseRequests(ABC):
 
     def read_index(self, timeout: float | None) -> Awaitable[Index]:
         """Wait until a local read is linearizable; see `Node.read_index`."""
-        return self._retry_read(self._attempt_read, self._seconds(timeout), repeatable=True)
+        return self._retry_read(self._attempt_read, self._seconds(timeout), _HARMLESS)
 
     async def close(self) -> None:
         """Wait for a session that is being opened. Call this after the server was shut down."""

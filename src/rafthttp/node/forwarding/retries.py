@@ -3,41 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-import random
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Final, TypeVar
 
 from rafthttp.node.forwarding.format import ForwardRefusedError
-from rafthttp.raft.errors import (
-    EntryTooLargeError,
-    Outcome,
-    OverloadedError,
-    RaftError,
-    RequestReusedError,
-    SessionExpiredError,
-    ShutdownError,
-    TimedOutError,
-    describe_failure,
-)
-from rafthttp.raft.support.backoff import backoff
+from rafthttp.raft.errors import Outcome, RaftError, ShutdownError, TimedOutError, describe_failure
+from rafthttp.state.sessions.attempts import FINAL_ERRORS, Attempts, Effect, Pace
 
-_PAUSES: Final = (0.01, 0.25)
-"""Seconds between attempts: doubled from the first value to the second, with jitter. A change of
-leader ends a pause early. An election takes a tenth of a second at best."""
+_PACE: Final = Pace(pause_first=0.01, pause_max=0.25, attempt_min=0.001)
+"""A change of leader ends a pause early. An election takes a tenth of a second at best."""
 
-_ATTEMPT_SECONDS_MIN: Final = 0.001
-"""With less time left there is no further attempt. The command could be sent, but no answer would
-come in time, and a definite refusal would become an unknown outcome."""
-
-_FINAL: Final = (
-    EntryTooLargeError,
-    ForwardRefusedError,
-    OverloadedError,
-    RequestReusedError,
-    SessionExpiredError,
-)
-"""Errors that another attempt would not change."""
+_FINAL: Final = (*FINAL_ERRORS, ForwardRefusedError)
 
 _T = TypeVar("_T")
 
@@ -67,22 +44,14 @@ class Retries:
         return Retries(lambda: self._has_ended() or condition(), self._wait_changed, self._failure)
 
     async def run(
-        self,
-        attempt: Callable[[float], Awaitable[_T]],
-        timeout: float,
-        *,
-        repeatable: bool = False,
-        applies_once: bool = False,
+        self, attempt: Callable[[float], Awaitable[_T]], timeout: float, effect: Effect
     ) -> _T:
         """Call `attempt` until it succeeds or may not be repeated, and return its result.
 
         Args:
             attempt: called with the seconds that are left.
             timeout: seconds for all attempts together.
-            repeatable: whether the call may be repeated after an unknown outcome because it
-                changes nothing.
-            applies_once: whether it may be repeated because the replicas recognise the repetition.
-                An unknown outcome stays unknown if no later attempt is answered.
+            effect: what the call does if it arrives more than once.
 
         Raises:
             RaftError: the error of the last attempt, or `TimedOutError`. The outcome is unknown if
@@ -90,11 +59,9 @@ class Retries:
         """
         began = self._loop.time()
         try:
-            return await attempt(max(timeout, _ATTEMPT_SECONDS_MIN))
+            return await attempt(max(timeout, _PACE.attempt_min))
         except RaftError as error:
-            return await self.repeat(
-                attempt, error, began, timeout, repeatable=repeatable, applies_once=applies_once
-            )
+            return await self.repeat(attempt, error, began, timeout, effect)
 
     async def repeat(
         self,
@@ -102,68 +69,45 @@ class Retries:
         error: RaftError,
         began: float,
         timeout: float,
-        *,
-        repeatable: bool = False,
-        applies_once: bool = False,
+        effect: Effect,
     ) -> _T:
         """Go on as `run` does, after the first attempt has raised `error`.
 
         The timeout counts from `began`, a time of the event loop's clock.
         """
-        deadline = began + timeout
-        pauses = 0
-        is_unknown = False
+        attempts = Attempts(effect, began + timeout, _PACE, _FINAL)
         try:
-            while True:
-                if error.outcome is Outcome.UNKNOWN:
-                    if not (repeatable or applies_once):
-                        raise error
-                    is_unknown = is_unknown or applies_once
-                if isinstance(error, _FINAL) or self._has_ended():
-                    failure = self._failure()
-                    if failure and (cause := describe_failure(failure)) not in str(error):
-                        error = _with_failure(error, cause)
-                    is_read = repeatable and not applies_once
-                    if is_read and error.outcome is Outcome.UNKNOWN and self._has_ended():
-                        raise ShutdownError(str(error)) from error  # it has no effect
-                    if is_unknown and error.outcome is Outcome.DEFINITE:
-                        # Only the last attempt had no effect for sure.
-                        raise type(error)(
-                            f"an earlier attempt may have been applied: {error}",
-                            outcome=Outcome.UNKNOWN,
-                            leader=error.leader,
-                        ) from error
-                    raise error
-                remaining = await self._pause(backoff(*_PAUSES, pauses), deadline)
-                if remaining <= _ATTEMPT_SECONDS_MIN:
+            while attempts.may_repeat(error) and not self._has_ended():
+                if pause := attempts.next_pause(self._loop.time()):
+                    with suppress(TimeoutError):
+                        async with asyncio.timeout(pause):
+                            await self._wait_changed()
+                if not (left := attempts.seconds_left(self._loop.time())):
+                    text = f"not done within {timeout:.3g} s: {error}"
                     raise TimedOutError(
-                        f"not done within {timeout:.3g} s: {error}",
-                        outcome=Outcome.UNKNOWN if is_unknown else Outcome.DEFINITE,
-                        leader=error.leader,
+                        text, outcome=attempts.outcome, leader=error.leader
                     ) from error
                 try:
-                    return await attempt(remaining)
+                    return await attempt(left)
                 except RaftError as later:
                     error = later
-                pauses += 1
+            if effect is Effect.EACH_TIME and error.outcome is Outcome.UNKNOWN:
+                raise error
+            error = _with_failure(error, self._failure())
+            if effect is Effect.HARMLESS and error.outcome is Outcome.UNKNOWN and self._has_ended():
+                raise ShutdownError(str(error)) from error  # it has no effect
+            raise attempts.final(error)
         finally:
             del error  # its traceback refers to this frame, which would be a reference cycle
 
-    async def _pause(self, seconds: float, deadline: float) -> float:
-        """Wait before the next attempt, and return the seconds that are left then."""
-        remaining = deadline - self._loop.time()
-        if remaining > _ATTEMPT_SECONDS_MIN:
-            with suppress(TimeoutError):
-                jittered = seconds * random.uniform(0.5, 1.0)  # noqa: S311 - jitter
-                async with asyncio.timeout(min(jittered, remaining)):
-                    await self._wait_changed()
-        return deadline - self._loop.time()
 
-
-def _with_failure(error: RaftError, failure: str) -> RaftError:
+def _with_failure(error: RaftError, failure: Exception | None) -> RaftError:
     """Return the error of a call, with the failure of the server if that ends the attempts."""
-    if isinstance(error, ShutdownError):
-        return ShutdownError(f"{error}: {failure}", outcome=error.outcome)
-    if isinstance(error, _FINAL):
+    if (
+        not failure
+        or isinstance(error, _FINAL)
+        or (cause := describe_failure(failure)) in str(error)
+    ):
         return error
-    return ShutdownError(f"the server is shut down: {failure}", outcome=error.outcome)
+    text = error if isinstance(error, ShutdownError) else "the server is shut down"
+    return ShutdownError(f"{text}: {cause}", outcome=error.outcome)

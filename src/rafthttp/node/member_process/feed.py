@@ -11,13 +11,12 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
-from rafthttp.node.forwarding.format import ANSWER_SIZE_BYTES_MAX
+from rafthttp.node.forwarding.format import ANSWER_SIZE_BYTES_MAX, Failure
 from rafthttp.node.member_process.calls import answer_call
 from rafthttp.node.member_process.feed_cursor import Cursor
 from rafthttp.node.member_process.served import ServedNode
 from rafthttp.node.member_process.status import status_of
 from rafthttp.node.workers.link_format import Answer, Begin, Channel, ToMember, ToWorker
-from rafthttp.node.workers.questions import Failure
 from rafthttp.raft.errors import (
     CommandError,
     ForwardError,

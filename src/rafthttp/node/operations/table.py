@@ -112,8 +112,14 @@ async def answer_member(
 
 async def apply(parts: NodeParts, request: ForwardRequest) -> ForwardResponse:
     """Replicate commands, and return the result or the error of each."""
-    commands = messages.decode_commands(request.body)
-    calls = parts.leader_client.proposer.apply_all(parts.raft, commands)
+    raft, proposer = parts.raft, parts.leader_client.proposer
+    checked = proposer.checked_size_bytes()
+    calls = [
+        raft.apply(data, timeout=timeout)
+        if len(data) < checked
+        else proposer.apply(raft, data, timeout)
+        for data, timeout in messages.decode_commands(request.body)
+    ]
     if len(calls) == 1:
         # `gather` would add a task and three event-loop iterations (`bench/lone_command.py`).
         answers = [await _result_or_error(calls[0])]

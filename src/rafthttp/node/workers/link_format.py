@@ -18,7 +18,7 @@ from zlib import crc32
 
 import msgspec
 
-from rafthttp.node.workers.questions import Failure
+from rafthttp.node.forwarding.format import Failure
 from rafthttp.raft.types import Index, Log
 
 _LENGTH: Final = struct.Struct(">I")

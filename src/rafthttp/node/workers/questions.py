@@ -12,13 +12,11 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from rafthttp.features.feature import no_reports
-from rafthttp.node.forwarding.format import ForwardRefusedError
+from rafthttp.node.forwarding.format import Failure
 from rafthttp.node.membership.health import ClusterHealth
 from rafthttp.node.serving import Standing
 from rafthttp.node.workers.messages import QUESTION, framed, read_frame
 from rafthttp.node.workers.place import Place
-from rafthttp.raft import errors
-from rafthttp.raft.errors import MembershipError, Outcome, RaftError, RaftHttpError
 from rafthttp.raft.types import Leader, ServerAddress, ServerID
 
 OVERVIEW: Final = "overview"
@@ -28,9 +26,6 @@ LEAVE: Final = "leave"
 TRANSFER: Final = "transfer"
 REPORT: Final = "report"
 METRICS: Final = "metrics"
-
-_ERRORS: Final[dict[str, Any]] = {**vars(errors), ForwardRefusedError.__name__: ForwardRefusedError}
-"""The classes that a worker tells apart, by name."""
 
 _T = TypeVar("_T")
 
@@ -70,40 +65,6 @@ class Question(msgspec.Struct, frozen=True):
     commands: int = 0
     failures: dict[str, int] = {}
     reports: dict[str, Any] = {}
-
-
-class Failure(msgspec.Struct, frozen=True):
-    """An error of this package, with the name of its class and its attributes."""
-
-    kind: str
-    text: str
-    outcome: Outcome = Outcome.DEFINITE
-    leader: Leader | None = None
-    status: int | None = None
-    server_id: ServerID | None = None
-    address: ServerAddress | None = None
-
-    @classmethod
-    def of(cls, error: RaftHttpError) -> Failure:
-        """Describe an error."""
-        kind = next(one.__name__ for one in type(error).__mro__ if one.__name__ in _ERRORS)
-        if isinstance(error, RaftError):
-            return cls(kind, str(error), error.outcome, error.leader)
-        if isinstance(error, MembershipError):
-            known = error.status, error.server_id, error.address
-            return cls(kind, str(error), Outcome.DEFINITE, None, *known)
-        return cls(kind, str(error))
-
-    def error(self) -> RaftHttpError:
-        """Return the error that was described."""
-        kind: type[RaftHttpError] = _ERRORS.get(self.kind, RaftError)
-        if issubclass(kind, RaftError):
-            return kind(self.text, outcome=self.outcome, leader=self.leader)
-        if issubclass(kind, MembershipError):
-            return kind(
-                self.text, status=self.status, server_id=self.server_id, address=self.address
-            )
-        return kind(self.text)
 
 
 class Reply(msgspec.Struct, frozen=True):

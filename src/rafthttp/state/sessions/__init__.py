@@ -1,6 +1,7 @@
 """Sessions: a command that is sent more than once is applied once (docs/reference/sessions.md).
 
-- `client` numbers the commands of this process, and sends them again if no answer comes.
+- `client` numbers the commands of this process.
+- `attempts` decides whether a call is sent again, and what its outcome is.
 - `envelope` defines the bytes that carry the number in the log.
 - `table` remembers on every replica which numbers were applied, and with which answers.
 - `fsm` puts the table in front of the application's state machine.

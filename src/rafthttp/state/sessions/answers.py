@@ -17,7 +17,6 @@ ANSWER_SIZE_BYTES_MAX: Final = 16 << 10
 
 VALUE: Final = 0
 RAISED: Final = 1
-NOT_KEPT: Final = 2
 REFUSAL: Final = 3
 SUCCESS: Final = 4
 """A value that stands for an exception or a result of a `StateMachine` in format 2. Equal copies
@@ -26,6 +25,7 @@ may write it with different lengths. A dropped refusal has no content; a dropped
 _NONE: Final = b"\x00\xc0"
 _SIZED: Final = (bytes, str)
 FORGOTTEN: Final = b"\x02"
+"""An answer that was not kept. Its kind is 2."""
 _DROPPED: Final = b"\x04\xc4\x00"
 _NOT_KEPT_TEXT: Final = (
     "the command was applied once, but its answer is no longer known: it was too large to keep,"

@@ -1,69 +1,16 @@
-"""The client's half of sessions: numbers commands, and sends them again if no answer comes.
-
-Knows envelopes and errors. How an envelope reaches the leader is up to the caller (`Attempt`).
-"""
+"""The client's half of sessions: which number a command gets. This module does no I/O."""
 
 from __future__ import annotations
 
-import asyncio
-import os
-from collections.abc import Awaitable, Callable
-from functools import partial
-from typing import Any, Final, Protocol, TypeAlias, TypeVar
+from typing import Final
 
-from rafthttp.raft.errors import (
-    Outcome,
-    RaftError,
-    SessionExpiredError,
-    ShutdownError,
-    TimedOutError,
-)
-from rafthttp.raft.support.tasks import start_task
-from rafthttp.state.sessions.envelope import (
-    ID_SIZE_BYTES,
-    Payload,
-    SessionRequest,
-    numbered,
-    once,
-    opening,
-)
+from rafthttp.raft.errors import Outcome
+from rafthttp.state.sessions.envelope import SessionRequest
 
 _SPAN_MAX: Final = 40_000
 """How many numbers there may be from the oldest request without an answer to the newest request.
 Beyond that, new requests go to a new session: while one request hangs, the replicas must remember
 all later ones. They accept at least 43,000 in one session (`table.SESSION_SIZE_BYTES_MAX`)."""
-
-_T = TypeVar("_T")
-
-Attempt: TypeAlias = Callable[[bytes, float], Awaitable[Any]]
-"""Sends one command to the leader, once, within a timeout in seconds."""
-
-
-class Retry(Protocol):
-    """Repeats a call until it succeeds; see `rafthttp.node.forwarding.retries.Retries`."""
-
-    def run(
-        self,
-        attempt: Callable[[float], Awaitable[_T]],
-        timeout: float,
-        *,
-        repeatable: bool = False,
-        applies_once: bool = False,
-    ) -> Awaitable[_T]:
-        """Return the result of the first attempt that has one."""
-        ...
-
-    def repeat(
-        self,
-        attempt: Callable[[float], Awaitable[_T]],
-        error: RaftError,
-        began: float,
-        timeout: float,
-        *,
-        applies_once: bool = False,
-    ) -> Awaitable[_T]:
-        """Go on after a first attempt that raised `error`."""
-        ...
 
 
 class ClientSession:
@@ -90,7 +37,7 @@ class ClientSession:
     @property
     def is_full(self) -> bool:
         """Whether the next request should use another session, because this one may refuse it."""
-        return self.span >= _SPAN_MAX
+        return self._next - self.lowest >= _SPAN_MAX
 
     def begin(self) -> SessionRequest:
         """Return the next request. Call `end` with it, whether it succeeds or not."""
@@ -109,133 +56,37 @@ class ClientSession:
             self.lowest += 1
 
 
-class OnceClient:
-    """Sends commands in envelopes, and repeats them if no answer comes.
+class Numbering:
+    """Gives each command of one caller its number, and says when a new session is needed.
 
-    Args:
-        attempt: sends an envelope once; see `Attempt`.
-        retry: repeats an attempt; see `Retry`.
-        timeout: seconds to open a session, for all attempts together.
+    `Node`, `Client` and `KVClient` all number with it. Each opens the sessions in its own way.
+
+    Attributes:
+        session: gives the next number. The caller sets it when it has opened one.
     """
 
-    def __init__(self, attempt: Attempt, retry: Retry, timeout: float) -> None:
-        self._loop = asyncio.get_running_loop()
-        self._attempt = attempt
-        self._retry = retry
-        self._timeout = timeout
-        self._session: ClientSession | None = None
-        self._opening: asyncio.Task[ClientSession] | None = None
-        self._refusal = ""
-        """Why a server has refused the latest attempt to open a session, if it runs no commands."""
+    def __init__(self) -> None:
+        self.session: ClientSession | None = None
 
-    def apply(
-        self,
-        command: bytes,
-        timeout: float,
-        request_id: str | bytes | SessionRequest | None,
-        payload: Payload,
-    ) -> Awaitable[Any]:
-        """Send a command until it is answered, and return the state machine's answer.
+    def begin(self) -> SessionRequest | None:
+        """Return the number for all attempts of a command, or None if a session must be opened."""
+        session = self.session
+        return None if session is None or session.is_full else session.begin()
+
+    def end(self, request: SessionRequest) -> None:
+        """Mark a command as answered or given up. Members refuse an attempt that comes later."""
+        # Members learn of the end from later numbers, which a former session does not give.
+        if (session := self.session) is not None and session.key == request.session:
+            session.end(request)
+
+    def may_renumber(self, request: SessionRequest, outcome: Outcome) -> bool:
+        """Give up the expired session of a command, and return whether it may get a new number.
 
         Args:
-            command: the command.
-            timeout: seconds for all attempts together.
-            request_id: of a request that the application's own client may repeat, or None.
-            payload: what that client sent. A repetition with another payload is refused.
-
-        Raises:
-            SessionExpiredError: the replicas have forgotten the session.
-            RequestReusedError: the same `request_id` came with another payload.
-            RaftError: the outcome is unknown only if an attempt may have been applied and none was
-                answered.
+            request: the number that the members have refused.
+            outcome: of all attempts with it. If one may have been applied, a new number could
+                apply the command twice.
         """
-        if request_id is None:
-            return self._apply_numbered(command, timeout)
-        if isinstance(request_id, SessionRequest):
-            return self._send(numbered(request_id, payload, command), timeout)
-        return self._send(once(request_id, payload, command), timeout)
-
-    async def open(self, timeout: float) -> ClientSession:
-        """Open a session.
-
-        Raises:
-            RaftError: always definite, as no command was sent.
-        """
-
-        async def attempt(remaining: float) -> ClientSession:
-            # Each attempt has a new key, because an earlier one may have been opened or not.
-            key = os.urandom(ID_SIZE_BYTES)
-            try:
-                await self._attempt(opening(key), remaining)
-            except RaftError as error:
-                self._refusal = str(error) if isinstance(error, ShutdownError) else ""
-                raise
-            self._refusal = ""
-            return ClientSession(key)
-
-        return await self._retry.run(attempt, timeout, repeatable=True)
-
-    async def close(self) -> None:
-        """Wait for a session that is being opened. It ends once the server is shut down."""
-        if self._opening is not None:
-            await asyncio.wait({self._opening})
-
-    async def _apply_numbered(self, command: bytes, timeout: float) -> Any:
-        began, remaining = self._loop.time(), timeout
-        while True:
-            session = self._session
-            if session is None or session.is_full:
-                session = await self._opened(began + timeout)
-                remaining = began + timeout - self._loop.time()
-                if remaining <= 0:
-                    text = f"the command was not sent within {timeout:.3g} s"
-                    raise TimedOutError(text, outcome=Outcome.DEFINITE)
-            request = session.begin()
-            envelope = numbered(request, None, command)
-            try:
-                try:  # as `_send`, which would cost every command another coroutine
-                    return await self._attempt(envelope, remaining)
-                except RaftError as error:
-                    again = partial(self._attempt, envelope)
-                    return await self._retry.repeat(again, error, began, timeout, applies_once=True)
-            except SessionExpiredError as error:
-                if self._session is session:
-                    self._session = None
-                remaining = began + timeout - self._loop.time()
-                if error.outcome is Outcome.UNKNOWN or remaining <= 0:
-                    raise
-            finally:
-                session.end(request)
-
-    def _send(self, envelope: bytes, timeout: float) -> Awaitable[Any]:
-        return self._retry.run(partial(self._attempt, envelope), timeout, applies_once=True)
-
-    async def _opened(self, deadline: float) -> ClientSession:
-        """Wait for a new session, which all waiting calls share."""
-        while True:
-            if self._opening is None:
-                self._opening = start_task(self._open_for_all())
-                # Marks its error as seen, in case no call is waiting.
-                self._opening.add_done_callback(lambda task: task.cancelled() or task.exception())
-            opening = self._opening
-            try:
-                async with asyncio.timeout_at(deadline):
-                    await asyncio.wait({opening})  # `shield` would log a later error (Python 3.14)
-                return opening.result()
-            except TimedOutError:
-                if asyncio.get_running_loop().time() >= deadline:
-                    raise
-            except TimeoutError:
-                cause = self._refusal or (
-                    "no leader answered in time. Check that a majority of the members is running,"
-                    " and try again"
-                )
-                text = f"the command was not sent: {cause}"
-                raise TimedOutError(text, outcome=Outcome.DEFINITE) from None
-
-    async def _open_for_all(self) -> ClientSession:
-        try:
-            self._session = session = await self.open(self._timeout)
-        finally:
-            self._opening = None
-        return session
+        if (session := self.session) is not None and session.key == request.session:
+            self.session = None
+        return outcome is Outcome.DEFINITE

@@ -105,6 +105,12 @@ class StoredSession:
         self.size = SESSION_COST_BYTES
         self.uncounted = 0
 
+    def repeat(self, sequence: int, fingerprint: int) -> bytes | Exception:
+        """Return the answer for another request with a number in `answers`, or its refusal."""
+        if fingerprint and self.fingerprints.get(sequence, fingerprint) != fingerprint:
+            return RequestReusedError("another request had this number, with another payload")
+        return self.answers[sequence]
+
 
 class KeyedRequest:
     """A request under a key, and its answer. Immutable, as snapshots are written on a thread."""
@@ -116,6 +122,12 @@ class KeyedRequest:
         self.fingerprint = fingerprint
         self.answer = answer
         self.size = KEY_COST_BYTES + _counted(answer)
+
+    def repeat(self, fingerprint: int) -> bytes | Exception:
+        """Return the answer for another request with this key, or its refusal."""
+        if fingerprint and self.fingerprint and fingerprint != self.fingerprint:
+            return RequestReusedError("another request had this request_id, with another payload")
+        return self.answer
 
 
 class SessionTable:
@@ -157,13 +169,14 @@ class SessionTable:
         return not (self.last_ns or self.sessions or self.keys)
 
     def decide(
-        self, data: bytes, appended_at_ns: int | None
+        self, data: bytes, appended_at_ns: int | None, is_format_0: bool = False
     ) -> AnswerSlot | bytes | Exception | None:
         """Decide what to do with the command in an envelope.
 
         Args:
             data: the envelope, and the command behind it.
             appended_at_ns: time of the entry, if it has one.
+            is_format_0: whether release 0.1 wrote it, whose requests have `lowest` in all of `b`.
 
         Returns:
             An `AnswerSlot` if the command is new and must be applied; the remembered answer, as
@@ -181,6 +194,8 @@ class SessionTable:
         if appended_at_ns != self.last_ns:
             self._advance_clock(appended_at_ns)
         if kind == REQUEST:
+            if is_format_0:
+                return self._request(key, a, b, 0)
             return self._request(key, a, a - (b >> 32), b & 0xFFFFFFFF)
         if kind == _ONCE:
             return self._once(key, b)
@@ -195,17 +210,12 @@ class SessionTable:
         The result is None if the command is new, or if `decide` would refuse it.
         """
         _, _, kind, key, a, b = HEAD.unpack_from(head)
-        if kind == REQUEST and (session := self.sessions.get(key)) is not None:
-            answer, first, given = (
-                session.answers.get(a),
-                session.fingerprints.get(a),
-                b & 0xFFFFFFFF,
-            )
-        elif kind == _ONCE and (known := self.keys.get(key)) is not None:
-            answer, first, given = known.answer, known.fingerprint, b
-        else:
-            return None
-        return None if first and given and first != given else answer
+        answer: bytes | Exception | None = None
+        if kind == REQUEST and (session := self.sessions.get(key)) and a in session.answers:
+            answer = session.repeat(a, b & 0xFFFFFFFF)
+        elif kind == _ONCE and (known := self.keys.get(key)):
+            answer = known.repeat(b)
+        return answer if isinstance(answer, bytes) else None
 
     def remember(self, place: AnswerSlot, answer: bytes) -> None:
         """Keep the answer of the command that was decided last and then applied."""
@@ -355,11 +365,8 @@ class SessionTable:
             return SessionExpiredError(
                 f"request {sequence} was given up: its session is at request {session.lowest} now"
             )
-        known = session.answers.get(sequence)
-        if known is not None:
-            if fingerprint and session.fingerprints.get(sequence, fingerprint) != fingerprint:
-                return RequestReusedError("another request had this number, with another payload")
-            return known
+        if sequence in session.answers:
+            return session.repeat(sequence, fingerprint)
         if session.size >= SESSION_SIZE_BYTES_MAX:
             return OverloadedError(
                 "the session has too many requests whose answers are not acknowledged"
@@ -391,11 +398,7 @@ class SessionTable:
     def _once(self, key: bytes, fingerprint: int) -> AnswerSlot | bytes | Exception:
         known = self.keys.get(key)
         if known is not None:
-            if fingerprint and known.fingerprint and fingerprint != known.fingerprint:
-                return RequestReusedError(
-                    "another request had this request_id, with another payload"
-                )
-            return known.answer
+            return known.repeat(fingerprint)
         while self._keys_size >= KEYS_SIZE_BYTES_MAX:
             if next(iter(self.keys.values())).at_ns + KEY_TTL_NS_MIN < self.clock_ns:
                 self._drop_key()

@@ -1,0 +1,182 @@
+"""The routes to a member at an address: a call stream if one is idle, or else a signed request.
+
+This module knows keys, TLS and HTTP. It makes single attempts, and repeats nothing.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Final
+
+from rafthttp.client.attempts import (
+    PACE,
+    REFUSALS,
+    ProxyLimitError,
+    WrongKeyError,
+    is_caused_by,
+    refusal_of,
+)
+from rafthttp.client.connection import BODY_SIZE_BYTES_MAX, Frame
+from rafthttp.client.order import NoMemberError
+from rafthttp.client.pool import Pool
+from rafthttp.client.settings import ClientSettings
+from rafthttp.client.streams import Streams
+from rafthttp.http.messages import OUTCOME_HEADER
+from rafthttp.http.outgoing.dial import dial_tcp, dial_tls
+from rafthttp.http.outgoing.requests import MemberClient
+from rafthttp.http.security.identity import Identity
+from rafthttp.http.security.secret_files import follow, read_lines
+from rafthttp.http.security.tls_files import TLSFiles
+from rafthttp.node.operations.client_format import CALL
+from rafthttp.raft.errors import (
+    ANOTHER_SECRET,
+    ConfigError,
+    ForwardError,
+    Outcome,
+    PeerUnreachableError,
+)
+from rafthttp.raft.storage.system import IS_WINDOWS
+from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.types import ServerAddress
+
+_REQUEST_SIZE_BYTES_MAX: Final = 1_000_000
+"""A larger call waits for a stream. Proxies limit the body of a request, nginx to 1 MiB, and a
+member cuts off a request that is far too large, which leaves its outcome unknown."""
+
+
+class Access:
+    """The key, the certificates and the HTTP connections of one client.
+
+    Args:
+        settings: of the client.
+        tls: its certificates, if it has any.
+        tasks: of the client.
+        pools: their streams are replaced when the key changes.
+
+    Attributes:
+        http: None until `open`.
+        streams: None until `open`, and if the client cannot use streams.
+        key_file: set by `open`.
+        lines: of that file, as far as they are in use.
+    """
+
+    def __init__(
+        self,
+        settings: ClientSettings,
+        tls: TLSFiles | None,
+        tasks: Supervisor,
+        pools: Iterable[Pool],
+    ) -> None:
+        self.http: MemberClient | None = None
+        self.streams: Streams | None = None
+        self._settings = settings
+        self._tls = tls
+        self._tasks = tasks
+        self._pools = pools
+
+    def open(self) -> MemberClient:
+        """Read the key, or raise `ConfigError`."""
+        settings = self._settings
+        self.key_file = settings.find_key_file()
+        self.lines = read_lines(self.key_file.path)
+        self._identity = Identity(self._tasks.owner, self.key_file.keys(self.lines))
+        dial = settings.dial or (dial_tcp() if self._tls is None else dial_tls(self._tls))
+        self.http = MemberClient(settings.path, dial, settings.headers, identity=self._identity)
+        if settings.dial is None and not IS_WINDOWS:  # its transport may be more than a socket
+            self.streams = Streams(self.http, self._tasks)
+        return self.http
+
+    def start(self) -> None:
+        """Begin to use changed keys and certificates, if it is open."""
+
+        def change(lines: tuple[str, ...]) -> None:
+            self._identity.secrets = self.key_file.keys(lines)
+            self.lines = lines
+            for pool in self._pools:
+                pool.renew()
+
+        if self.http is None:
+            return
+        self._tasks.keep(
+            "follows the key file", lambda: follow(self.key_file.path, self.lines, change)
+        )
+        if self._tls is not None:
+            self._tasks.keep("follows the certificate files", self._tls.follow)
+
+
+class RemoteMember:
+    """The member at an address. `attempt` and `request` are each a `Route` to it."""
+
+    def __init__(self, address: ServerAddress, pool: Pool, access: Access) -> None:
+        self._address = address
+        self._pool = pool
+        self._access = access
+
+    async def attempt(self, body: bytes, seconds: float) -> Frame:
+        """Use an idle stream. Without one, or if the member refuses it, send a signed request."""
+        pool, access, deadline = self._pool, self._access, time.monotonic() + seconds
+        connection = pool.take()
+        if (
+            connection is None
+            and len(body) > _REQUEST_SIZE_BYTES_MAX
+            and access.streams is not None
+        ):
+            connection = await access.streams.open_now(self._address, pool, seconds / 2)
+            seconds = deadline - time.monotonic()
+        if connection is not None:
+            answer = await pool.call_on_loop(connection, body, seconds)
+            seconds = deadline - time.monotonic()
+            if answer[0] not in REFUSALS or seconds < PACE.attempt_min:
+                return answer
+        answer = await self.request(body, seconds)
+        if answer[0] == 200 and access.streams is not None:
+            access.streams.note_request(self._address, pool)
+        return answer
+
+    def close_idle(self) -> None:
+        """Let the next attempt connect anew: a NAT or firewall drops all connections at once."""
+        if self._access.http is not None:
+            self._access.http.close_idle(self._address)
+            self._pool.close_idle()
+
+    async def request(self, body: bytes, seconds: float) -> Frame:
+        """Send a signed request, which passes the member's web server."""
+        address, access = self._address, self._access
+        if (http := access.http) is None:
+            try:
+                http = access.open()
+            except ConfigError as error:
+                raise NoMemberError(f"cannot ask it: {error}", outcome=Outcome.DEFINITE) from error
+            access.start()
+        lines = access.lines
+        try:
+            response = await http.call(
+                address,
+                "PUT",
+                f"op={CALL}",
+                body,
+                seconds,
+                response_size_bytes_max=BODY_SIZE_BYTES_MAX,
+            )
+        except PeerUnreachableError as error:
+            text = str(error)
+            kind: type[ForwardError] = ForwardError
+            if error.status == 403 and text.endswith(ANOTHER_SECRET):
+                with suppress(ConfigError):  # if the file is being replaced, its new key may work
+                    kind = WrongKeyError if read_lines(access.key_file.path) == lines else kind
+                text = (
+                    f"{address} does not accept the key from {access.key_file.path}: make one with"
+                    " `rafthttp secret --client`, and set RAFTHTTP_CLIENT_KEY_FILE"
+                )
+            elif error.status == 413:
+                kind = ProxyLimitError
+                text += ". Raise the limit for bodies in the proxy or web server at that address"
+            elif is_caused_by(error, ConnectionRefusedError):
+                kind = NoMemberError
+            outcome = Outcome.DEFINITE if error.never_sent else Outcome.UNKNOWN
+            raise kind(text, outcome=outcome) from error
+        if OUTCOME_HEADER in response.headers and response.status not in (200, 400, 413):
+            raise refusal_of(address, response.status, response.body)
+        return response.status, response.body

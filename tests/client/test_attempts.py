@@ -1,0 +1,127 @@
+"""Calls that a client must not repeat for long: those with a wrong key, and slow queries."""
+
+import asyncio
+import time
+
+import pytest
+from fastapi import FastAPI
+
+from harness.relays.losing import losing_relay
+from harness.servers.in_process import address_of, loopback_listener, served
+from harness.streaming_clients import Tally, calling
+from rafthttp import AsyncClient, Node, Outcome, TimedOutError
+from rafthttp.client.attempts import WrongKeyError
+from rafthttp.client.invocation import Invocation
+from rafthttp.client.order import NoMemberError
+from rafthttp.client.sender import Sender
+from rafthttp.client.settings import ClientSettings
+from rafthttp.http.security.roles import Role, role_key
+from rafthttp.node.operations.client_format import Invoke, Open
+from rafthttp.raft.errors import ForwardError
+
+MEMBERS = [f"127.0.0.1:{port}" for port in range(1, 6)]
+FOR_EVER = 3000
+"""Longer than a test may take."""
+
+
+@pytest.fixture
+def key_file(tmp_path):
+    """A client key of a secret that no member has."""
+    path = tmp_path / "key"
+    path.touch(0o600)
+    path.write_text(role_key("0123456789abcdef" * 2, Role.CLIENT))
+    return path
+
+
+def sender_with(key_file, request):
+    sender = Sender(ClientSettings(MEMBERS, key_file, None, "/raft", None, FOR_EVER))
+    sender._request = request
+    return sender
+
+
+async def test_a_wrong_key_ends_a_command_a_query_and_a_lock_at_once(key_file):
+    listener = loopback_listener()
+    node = Node(Tally, address=address_of(listener))
+    async with (
+        served(node.mount(FastAPI()), listener),
+        AsyncClient([node.address], key_file=key_file, timeout=FOR_EVER) as client,
+    ):
+        lock = client.lock("a", ttl=FOR_EVER)
+        for call in (
+            lambda: client.call(Tally.add),
+            lambda: client.call(Tally.get),
+            lock.__aenter__,
+        ):
+            with pytest.raises(TimedOutError, match="does not accept the key from") as caught:
+                await call()
+            assert caught.value.outcome is Outcome.DEFINITE
+
+
+@pytest.mark.parametrize(
+    ("errors", "is_refused"),
+    [
+        ([WrongKeyError] * 3 + [ForwardError] * 2, True),
+        ([WrongKeyError] + [NoMemberError] * 4, True),
+        ([WrongKeyError] * 2 + [ForwardError] * 3, False),
+        ([WrongKeyError] * 4, False),
+        ([NoMemberError] * 5, False),
+    ],
+    ids=["most refuse", "the others are down", "few refuse", "the last accepts", "all are down"],
+)
+async def test_a_key_counts_as_wrong_only_after_a_whole_round(key_file, errors, is_refused):
+    left = list(errors)
+
+    async def request(*_):
+        if left:
+            raise left.pop(0)("no", outcome=Outcome.DEFINITE)
+        return b"done"
+
+    sending = sender_with(key_file, request).send(Open(), FOR_EVER)
+    if is_refused:
+        with pytest.raises(TimedOutError, match="refuse this client's key, and nothing was done"):
+            await sending
+    else:
+        assert await sending == b"done"
+    assert not left
+
+
+@pytest.mark.parametrize("frozen", [(), MEMBERS[1:3]], ids=["all well", "two frozen"])
+async def test_a_slow_query_goes_to_one_more_member_which_gets_all_the_time(key_file, frozen):
+    ran_at = []
+
+    async def request(address, request, seconds):
+        is_query = isinstance(request, Invoke)
+        ran_at.extend([address] * is_query)
+        if address in frozen or (is_query and seconds < 60):
+            raise ForwardError("no answer") from TimeoutError()
+        return b"done"
+
+    call = Invocation(Tally.get, (), {}, None)
+    sender = sender_with(key_file, request)
+    assert await sender.send_call(call, time.monotonic() + FOR_EVER) == b"done"
+    assert ran_at == [MEMBERS[0], MEMBERS[1 + len(frozen)]]
+
+
+@pytest.mark.parametrize("has_stream", [True, False], ids=["stream", "request"])
+async def test_a_query_without_an_answer_is_known_as_such_on_real_connections(has_stream):
+    listener, front = loopback_listener(), loopback_listener()
+    node = Node(Tally, address=address_of(listener))
+    async with (
+        served(node.mount(FastAPI()), listener),
+        losing_relay(front, node.address) as relay,
+        calling(AsyncClient([address_of(front), node.address], timeout=FOR_EVER)) as caller,
+    ):
+        await node.call(Tally.add)
+        await (caller.use_stream() if has_stream else caller.call(Tally.get))
+        sender, given = caller.client._background().sender, []
+        request = sender._request
+
+        def record(address, asked, seconds):
+            if address == node.address:
+                given.append((isinstance(asked, Invoke), seconds > 60))
+                seconds = 60
+            return request(address, asked, seconds)
+
+        sender._request, sender.first_attempt_seconds, relay.holds = record, 0.2, True
+        assert await asyncio.wait_for(caller.call(Tally.get), 120) == 1
+        assert given == [(False, False), (True, True)]

@@ -10,13 +10,12 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
-from typing import Protocol
 
-from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.core.messages import RpcId
 from rafthttp.raft.errors import ProtocolError, ReplicaFailedError, TransportError
 from rafthttp.raft.runtime.reporting.notifier import event
 from rafthttp.raft.runtime.snapshots.copying import Target, TransferProgress, write_chunks
+from rafthttp.raft.runtime.snapshots.owner import SnapshotOwner
 from rafthttp.raft.runtime.snapshots.restore import StateRestorer
 from rafthttp.raft.runtime.snapshots.take import Snapshots
 from rafthttp.raft.runtime.worker import Worker
@@ -27,32 +26,6 @@ from rafthttp.raft.wire.configuration import decode_configuration
 from rafthttp.raft.wire.records import InstallSnapshotRequest
 
 _log = logging.getLogger("rafthttp.raft.snapshots")
-
-
-class InstallOwner(Protocol):
-    """What this module needs of the driver."""
-
-    @property
-    def core(self) -> Consensus:
-        """The consensus core."""
-        ...
-
-    @property
-    def closed(self) -> bool:
-        """Whether the server is shut down."""
-        ...
-
-    def now_ns(self) -> int:
-        """Return the clock for all inputs."""
-        ...
-
-    def wake(self) -> None:
-        """Schedule a turn."""
-        ...
-
-    def fail(self, error: Exception) -> None:
-        """Stop the server after an internal error."""
-        ...
 
 
 class _Installation:
@@ -100,7 +73,7 @@ def check_snapshot_request(request: InstallSnapshotRequest) -> Configuration | s
 class Installer:
     """Installs the snapshots that leaders send."""
 
-    def __init__(self, snapshots: Snapshots, restores: StateRestorer, owner: InstallOwner) -> None:
+    def __init__(self, snapshots: Snapshots, restores: StateRestorer, owner: SnapshotOwner) -> None:
         self.requested = snapshots.requested
         """Snapshots that only shorten the log."""
         self._store = snapshots.store

@@ -2,19 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, Protocol
+from typing import Protocol
 
 from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.runtime.commands.applier import Applier
-
-
-class DiskCalls(Protocol):
-    """The part of the disk queue that this module needs."""
-
-    async def call(self, function: Callable[..., Any], *args: Any) -> Any:
-        """Call a method of a store after all writes submitted so far."""
-        ...
+from rafthttp.raft.runtime.log.disk import DiskQueue
 
 
 class SnapshotOwner(Protocol):
@@ -31,8 +23,21 @@ class SnapshotOwner(Protocol):
         ...
 
     @property
-    def disk(self) -> DiskCalls:
+    def disk(self) -> DiskQueue:
         """The disk queue."""
+        ...
+
+    @property
+    def closed(self) -> bool:
+        """Whether the server is shut down."""
+        ...
+
+    def now_ns(self) -> int:
+        """Return the clock for all inputs."""
+        ...
+
+    def wake(self) -> None:
+        """Schedule a turn."""
         ...
 
     def on_write_failed(self, seq: int, error: Exception) -> None:

@@ -24,7 +24,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, BinaryIO, Protocol
 
-from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.errors import (
     AbortedByRestoreError,
     LeadershipLostError,
@@ -36,7 +35,6 @@ from rafthttp.raft.errors import (
     StorageError,
 )
 from rafthttp.raft.fsm import FSM
-from rafthttp.raft.runtime.commands.applier import Applier
 from rafthttp.raft.runtime.commands.proposals import Pending
 from rafthttp.raft.runtime.log.cache import LogCache
 from rafthttp.raft.runtime.log.stored_state import REPLACING
@@ -44,9 +42,7 @@ from rafthttp.raft.runtime.number_limits import RESTORED_INDEX_MAX
 from rafthttp.raft.runtime.reporting.notifier import Notifier
 from rafthttp.raft.runtime.snapshots import copying as snapshot_bytes
 from rafthttp.raft.runtime.snapshots.copying import Target, TransferProgress
-from rafthttp.raft.runtime.snapshots.owner import DiskCalls
-from rafthttp.raft.runtime.snapshots.take import Snapshots
-from rafthttp.raft.runtime.snapshots.undo import PreviousState
+from rafthttp.raft.runtime.snapshots.undo import PreviousState, StateOwner
 from rafthttp.raft.runtime.worker import Worker
 from rafthttp.raft.storage.protocols import LogStore, SnapshotMeta
 from rafthttp.raft.support.tasks import start_task
@@ -55,13 +51,8 @@ from rafthttp.raft.types import Index, Leader, LogType, Term
 _log = logging.getLogger("rafthttp.raft.snapshots")
 
 
-class RestoreOwner(Protocol):
-    """What this module needs of the driver."""
-
-    @property
-    def core(self) -> Consensus:
-        """The consensus core."""
-        ...
+class RestoreOwner(StateOwner, Protocol):
+    """What else this module needs of the driver."""
 
     @property
     def cache(self) -> LogCache:
@@ -74,21 +65,6 @@ class RestoreOwner(Protocol):
         ...
 
     @property
-    def disk(self) -> DiskCalls:
-        """The disk queue."""
-        ...
-
-    @property
-    def applier(self) -> Applier:
-        """Applies entries to the state machine."""
-        ...
-
-    @property
-    def snapshots(self) -> Snapshots:
-        """The snapshots of this server."""
-        ...
-
-    @property
     def leader(self) -> Leader | None:
         """The leader, if it is known."""
         ...
@@ -96,23 +72,6 @@ class RestoreOwner(Protocol):
     @property
     def notifier(self) -> Notifier:
         """Knows why the server has its current role."""
-        ...
-
-    @property
-    def closed(self) -> bool:
-        """Whether the server is shut down."""
-        ...
-
-    def now_ns(self) -> int:
-        """Return the clock for all inputs."""
-        ...
-
-    def wake(self) -> None:
-        """Schedule a turn."""
-        ...
-
-    def fail(self, error: Exception) -> None:
-        """Stop the server after an internal error."""
         ...
 
     def check_leads(self) -> None:

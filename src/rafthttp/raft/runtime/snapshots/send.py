@@ -13,7 +13,7 @@ import asyncio
 import logging
 import math
 from collections.abc import Callable
-from typing import BinaryIO, Final, NamedTuple, Protocol
+from typing import BinaryIO, Final, NamedTuple
 
 from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.core.messages import Send, SendSnapshot
@@ -24,9 +24,9 @@ from rafthttp.raft.errors import (
     StorageError,
     TransportError,
 )
-from rafthttp.raft.runtime.commands.applier import Applier
 from rafthttp.raft.runtime.number_limits import is_plausible_term
 from rafthttp.raft.runtime.snapshots.copying import TransferProgress
+from rafthttp.raft.runtime.snapshots.owner import SnapshotOwner
 from rafthttp.raft.runtime.snapshots.take import Snapshots
 from rafthttp.raft.runtime.worker import Worker, forget
 from rafthttp.raft.storage.protocols import SnapshotMeta
@@ -54,23 +54,6 @@ _LOOK_SECONDS: Final = 0.1
 
 FIRST_ENTRIES: Final = 2
 """A member that lacks one of these is new: a founding member has only the first configuration."""
-
-
-class SendOwner(Protocol):
-    """What this module needs of the driver."""
-
-    @property
-    def applier(self) -> Applier:
-        """Knows whether the state is withheld."""
-        ...
-
-    def now_ns(self) -> int:
-        """Return the clock for all inputs."""
-        ...
-
-    def wake(self) -> None:
-        """Schedule a turn."""
-        ...
 
 
 class _Source:
@@ -134,7 +117,7 @@ class SnapshotSender:
         transport: Transport,
         header: RPCHeader,
         snapshots: Snapshots,
-        owner: SendOwner,
+        owner: SnapshotOwner,
     ) -> None:
         self.progress: dict[ServerID, TransferProgress] = {}
         """The progress of the running transfers."""

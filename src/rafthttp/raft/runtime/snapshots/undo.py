@@ -14,13 +14,12 @@ import logging
 from collections.abc import Callable
 from typing import Protocol
 
-from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.errors import SnapshotError
 from rafthttp.raft.fsm import FSM
-from rafthttp.raft.runtime.commands.applier import Applier
 from rafthttp.raft.runtime.log import stored_state
 from rafthttp.raft.runtime.snapshots import copying as snapshot_bytes
 from rafthttp.raft.runtime.snapshots.copying import Target, TransferProgress
+from rafthttp.raft.runtime.snapshots.owner import SnapshotOwner
 from rafthttp.raft.runtime.snapshots.take import Snapshots
 from rafthttp.raft.runtime.worker import Worker
 from rafthttp.raft.storage.protocols import SnapshotMeta, SnapshotStore
@@ -28,18 +27,8 @@ from rafthttp.raft.storage.protocols import SnapshotMeta, SnapshotStore
 _log = logging.getLogger("rafthttp.raft.snapshots")
 
 
-class StateOwner(Protocol):
-    """The part of the driver that this module uses."""
-
-    @property
-    def core(self) -> Consensus:
-        """The consensus core."""
-        ...
-
-    @property
-    def applier(self) -> Applier:
-        """Applies committed entries."""
-        ...
+class StateOwner(SnapshotOwner, Protocol):
+    """The driver, for the modules above `take.py`."""
 
     @property
     def snapshots(self) -> Snapshots:

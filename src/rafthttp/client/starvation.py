@@ -22,7 +22,7 @@ import logging
 import math
 import time
 from collections.abc import Callable, Coroutine, Sequence
-from typing import Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakKeyDictionary
 
 from rafthttp.client.order import LOCAL, NoMemberError
@@ -31,6 +31,9 @@ from rafthttp.node.operations.client_format import ClientRequest
 from rafthttp.raft.errors import Outcome, OverloadedError, RaftError, ShutdownError
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import ServerAddress
+
+if TYPE_CHECKING:  # a client without a node does not load it
+    from rafthttp.client.own_host import OwnHost
 
 _log: Final = logging.getLogger("rafthttp.workers")
 
@@ -68,20 +71,6 @@ class StoppedError(ShutdownError):
     """The member of this host has stopped, and no other one answers in its place."""
 
 
-class Worker(Protocol):
-    """What `Starvation` depends on; see `OwnHost`."""
-
-    @property
-    def shared_address(self) -> ServerAddress | None:
-        """The member's address, if a call that waits may keep this process from accepting there."""
-        ...
-
-    @property
-    def delays_member(self) -> bool:
-        """Whether this host has no member, and a call that waits keeps the next from starting."""
-        ...
-
-
 class Starvation:
     """Decides for one client. All methods run on its event loop.
 
@@ -97,7 +86,7 @@ class Starvation:
     def __init__(
         self,
         node: object,
-        worker: Worker,
+        worker: OwnHost,
         addresses: Sequence[ServerAddress],
         ask: Callable[[ServerAddress, ClientRequest, float], Coroutine[Any, Any, RaftError | None]],
         tasks: Supervisor,

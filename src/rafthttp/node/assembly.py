@@ -33,8 +33,8 @@ from rafthttp.node.monitoring.own_report import Reporter
 from rafthttp.node.monitoring.poll import Monitor
 from rafthttp.node.monitoring.readiness import why_not_healthy
 from rafthttp.node.operations.backups import Backups
-from rafthttp.node.operations.table import AnsweringNode, operation_table
-from rafthttp.node.parts import NodeParts
+from rafthttp.node.operations.table import operation_table
+from rafthttp.node.parts import NodeOfParts, NodeParts
 from rafthttp.node.settings import NO_ADDRESS, NodeSettings, open_identity
 from rafthttp.node.stores import SNAPSHOTS, Stores, as_only_process, open_stores
 from rafthttp.raft.config import Config
@@ -55,13 +55,6 @@ FORWARD_EXTRA_BYTES: Final = 2 * BATCH_SIZE_BYTES_MAX
 
 ID_ALONE: Final = ServerID("n1")
 """Id of a node that runs alone and has neither an id nor an address."""
-
-
-class NodeOfParts(AnsweringNode, Protocol):
-    """What the parts need of a `Node`."""
-
-    config: Config
-    timeout: float
 
 
 @dataclass(frozen=True, slots=True)

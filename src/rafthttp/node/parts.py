@@ -11,7 +11,7 @@ from collections.abc import Callable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from rafthttp.features.feature import Features
 from rafthttp.http.incoming.handler import Handler
@@ -30,10 +30,12 @@ from rafthttp.node.monitoring.readiness import why_not_healthy, why_not_ready
 from rafthttp.node.monitoring.status_page import status_page
 from rafthttp.node.serving import Standing
 from rafthttp.node.settings import NO_ADDRESS
+from rafthttp.raft.config import Config
 from rafthttp.raft.raft import Raft, is_only_voter
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import Leader, ServerAddress, ServerID
 from rafthttp.state.log_clock import LogClock
+from rafthttp.state.sessions.client import ClientSession
 
 _log = logging.getLogger("rafthttp.node")
 
@@ -46,6 +48,53 @@ _CHANGES: Final = "changes the membership"
 _FINISH_SECONDS_MAX: Final = 5.0
 """How long a stop waits for the task that changes the membership. The task ends with the server;
 this bound only keeps a defect from hanging the stop."""
+
+
+class NodeOfParts(Protocol):
+    """What the assembly and the operations need of a `Node`."""
+
+    config: Config
+    timeout: float
+
+    @property
+    def id(self) -> ServerID:
+        """The node's id."""
+        ...
+
+    @property
+    def path(self) -> str:
+        """The endpoint's path."""
+        ...
+
+    @property
+    def raft(self) -> Raft:
+        """The consensus server."""
+        ...
+
+    @property
+    def cluster_id(self) -> str | None:
+        """The id of the cluster."""
+        ...
+
+    async def linearizable(self) -> None:
+        """Wait until this node has every acknowledged change."""
+        ...
+
+    async def overview(self) -> Overview:
+        """Ask all members how they are."""
+        ...
+
+    async def leave(self) -> None:
+        """Leave the cluster."""
+        ...
+
+    async def leadership_transfer(self, to: str | None = None) -> Leader:
+        """Let another member lead."""
+        ...
+
+    async def open_session(self, *, timeout: float) -> ClientSession:
+        """Open a session."""
+        ...
 
 
 @dataclass(frozen=True, slots=True)

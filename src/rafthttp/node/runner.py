@@ -14,12 +14,12 @@ from typing import Final
 
 from rafthttp.features.feature import Features
 from rafthttp.features.jobs.jobs import Jobs
-from rafthttp.node.assembly import Arguments, Assembly, InMemory, MemberSetup, NodeOfParts
+from rafthttp.node.assembly import Arguments, Assembly, InMemory, MemberSetup
 from rafthttp.node.copies.snapshot_times import STOP_SECONDS
 from rafthttp.node.given_state import GivenState, SavedInitialState, TypedState
 from rafthttp.node.guesses.runners import note_real_member
 from rafthttp.node.lifetime import Lifetime
-from rafthttp.node.parts import NodeParts
+from rafthttp.node.parts import NodeOfParts, NodeParts
 from rafthttp.node.role import (
     SPARES_LOOP,
     START_IT,
@@ -204,11 +204,6 @@ class Runner:
                 " with asyncio.run_coroutine_threadsafe on the node's loop in another thread"
             )
         return serving
-
-    def check_running(self) -> NodeParts:
-        """Do the same as `parts`, with the checks of `for_call`."""
-        self.for_call()
-        return self.parts()
 
     def standing(self) -> Standing:
         """Return how the member stands to its cluster, also while the node does not run."""

@@ -7,19 +7,17 @@ has a copy of the state, and reaches a member process. `Node` documents the meth
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable
 from typing import Any, Protocol
 
 from msgspec import Struct
 
 from rafthttp.features.feature import Features
+from rafthttp.node.forwarding.requests import BaseRequests
 from rafthttp.node.given_state import Withheld
 from rafthttp.node.membership.health import ClusterHealth
 from rafthttp.node.monitoring.overview import Overview
 from rafthttp.raft.support.supervisor import Supervisor
-from rafthttp.raft.types import Index, Leader
-from rafthttp.state.sessions.client import ClientSession
-from rafthttp.state.sessions.envelope import Payload, SessionRequest
+from rafthttp.raft.types import Leader
 
 
 class Standing(Struct, frozen=True):
@@ -39,26 +37,6 @@ class Standing(Struct, frozen=True):
     withheld: Withheld | None = None
 
 
-class Requesting(Protocol):
-    """Brings commands and reads to the leader, as `Requests` does."""
-
-    def apply(
-        self,
-        command: bytes,
-        timeout: float | None,
-        request_id: str | bytes | SessionRequest | None,
-        request_payload: Payload,
-        /,
-    ) -> Awaitable[Any]:
-        """Replicate a command, and return the state machine's answer."""
-
-    def open_session(self, timeout: float | None, /) -> Awaitable[ClientSession]:
-        """Open a session."""
-
-    def read_index(self, timeout: float | None, /) -> Awaitable[Index]:
-        """Wait until a read of this process's copy is linearizable."""
-
-
 class Serving(Protocol):
     """The parts of a node between one start and the next stop."""
 
@@ -67,7 +45,7 @@ class Serving(Protocol):
         """The event loop that the parts belong to."""
 
     @property
-    def requests(self) -> Requesting:
+    def requests(self) -> BaseRequests:
         """Takes commands and reads."""
 
     @property

@@ -143,7 +143,7 @@ async def test_a_refused_command_changes_no_file(
         await fails("the members are n1, n2", "remove", "n9", *asked)
         await nodes.stop(1)
         await until(lambda: node.leader is None)
-        node._runner.check_running().requests._timeout = 0.1
+        node._runner.parts().requests._timeout = 0.1
         await fails("--stale needs no quorum", "backup", file, *asked, code=3)
         assert [one.read_bytes() for one in [file, *partial_files(tmp_path)]] == [whole]
         assert await run("backup", file, "--stale", *asked) == 0
@@ -246,7 +246,7 @@ async def test_a_member_that_withholds_its_copy_gives_no_backup_and_advises_no_s
     async with TypedNodes(tmp_path, Ledger, 1) as nodes:
         node = nodes.running[0]
         await node.call(Ledger.add, "one")
-        node._runner.check_running().requests._timeout = 0.1
+        node._runner.parts().requests._timeout = 0.1
         with node._runner.parts().copy.guard.repairing("n2"):
             for flags in ((), ("--stale",)):
                 assert await run("backup", tmp_path / "backup", *flags, *at(node, tmp_path)) == 1

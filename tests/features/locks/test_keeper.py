@@ -88,7 +88,7 @@ async def test_the_block_is_cancelled_when_its_node_is_cut_off(tmp_path: Path) -
         held: list[Lock] = []
         holder = asyncio.create_task(hold(node, held, ttl=1))
         await until(lambda: held)
-        running = node._runner.check_running().features
+        running = node._runner.parts().features
         assert running is not None
         running.by_name["locks"].keeper._sender.timeout = 0.1
         await nodes.stop(1)

@@ -159,7 +159,7 @@ async def test_no_command_waits_for_a_dial_to_a_former_leader(
 ) -> None:
     monkeypatch.setattr(forwarder, "REQUESTS_MAX", 1)
     async with over_websocket() as (leader, follower, _):
-        client = follower._runner.check_running().leader_client
+        client = follower._runner.parts().leader_client
         with loopback_listener() as silent:
 
             def silent_address(_: Leader) -> ServerAddress:

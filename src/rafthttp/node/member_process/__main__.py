@@ -34,9 +34,9 @@ from rafthttp.node.member_process.application import (
 from rafthttp.node.member_process.automatic import AutomaticMember
 from rafthttp.node.member_process.log_relay import LogRelay
 from rafthttp.node.member_process.member import STOP_SECONDS_MAX, Member
-from rafthttp.node.member_process.served import ServedNode
 from rafthttp.node.member_process.supervised import SupervisedMember
 from rafthttp.node.role import Decision, Role
+from rafthttp.node.served import ServedNode
 from rafthttp.node.workers.forks import keep_from_children
 from rafthttp.node.workers.host import Host
 from rafthttp.node.workers.launch import Order

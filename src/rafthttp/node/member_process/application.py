@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from rafthttp.features.jobs.job import Job
 from rafthttp.node.member_process.django_project import SETTINGS, find_entry, find_settings
-from rafthttp.node.member_process.served import ServedNode
+from rafthttp.node.served import ServedNode
 from rafthttp.node.workers.launch import Order, has_django, import_django_urls
 from rafthttp.node.workers.messages import Supervision
 from rafthttp.node.workers.origin import MAIN_NAMES, all_nodes

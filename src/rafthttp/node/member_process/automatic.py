@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from rafthttp.node.member_process.local_server import Serve
 from rafthttp.node.member_process.member import TICK_SECONDS, Member
-from rafthttp.node.member_process.served import ServedNode, refusal_of_other
 from rafthttp.node.monitoring.poll import REPORT
+from rafthttp.node.served import ServedNode, refusal_of_other
 from rafthttp.node.workers import messages
 from rafthttp.node.workers.launch import Order
 from rafthttp.node.workers.messages import Hello, Welcome

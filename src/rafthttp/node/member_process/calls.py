@@ -9,9 +9,9 @@ from typing import Final
 
 from rafthttp.features.feature import Feature
 from rafthttp.node.forwarding.format import Failure
-from rafthttp.node.member_process.served import ServedNode
 from rafthttp.node.member_process.status import member_status
 from rafthttp.node.parts import NodeParts
+from rafthttp.node.served import ServedNode
 from rafthttp.node.workers import questions
 from rafthttp.node.workers.messages import framed, receive_frame
 from rafthttp.node.workers.questions import Question, Reply, decode, encode

@@ -16,7 +16,7 @@ from rafthttp.http.incoming.handler import ForwardHandler
 from rafthttp.http.security.access import Principal
 from rafthttp.http.streams.call_frames import CLIENT_OPERATIONS
 from rafthttp.node.assembly import FORWARD_EXTRA_BYTES
-from rafthttp.node.member_process.served import ServedNode, refusal_of_other
+from rafthttp.node.served import ServedNode, refusal_of_other
 from rafthttp.node.workers.client_frames import ClientHello, welcome
 from rafthttp.node.workers.messages import receive_frame
 from rafthttp.raft.transport.socket_stream import TransportStream

@@ -14,8 +14,8 @@ from typing import Any, Final
 from rafthttp.node.forwarding.format import ANSWER_SIZE_BYTES_MAX, Failure
 from rafthttp.node.member_process.calls import answer_call
 from rafthttp.node.member_process.feed_cursor import Cursor
-from rafthttp.node.member_process.served import ServedNode
 from rafthttp.node.member_process.status import status_of
+from rafthttp.node.served import ServedNode
 from rafthttp.node.workers.link_format import Answer, Begin, Channel, ToMember, ToWorker
 from rafthttp.raft.errors import (
     CommandError,

@@ -26,8 +26,8 @@ from rafthttp.node.member_process.calls import serve_question
 from rafthttp.node.member_process.clients import LocalClients
 from rafthttp.node.member_process.local_server import LocalServer, Serve
 from rafthttp.node.member_process.passed import PassedSockets
-from rafthttp.node.member_process.served import ServedNode
 from rafthttp.node.role import Decision, Role, given_role
+from rafthttp.node.served import ServedNode
 from rafthttp.node.workers import messages
 from rafthttp.node.workers.place import Place
 from rafthttp.raft.storage.system import IS_WINDOWS

@@ -29,9 +29,9 @@ from rafthttp.node.member_process.guarding import Guard
 from rafthttp.node.member_process.loaded_code import LoadedCode
 from rafthttp.node.member_process.local_server import LocalServer, Serve
 from rafthttp.node.member_process.passed import PassedSockets
-from rafthttp.node.member_process.served import ServedNode
 from rafthttp.node.member_process.spare_streams import keep_spare_streams
 from rafthttp.node.parts import HAND_OVER_SECONDS
+from rafthttp.node.served import ServedNode
 from rafthttp.node.workers import messages
 from rafthttp.node.workers.launch import Order
 from rafthttp.node.workers.messages import Hello, Welcome, framed, receive_frame

@@ -14,7 +14,7 @@ from rafthttp.http.probes import probe_paths
 from rafthttp.http.servers.descriptors.accepting import SocketAcceptor
 from rafthttp.http.servers.listener import ServedConnections, listen
 from rafthttp.http.validation import split_address
-from rafthttp.node.member_process.served import ServedNode
+from rafthttp.node.served import ServedNode
 from rafthttp.node.workers.messages import Supervision
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.supervisor import Supervisor

@@ -14,7 +14,7 @@ from rafthttp.http.messages import NOTHING_DONE, Request, Response, text_respons
 from rafthttp.http.probes import is_probe, probe_paths
 from rafthttp.http.servers.listener import ServedConnections
 from rafthttp.http.streams.handshake import printable
-from rafthttp.node.member_process.served import ServedNode
+from rafthttp.node.served import ServedNode
 from rafthttp.node.workers.messages import receive_frame
 from rafthttp.node.workers.passing import CONFIRMED, PassedRequest
 from rafthttp.raft.support.tasks import start_task

@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 import time
 
-from rafthttp.node.member_process.served import ServedNode
 from rafthttp.node.parts import NodeParts
+from rafthttp.node.served import ServedNode
 from rafthttp.node.workers.questions import MemberStatus, encode
 
 

@@ -25,7 +25,7 @@ from msgspec.structs import replace
 from rafthttp.node.member_process.local_server import Serve
 from rafthttp.node.member_process.member import TICK_SECONDS, Member
 from rafthttp.node.member_process.own_port import OwnPort
-from rafthttp.node.member_process.served import ServedNode, refusal_of_other
+from rafthttp.node.served import ServedNode, refusal_of_other
 from rafthttp.node.workers import messages
 from rafthttp.node.workers.greeting import SILENT_SECONDS, kill_silent
 from rafthttp.node.workers.launch import Order

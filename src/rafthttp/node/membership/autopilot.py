@@ -16,7 +16,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, fields
-from typing import Final, NamedTuple, Protocol, SupportsFloat, cast
+from typing import Final, NamedTuple, SupportsFloat, cast
 
 from rafthttp.node.membership.health import (
     ClusterHealth,
@@ -34,7 +34,8 @@ from rafthttp.raft.errors import (
     TransportError,
     UnknownLeaderError,
 )
-from rafthttp.raft.status import LatestConfiguration, PeerProgress
+from rafthttp.raft.raft import Raft
+from rafthttp.raft.status import PeerProgress
 from rafthttp.raft.support.durations import (
     Duration,
     Seconds,
@@ -47,7 +48,6 @@ from rafthttp.raft.types import (
     Configuration,
     Index,
     Server,
-    ServerAddress,
     ServerID,
     State,
     Suffrage,
@@ -189,63 +189,6 @@ def _can_lose(config: AutopilotConfig, servers: Sequence[ServerHealth]) -> bool:
     return left >= config.min_quorum and healthy >= max(_VOTERS_LEFT_MIN, left // 2 + 1)
 
 
-class AutopilotRaft(Protocol):
-    """The methods of `Raft` that autopilot uses."""
-
-    @property
-    def id(self) -> ServerID:
-        """Id of this server."""
-        ...
-
-    @property
-    def state(self) -> State:
-        """Role of this server."""
-        ...
-
-    @property
-    def current_term(self) -> Term:
-        """Current term."""
-        ...
-
-    @property
-    def commit_index(self) -> Index:
-        """Highest index that is known to be committed."""
-        ...
-
-    def get_configuration(self) -> LatestConfiguration:
-        """Return the latest configuration, committed or not."""
-        ...
-
-    def peer_progress(self, server_id: ServerID) -> PeerProgress | None:
-        """Return how much of the log a member has; only the leader knows."""
-        ...
-
-    async def verify_leader(self, *, timeout: float | None = None) -> None:
-        """Check with a quorum that this server leads."""
-        ...
-
-    async def identify(self, server: Server, *, timeout: float) -> ServerID:
-        """Dial a server, and return the id of the one that answers."""
-        ...
-
-    async def add_voter(
-        self,
-        server_id: ServerID,
-        address: ServerAddress,
-        prev_index: Index = 0,
-        *,
-        timeout: float | None = None,
-    ) -> Index:
-        """Add a voter, promote a member, or change a voter's address."""
-        ...
-
-    async def remove_server(
-        self, server_id: ServerID, prev_index: Index = 0, *, timeout: float | None = None
-    ) -> Index:
-        """Remove a member."""
-        ...
-
-
 class Autopilot:
     """Manages the members while this server leads.
 
@@ -258,9 +201,7 @@ class Autopilot:
         ConfigError: a setting is out of bounds.
     """
 
-    def __init__(
-        self, raft: AutopilotRaft, config: AutopilotConfig, heartbeat_timeout: float
-    ) -> None:
+    def __init__(self, raft: Raft, config: AutopilotConfig, heartbeat_timeout: float) -> None:
         config.validate(heartbeat_timeout)
         self._raft = raft
         self._config = config

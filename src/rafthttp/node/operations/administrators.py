@@ -8,62 +8,20 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable
-from typing import Final, Protocol
+from typing import Final
 
 import msgspec
 
 from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
-from rafthttp.node.monitoring.overview import Overview
+from rafthttp.node.parts import NodeOfParts
 from rafthttp.raft.errors import MembershipError, NotLeaderError, Outcome, RaftError, RaftHttpError
-from rafthttp.raft.raft import Raft
-from rafthttp.raft.types import Leader, ServerID
 
 _log: Final = logging.getLogger("rafthttp.node")
 
 
-class AdministeredNode(Protocol):
-    """What the requests need of a `Node`."""
-
-    @property
-    def id(self) -> ServerID:
-        """The node's id."""
-        ...
-
-    @property
-    def path(self) -> str:
-        """The endpoint's path."""
-        ...
-
-    @property
-    def raft(self) -> Raft:
-        """The consensus server."""
-        ...
-
-    @property
-    def cluster_id(self) -> str | None:
-        """The id of the cluster."""
-        ...
-
-    async def linearizable(self) -> None:
-        """Wait until this node has every acknowledged change."""
-        ...
-
-    async def overview(self) -> Overview:
-        """Ask all members how they are."""
-        ...
-
-    async def leave(self) -> None:
-        """Leave the cluster."""
-        ...
-
-    async def leadership_transfer(self, to: str | None = None) -> Leader:
-        """Let another member lead."""
-        ...
-
-
 async def answer(
-    operation: Callable[[AdministeredNode, str], Awaitable[ForwardResponse]],
-    node: AdministeredNode,
+    operation: Callable[[NodeOfParts, str], Awaitable[ForwardResponse]],
+    node: NodeOfParts,
     request: ForwardRequest,
 ) -> ForwardResponse:
     """Run one of the operations below, and turn its error into a response."""
@@ -83,13 +41,13 @@ async def answer(
         return ForwardResponse(504 if is_unknown else 503, str(error).encode())
 
 
-async def overview(node: AdministeredNode, body: str) -> ForwardResponse:
+async def overview(node: NodeOfParts, body: str) -> ForwardResponse:
     """Return the overview of all members."""
     del body
     return ForwardResponse(200, msgspec.json.encode(await node.overview()))
 
 
-async def leave(node: AdministeredNode, body: str) -> ForwardResponse:
+async def leave(node: NodeOfParts, body: str) -> ForwardResponse:
     """Leave the cluster, unless this node is its last voter."""
     del body
     voters = node.raft.get_configuration().configuration.voters
@@ -100,7 +58,7 @@ async def leave(node: AdministeredNode, body: str) -> ForwardResponse:
     return ForwardResponse(200, node.id.encode())
 
 
-async def transfer(node: AdministeredNode, to: str) -> ForwardResponse:
+async def transfer(node: NodeOfParts, to: str) -> ForwardResponse:
     """Let the voter `to` lead, or any other if `to` is empty."""
     voters = node.raft.get_configuration().configuration.voters
     if to and to not in {server.id for server in voters}:

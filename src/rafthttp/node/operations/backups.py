@@ -20,7 +20,7 @@ import msgspec
 from rafthttp.http.administrator import PIECE_BYTES
 from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.node.copies.repair import Repairs, Wanted
-from rafthttp.node.operations.administrators import AdministeredNode
+from rafthttp.node.parts import NodeOfParts
 from rafthttp.raft.errors import (
     NothingNewToSnapshotError,
     Outcome,
@@ -59,7 +59,7 @@ class Backups:
         store: its snapshots.
     """
 
-    def __init__(self, node: AdministeredNode, store: SnapshotStore | None) -> None:
+    def __init__(self, node: NodeOfParts, store: SnapshotStore | None) -> None:
         self._node = node
         self._store = store
         self._open: dict[str, _OpenBackup] = {}

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 import msgspec
 
@@ -17,6 +17,7 @@ from rafthttp.features.requests import PlainRequest, Use
 from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.node.forwarding.format import ANSWER_SIZE_BYTES_MAX, encode_answers
 from rafthttp.node.operations import client_format as messages
+from rafthttp.node.parts import NodeOfParts
 from rafthttp.raft.errors import (
     CommandError,
     ConfigError,
@@ -30,7 +31,6 @@ from rafthttp.state.encoding.callers import Caller, caller_id
 from rafthttp.state.encoding.format1 import format1
 from rafthttp.state.encoding.methods import Method
 from rafthttp.state.replica.fsm import TypedFSM
-from rafthttp.state.sessions.client import ClientSession
 from rafthttp.state.sessions.envelope import Hashed, Payload
 
 _ANSWER_SIZE_BYTES_MAX: Final = ANSWER_SIZE_BYTES_MAX - 7
@@ -38,14 +38,6 @@ _ANSWER_SIZE_BYTES_MAX: Final = ANSWER_SIZE_BYTES_MAX - 7
 
 _CALLERS_MAX: Final = 256
 """Descriptions of clients' classes that a member keeps. A client sends its own again if needed."""
-
-
-class CalledNode(Protocol):
-    """What clients need of a `Node`."""
-
-    async def open_session(self, *, timeout: float) -> ClientSession:
-        """Open a session."""
-        ...
 
 
 class ClientEndpoint:
@@ -62,7 +54,7 @@ class ClientEndpoint:
 
     def __init__(
         self,
-        node: CalledNode,
+        node: NodeOfParts,
         fsm: TypedFSM[Any],
         calls: Calls,
         features: Features,

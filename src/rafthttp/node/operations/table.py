@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, Protocol
+from typing import Any
 
 from rafthttp.features.feature import Features
 from rafthttp.http.incoming.handler import ForwardHandler, ForwardRequest, ForwardResponse
@@ -27,18 +27,14 @@ from rafthttp.node.monitoring.poll import REPORT
 from rafthttp.node.operations import administrators
 from rafthttp.node.operations.backups import Backups
 from rafthttp.node.operations.client_format import CALL
-from rafthttp.node.operations.clients import CalledNode, ClientEndpoint
-from rafthttp.node.parts import NodeParts
+from rafthttp.node.operations.clients import ClientEndpoint
+from rafthttp.node.parts import NodeOfParts, NodeParts
 from rafthttp.raft.errors import RaftError, ShutdownError
 from rafthttp.raft.raft import reads_of
 
 
-class AnsweringNode(administrators.AdministeredNode, CalledNode, Protocol):
-    """What the operations need of a `Node`."""
-
-
 def operation_table(
-    node: AnsweringNode,
+    node: NodeOfParts,
     parts: Callable[[], NodeParts],
     backups: Backups,
     typed: TypedState | None,

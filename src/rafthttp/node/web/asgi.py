@@ -7,36 +7,20 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, MutableMapping
-from typing import Any, Protocol
+from typing import Any
 
 from rafthttp.http.incoming.asgi import Receive, Scope, Send, serve, serve_lifespan
-from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import NOTHING_DONE, Request, Response, text_response
 from rafthttp.http.probes import HEALTH, is_probe, probe_paths
 from rafthttp.http.servers.uvicorn.server import root_path_of
 from rafthttp.node.role import Role
 from rafthttp.node.runner import Runner
+from rafthttp.node.served import ServedNode
 from rafthttp.node.web.asgi_passing import AsgiPasser
 from rafthttp.node.web.first_request import FirstRequest
 from rafthttp.node.workers.passing import Passer
 
 _log = logging.getLogger("rafthttp.node")
-
-
-class _EndpointNode(Protocol):
-    """What the endpoint needs of a `Node`."""
-
-    path: str
-    paths: tuple[str, ...]
-
-    @property
-    def handler(self) -> Handler | None: ...
-
-    async def probe(self, request: Request) -> Response: ...
-
-    async def start(self) -> None: ...
-
-    async def stop(self) -> None: ...
 
 
 class Endpoint:
@@ -57,7 +41,7 @@ class Endpoint:
 
     def __init__(
         self,
-        node: _EndpointNode,
+        node: ServedNode,
         runner: Runner,
         first_request: FirstRequest,
         passer: Passer,

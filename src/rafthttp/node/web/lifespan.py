@@ -10,10 +10,11 @@ import logging
 import traceback
 from collections.abc import AsyncGenerator, Callable, MutableMapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext
-from typing import Any, Protocol, TypeAlias
+from typing import Any, TypeAlias
 
 from rafthttp.http.incoming.asgi import Application, Receive, Scope, Send
 from rafthttp.node.runner import Runner
+from rafthttp.node.served import ServedNode
 from rafthttp.node.web.access_log import without_routine_requests
 from rafthttp.node.web.first_request import FirstRequest
 
@@ -23,25 +24,12 @@ _Context: TypeAlias = AbstractAsyncContextManager[Any]
 _Message: TypeAlias = MutableMapping[str, Any]
 
 
-class _LifespanNode(Protocol):
-    """What the lifespan needs of a `Node`."""
-
-    path: str
-
-    @property
-    def job(self) -> _Context: ...
-
-    async def start(self) -> None: ...
-
-    async def stop(self) -> None: ...
-
-
 class Lifespan:
     """Runs one node. Of nested lifespans, the outermost one does that."""
 
     def __init__(
         self,
-        node: _LifespanNode,
+        node: ServedNode,
         runner: Runner,
         first_request: FirstRequest,
         begin_start_up: Callable[[Callable[[], bool]], None],

@@ -13,11 +13,12 @@ import threading
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from rafthttp.node.forwarding.requests import BaseRequests
 from rafthttp.node.forwarding.retries import Retries
 from rafthttp.node.given_state import GivenState, TypedState
+from rafthttp.node.workers.host import Host
 from rafthttp.node.workers.link_calls import LinkCalls
 from rafthttp.node.workers.link_format import Channel, ToMember, ToWorker
 from rafthttp.node.workers.state_copy import StateCopy
@@ -45,19 +46,6 @@ _STOPPED: Final = "this worker was stopped"
 _LOST: Final = "the member process of this host has ended"
 
 
-class MemberHost(Protocol):
-    """What a link needs of `Host`."""
-
-    @property
-    def failure(self) -> str | None:
-        """See `Host.failure`."""
-        ...
-
-    def attach(self, *, has_copy: bool, is_first: bool, stop: threading.Event) -> socket.socket:
-        """See `Host.attach`."""
-        ...
-
-
 class Link:
     """Keeps this process's copy of the state up to date, and brings its calls to the member.
 
@@ -77,7 +65,7 @@ class Link:
 
     def __init__(
         self,
-        host: MemberHost,
+        host: Host,
         given: GivenState,
         typed: TypedState,
         tasks: Supervisor,

@@ -1,4 +1,4 @@
-"""`ServedNode`: the `Node` that a member process runs, which this folder may not import."""
+"""`ServedNode`: the `Node` that a web server or a member process runs. They may not import it."""
 
 from __future__ import annotations
 
@@ -15,10 +15,11 @@ from rafthttp.raft.config import Config
 
 
 class ServedNode(Protocol):
-    """What the member process needs of a `Node`."""
+    """What the endpoint, the lifespan and the member process need of a `Node`."""
 
     config: Config
     path: str
+    paths: tuple[str, ...]
     timeout: float
     _runner: Runner
     _host: Host

@@ -28,3 +28,12 @@ def flush(descriptor: int) -> None:
         else:
             return
     os.fsync(descriptor)
+
+
+def flush_directory(path: os.PathLike[str]) -> None:
+    """Open a directory and `flush` it. Where the system cannot do that, this raises `OSError`."""
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        flush(descriptor)
+    finally:
+        os.close(descriptor)

@@ -22,7 +22,7 @@ from rafthttp.cli.output import (
     size_text,
 )
 from rafthttp.cli.parser import Parser
-from rafthttp.disk_flush import flush
+from rafthttp.disk_flush import flush, flush_directory
 from rafthttp.raft import BackupInfo, read_backup
 from rafthttp.raft.errors import CorruptSnapshotError
 
@@ -100,8 +100,4 @@ def _replacing(path: Path) -> Generator[BinaryIO]:
     finally:
         Path(partial).unlink(missing_ok=True)
     with suppress(OSError):  # not every system can flush a directory
-        directory = os.open(path.parent, os.O_RDONLY)
-        try:
-            flush(directory)
-        finally:
-            os.close(directory)
+        flush_directory(path.parent)

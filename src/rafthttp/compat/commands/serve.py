@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 import signal
 from argparse import Namespace
 from collections.abc import Sequence
@@ -21,7 +20,7 @@ from rafthttp.cli.parser import Parser
 from rafthttp.cli.service.serve import run_node
 from rafthttp.cli.table import WITHOUT_LIST, began_without_list, parser_of
 from rafthttp.compat.commands.warning import warn
-from rafthttp.disk_flush import flush
+from rafthttp.disk_flush import flush_directory
 from rafthttp.http import Authorize, allow_everybody, bearer_token
 from rafthttp.http.address_lists import split_list
 
@@ -92,11 +91,7 @@ def _after_start(options: ServeOptions) -> None:
     if options.data_dir is not None:
         try:
             (options.data_dir / WITHOUT_LIST).touch()
-            directory = os.open(options.data_dir, os.O_RDONLY)
-            try:
-                flush(directory)
-            finally:
-                os.close(directory)
+            flush_directory(options.data_dir)
         except OSError as error:
             text = f"cannot write to {options.data_dir}: {error.strerror}"
             raise CommandFailedError(text) from None

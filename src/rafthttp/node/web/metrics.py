@@ -27,6 +27,7 @@ from rafthttp.node.workers.questions import METRICS, Question, ask_blocking
 from rafthttp.raft.core.reasons import RoleCause
 from rafthttp.raft.errors import Outcome, RaftError, one_line
 from rafthttp.raft.runtime.reporting.metrics import BOUNDS, Histogram
+from rafthttp.raft.support.tasks import running_loop
 from rafthttp.raft.types import State
 
 _BOUNDS: Final = (*map(str, BOUNDS), "+Inf")
@@ -60,7 +61,7 @@ class NodeCollector(Collector):
             return self._ask_member()
         if not running.loop.is_running():
             return []
-        if _is_current(running.loop):
+        if running_loop() is running.loop:
             return _metrics(running)
 
         async def on_loop() -> list[Metric]:
@@ -99,13 +100,6 @@ def plain_metrics(running: NodeParts) -> list[_PlainMetric]:
 def _metrics(running: NodeParts) -> list[Metric]:
     parts = _gauges, _leader_gauges, _counters, _features
     return [metric for part in parts for metric in part(running)]
-
-
-def _is_current(loop: asyncio.AbstractEventLoop) -> bool:
-    try:
-        return asyncio.get_running_loop() is loop
-    except RuntimeError:
-        return False
 
 
 def _gauges(running: NodeParts) -> Iterator[Metric]:

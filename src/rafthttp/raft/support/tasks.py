@@ -30,6 +30,14 @@ def start_task(work: Coroutine[Any, Any, _T], *, name: str | None = None) -> asy
     return task
 
 
+def running_loop() -> asyncio.AbstractEventLoop | None:
+    """Return the event loop that runs on this thread, if there is one."""
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None
+
+
 class CoroutineWrapper(Coroutine[Any, Any, _T]):
     """A coroutine that looks like the one it wraps, also to debuggers and to anyio.
 

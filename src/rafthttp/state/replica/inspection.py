@@ -5,13 +5,13 @@ It reads the whole state after each command and around each query, so no product
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections import defaultdict
 from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from typing import Final
 
+from rafthttp.raft.support.tasks import running_loop
 from rafthttp.state.replica.active_rules import ActiveRules
 from rafthttp.state.replica.comparison import whole_checksum
 from rafthttp.state.replica.snapshots import Trial
@@ -52,13 +52,6 @@ class _Pace:
                 self._next = time.perf_counter() + _PAUSE_FACTOR * seconds
 
 
-def _running_loop() -> asyncio.AbstractEventLoop | None:
-    try:
-        return asyncio.get_running_loop()
-    except RuntimeError:
-        return None
-
-
 class Inspector:
     """Checks one copy of the state.
 
@@ -97,7 +90,7 @@ class Inspector:
         seconds = self._commands.seconds_left()
         if not seconds:
             self.check_commands()
-        elif is_first and (loop := _running_loop()) is not None:  # no further command may come
+        elif is_first and (loop := running_loop()) is not None:  # no further command may come
             loop.call_later(seconds, self.check_commands)
 
     def check_commands(self) -> None:
@@ -126,7 +119,7 @@ class Inspector:
         """Check that a query changes nothing."""
         pace = self._queries[name]
         # While a query runs on another thread, commands may change the state.
-        if pace.seconds_left() or (self._is_paced and _running_loop() is None):
+        if pace.seconds_left() or (self._is_paced and running_loop() is None):
             yield
             return
         rules = next(iter(self._rules().of.values()))

@@ -271,7 +271,7 @@ class Host:
             return self.private_place
         settings = self.meeting_settings()
         for server in () if self._pinned else filter(None, self._servers()):
-            self._pinned = self._pinned or read_link(self.pin_of(server))
+            self._pinned = self._pinned or read_link(self.pin_of(server, settings.data_dir is None))
         if self._pinned is None:
             self._refuse_other_settings()
             return Place.of(settings, self.origin)
@@ -291,7 +291,7 @@ class Host:
                 " that command, or load them in the module of the node"
             )
 
-    def pin_of(self, server: Process, *, is_in_memory: bool | None = None) -> Path:
+    def pin_of(self, server: Process, is_in_memory: bool | None = None) -> Path:
         """Return the link that names the directory of this node's member while a server runs."""
         if is_in_memory is None:
             is_in_memory = self.meeting_settings().data_dir is None

@@ -55,13 +55,7 @@ class ProcessGroup:
         """Run Python with these arguments. Its processes note their roles in `directory`."""
         make_directory(directory)
         guard = await asyncio.create_subprocess_exec(
-            *(
-                sys.executable,
-                "-I",
-                "-S",
-                guard_program.__file__,
-                "0",
-            ),  # it leads the group that it ends
+            *(sys.executable, "-I", "-S", guard_program.__file__, "0"),  # 0: the group it leads
             stdin=PIPE,  # closes with this process
             stdout=DEVNULL,
             stderr=DEVNULL,  # it may outlive this process by seconds

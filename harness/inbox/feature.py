@@ -10,7 +10,7 @@ from typing import Any
 from msgspec import msgpack
 
 from harness.inbox.requests import Peek, Put, Take, UseInbox
-from harness.inbox.state import TEXTS_MAX, InboxState
+from harness.inbox.state import SINCE, TEXTS_MAX, InboxState
 from rafthttp import RaftError
 from rafthttp.features.feature import Counts, Family, Feature, Features
 from rafthttp.raft import Raft
@@ -48,12 +48,14 @@ class InboxFeature(Feature):
         """Read, write, or wait and write."""
         self._calls[type(operation).__name__] += 1
         call = self._cluster.calls.call
+        if not self._cluster.has_version(SINCE):
+            await self._cluster.wait_for_version(SINCE, UseInbox.subject, seconds)
         if isinstance(operation, Peek):
             await self._cluster.read_index(timeout=seconds)
             return self.answer_stale(operation)
         if isinstance(operation, Put):
-            await call(InboxState.put_text, [operation.text], {}, seconds, number)
-            return msgpack.encode(None)
+            refusal = await call(InboxState.put_text, [operation.text], {}, seconds, number)
+            return msgpack.encode(refusal)
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds / 2):
                 await self._cluster.wait_until(lambda state: state.texts)

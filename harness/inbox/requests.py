@@ -8,7 +8,7 @@ from rafthttp.features.requests import Use
 
 
 class Put(Struct, tag=True):
-    """Add a text."""
+    """Add a text. The answer is nil, or why it was refused."""
 
     text: str
     is_query: ClassVar[bool] = False

@@ -4,6 +4,8 @@ from rafthttp import command
 from rafthttp.state.builtin.feature_state import FeatureState
 
 TEXTS_MAX = 2
+SINCE = 7
+"""The first version of `ClusterState` with the inbox."""
 
 
 class InboxState(FeatureState):
@@ -12,9 +14,12 @@ class InboxState(FeatureState):
     texts: list[str]
 
     @command
-    def put_text(self, text: str) -> None:
-        """Add a text."""
+    def put_text(self, text: str) -> str | None:
+        """Add a text, or return why not. An exception would not reach a client as itself."""
+        if text in self.texts:
+            return "the inbox has this text already"
         self.texts.append(text)
+        return None
 
     @command
     def take_text(self) -> str | None:

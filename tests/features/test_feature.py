@@ -67,7 +67,8 @@ def test_a_client_writes_reads_and_waits():
         wait_until(lambda: "Take" in counts_of(node), "the call waits")
         client._use(InboxCall(Put("first")))
         assert msgpack.decode(taking.result()) == "first"
-        client._use(InboxCall(Put("second")))
+        answers = [msgpack.decode(client._use(InboxCall(Put("second")))) for _ in range(2)]
+        assert answers == [None, "the inbox has this text already"]
         for is_stale in (False, True):
             assert msgpack.decode(client._use(InboxCall(Peek(), is_stale=is_stale))) == ["second"]
 

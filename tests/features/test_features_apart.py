@@ -1,12 +1,17 @@
 """The generic parts name no feature, except in its typed properties."""
 
 import ast
+import inspect
+import itertools
 import re
 
 import pytest
 
 from harness.pages import ROOT
+from rafthttp import StateMachine, command
 from rafthttp.features import FOLDERS
+from rafthttp.state.builtin.feature_state import FeatureState
+from rafthttp.state.builtin.state import ClusterState
 
 SOURCE = ROOT / "src/rafthttp"
 GENERIC = [
@@ -89,3 +94,30 @@ def test_the_check_finds_a_name(code, word):
 def test_a_typed_property_excuses_nothing_else_in_its_file():
     code = "class Client:\n def lock(self): return locks.block()\n def close(self): jobs.stop()"
     assert named_in(code, typed={"lock"}) == {"jobs"}
+
+
+def shared_names(machine):
+    """Return what two unrelated base classes define. One would silently replace the other."""
+    bases = [one for one in machine.__mro__ if issubclass(one, StateMachine)]
+    hooks = {*dir(FeatureState), *inspect.get_annotations(StateMachine)}
+    names = {one: {*vars(one), *inspect.get_annotations(one)} - hooks for one in bases}
+    return {
+        name
+        for first, second in itertools.combinations(bases, 2)
+        if not issubclass(first, second)
+        for name in names[first] & names[second]
+        if not name.startswith("__")
+    }
+
+
+def test_no_two_features_share_a_field_a_command_or_a_method():
+    class Tasks(FeatureState):
+        queues: dict[str, list[int]]
+
+        @command
+        def expire(self, fence: int) -> None: ...
+
+    class Both(Tasks, ClusterState, prefix="raft."): ...
+
+    assert shared_names(ClusterState) == set()
+    assert shared_names(Both) == {"queues", "expire"}

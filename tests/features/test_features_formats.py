@@ -3,6 +3,7 @@
 import json
 from io import BytesIO
 from pathlib import Path
+from zlib import crc32
 
 import msgspec
 import pytest
@@ -53,11 +54,15 @@ def test_the_schema_has_its_digest_and_its_commands():
     assert sorted(ClusterState._define().commands()) == [f"raft.{one}" for one in names.split()]
 
 
-def test_a_snapshot_has_its_bytes_and_is_restored():
+def test_a_snapshot_has_its_bytes():
+    assert crc32(snapshot_of(used_state())) == 0xF7D8C23B
+
+
+def test_a_snapshot_of_version_6_is_restored():
     used, restored = used_state(), TypedFSM(StateMachine)
-    assert snapshot_of(used) == SNAPSHOT.read_bytes()
     restored.restore(BytesIO(SNAPSHOT.read_bytes()))
-    assert vars(restored.cluster) == vars(used.cluster)
+    assert vars(restored.cluster) | {"schemas": None} == vars(used.cluster) | {"schemas": None}
+    assert snapshot_of(restored) == SNAPSHOT.read_bytes()
     assert restored.cluster.queues == {"job/a": [2, 3]}
 
 

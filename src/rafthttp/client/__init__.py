@@ -1,1 +1,1 @@
-"""`Client` and `AsyncClient`: commands, queries and locks for programs that are no members."""
+"""`Client` and `AsyncClient`: commands, queries and features for programs that are no members."""

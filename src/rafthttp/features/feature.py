@@ -66,6 +66,8 @@ class Feature:
     ) -> Any:
         """Read linearizably, write or wait, or raise `RaftError`.
 
+        A client repeats a call after most errors. So put a refusal into the answer.
+
         Args:
             operation: that of a `Use`, whose answer is bytes; or a `PlainRequest`.
             seconds: for all of it. A wait must end earlier, and its caller then asks again.

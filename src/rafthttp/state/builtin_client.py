@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
+from rafthttp.raft.errors import VersionError
 from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.calls import Calls
 from rafthttp.state.replica.fsm import TypedFSM
@@ -42,6 +43,22 @@ class ClusterClient:
     def is_active(self, command: Callable[..., Any]) -> bool:
         """Return whether this copy shows that every member knows a command of the library."""
         return self.fsm.rules.is_active(self.fsm.method(command).name)
+
+    def has_version(self, version: int) -> bool:
+        """Return whether this copy shows that every member has a version of `ClusterState`."""
+        return bool(self.fsm.rules.active) and self.state._active_version >= version
+
+    async def wait_for_version(self, version: int, subject: str, seconds: float) -> None:
+        """Let this copy catch up, and raise `VersionError` if it still lacks a version."""
+        if not self.state.schemas:
+            await self.calls.wait_active(seconds)
+        await self.read_index(timeout=seconds)
+        if not self.has_version(version):
+            raise VersionError(
+                f"this call of {subject} is new, and not all members know it yet. Nothing was done."
+                " It can be used soon after the last member was started with this release of"
+                " raft-http"
+            )
 
     async def call_within(
         self,

@@ -13,7 +13,7 @@ from rafthttp.features.cache.operations import Change, Get
 from rafthttp.features.cache.records import NAMESPACES_MAX, deadline_of
 from rafthttp.features.cache.state import CacheState
 from rafthttp.features.feature import Counts, Family, Feature, Features
-from rafthttp.raft.errors import EntryTooLargeError, VersionError
+from rafthttp.raft.errors import EntryTooLargeError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.state.log_clock import LogClock
@@ -36,8 +36,9 @@ class CacheFeature(Feature):
     counts_key = "reads"
 
     def __init__(self, features: Features) -> None:
-        self._fsm, self._calls = features.cluster.fsm, features.cluster.calls
-        self.state: CacheState = features.cluster.state
+        self._cluster = cluster = features.cluster
+        self._fsm, self._calls = cluster.fsm, cluster.calls
+        self.state: CacheState = cluster.state
         self.clock = LogClock(self.state, self._calls)
         self.hits = Counter[str]()
         self.misses = Counter[str]()
@@ -51,7 +52,7 @@ class CacheFeature(Feature):
 
     def answer_stale(self, operation: Get | Change) -> bytes | None:
         """Answer a read at once, if possible. This process's clocks decide what has expired."""
-        if not (isinstance(operation, Get) and self._is_active(operation)):
+        if not (isinstance(operation, Get) and self._cluster.has_version(operation.since)):
             return None
         now_ns = self.clock.estimate_ns()
         return self._answer(operation, now_ns, self._find(operation, now_ns))
@@ -64,8 +65,8 @@ class CacheFeature(Feature):
         Raises:
             RaftError: its `outcome` says whether a change may still be applied.
         """
-        if not self._is_active(operation):
-            await self._wait_active(operation, seconds)
+        if not self._cluster.has_version(operation.since):
+            await self._cluster.wait_for_version(operation.since, "the cache", seconds)
         if isinstance(operation, Get):
             return await self._read(operation, seconds)
         args = self.clock.least_ns(), operations.encode(operation)
@@ -127,21 +128,6 @@ class CacheFeature(Feature):
     def metrics(self) -> Iterable[Family]:
         """Return the figures of each namespace."""
         return report.cache_metrics(report.figures_of(self.state.namespaces, [self.counts()]))
-
-    def _is_active(self, operation: Get | Change) -> bool:
-        """Return whether this copy shows that every member knows an operation."""
-        return bool(self._fsm.rules.active) and self.state._active_version >= operation.since
-
-    async def _wait_active(self, operation: Get | Change, seconds: float) -> None:
-        if not self._fsm.cluster.schemas:
-            await self._calls.wait_active(seconds)
-        await self._calls.read_index(timeout=seconds)
-        if not self._is_active(operation):
-            raise VersionError(
-                "this call of the cache is new, and not all members know it yet. Nothing was done."
-                " It can be used soon after the last member was started with this release of"
-                " raft-http"
-            )
 
 
 FEATURE: Final = CacheFeature

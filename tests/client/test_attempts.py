@@ -16,6 +16,7 @@ from rafthttp.client.order import NoMemberError
 from rafthttp.client.sender import Sender
 from rafthttp.client.settings import ClientSettings
 from rafthttp.http.security.roles import Role, role_key
+from rafthttp.http.security.secret_files import new_secret, write_secret
 from rafthttp.node.operations.client_format import Invoke, Open
 from rafthttp.raft.errors import ForwardError
 
@@ -55,6 +56,32 @@ async def test_a_wrong_key_ends_a_command_a_query_and_a_lock_at_once(key_file):
             with pytest.raises(TimedOutError, match="does not accept the key from") as caught:
                 await call()
             assert caught.value.outcome is Outcome.DEFINITE
+
+
+@pytest.mark.slow
+async def test_a_new_secret_counts_once_the_member_has_read_it(tmp_path):
+    listener, path, old = loopback_listener(), tmp_path / "secret", new_secret()
+    write_secret(path, old)
+    node = Node(Tally, address=address_of(listener), secret_file=path)
+    async with served(node.mount(FastAPI()), listener):
+        path.write_text(f"{new_secret()}\n{old}\n")
+        async with AsyncClient([node.address], key_file=path, timeout=FOR_EVER) as client:
+            await client.call(Tally.add)
+        assert await node.call(Tally.get) == 1
+
+
+async def test_a_wrong_key_is_named_if_the_member_of_this_host_is_down(tmp_path):
+    listener, path = loopback_listener(), tmp_path / "secret"
+    write_secret(path, new_secret())
+    other = Node(Tally, address=address_of(listener))
+    members = [MEMBERS[0], address_of(listener)]
+    own = Node(Tally, address=members[0], members=members, data_dir=tmp_path, secret_file=path)
+    async with (
+        served(other.mount(FastAPI()), listener),
+        AsyncClient(own, timeout=FOR_EVER) as client,
+    ):
+        with pytest.raises(TimedOutError, match=r"^the members refuse this client's key"):
+            await client.call(Tally.add)
 
 
 @pytest.mark.parametrize(

@@ -8,6 +8,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterable
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 from rafthttp.client.attempts import (
@@ -27,7 +28,7 @@ from rafthttp.http.messages import OUTCOME_HEADER
 from rafthttp.http.outgoing.dial import dial_tcp, dial_tls
 from rafthttp.http.outgoing.requests import MemberClient
 from rafthttp.http.security.identity import Identity
-from rafthttp.http.security.secret_files import follow, read_lines
+from rafthttp.http.security.secret_files import FOLLOW_SECONDS, follow, read_lines
 from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.node.operations.client_format import CALL
 from rafthttp.raft.errors import (
@@ -164,8 +165,8 @@ class RemoteMember:
             text = str(error)
             kind: type[ForwardError] = ForwardError
             if error.status == 403 and text.endswith(ANOTHER_SECRET):
-                with suppress(ConfigError):  # if the file is being replaced, its new key may work
-                    kind = WrongKeyError if read_lines(access.key_file.path) == lines else kind
+                with suppress(ConfigError, OSError):  # the file is being replaced
+                    kind = kind if _is_changing(access.key_file.path, lines) else WrongKeyError
                 text = (
                     f"{address} does not accept the key from {access.key_file.path}: make one with"
                     " `rafthttp secret --client`, and set RAFTHTTP_CLIENT_KEY_FILE"
@@ -180,3 +181,9 @@ class RemoteMember:
         if OUTCOME_HEADER in response.headers and response.status not in (200, 400, 413):
             raise refusal_of(address, response.status, response.body)
         return response.status, response.body
+
+
+def _is_changing(path: Path, used: tuple[str, ...]) -> bool:
+    """Return whether this client, or a member, may not have read a new secret yet."""
+    is_new = len(used) > 1 and abs(time.time() - path.stat().st_ctime) < 2 * FOLLOW_SECONDS
+    return is_new or read_lines(path) != used

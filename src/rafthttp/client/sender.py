@@ -243,6 +243,7 @@ class Sender:
                 if own is None or rounds.has_found:
                     limit = min(2 * limit, max(limit, left / 2), SECONDS_MAX)
                 elif own.is_in_vain(loop.time() - rounds.found_at):
+                    rounds.end_round(needs_key=True)
                     raise rounds.final(ShutdownError("; ".join(rounds.reasons.values())))
                 rounds.end_round(needs_key=own is None)
                 await asyncio.sleep(rounds.next_pause(loop.time()))

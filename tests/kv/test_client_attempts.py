@@ -1,9 +1,13 @@
 """What the client sends next after a page, a lost answer, or a refused session."""
 
+import asyncio
+import time
+
 import httpx
 import pytest
 
 from rafthttp import Outcome
+from rafthttp.kv import client as client_module
 from rafthttp.kv.client import KVClient, ServiceError
 from rafthttp.kv.idempotency import HEADER
 
@@ -59,3 +63,16 @@ async def test_a_write_has_a_key_of_its_own_if_no_session_opens():
     first, opening, second = client.requests
     assert opening.url.path == "/sessions"
     assert first.headers[HEADER] != second.headers[HEADER]
+
+
+async def test_a_slow_refusal_is_not_repeated_if_the_deadline_would_cut_it_off(monkeypatch):
+    class Slow(Scripted):
+        async def _send(self, request):
+            monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: time.monotonic() + 31)
+            return await super()._send(request)
+
+    monkeypatch.setattr(client_module, "_PACE", client_module._PACE._replace(pause_max=60))
+    async with Slow(refusal(503), httpx.ReadTimeout("cut off"), DONE) as client:
+        with pytest.raises(ServiceError, match="refused") as raised:
+            await client.put("key", b"")
+    assert (raised.value.outcome, len(client.requests)) == (Outcome.DEFINITE, 1)

@@ -328,7 +328,7 @@ class KVClient:
         attempts = Attempts(Effect.HARMLESS if method == "GET" else Effect.ONCE, deadline, _PACE)
         text, status = "", None  # the last response counts more than a later lack of one
         while True:
-            url = self._urls[0]
+            url, began, needed = self._urls[0], loop.time(), 0.0
             try:
                 async with asyncio.timeout_at(deadline):
                     response = await self._call(
@@ -349,9 +349,11 @@ class KVClient:
                 if not (attempts.may_repeat(refusal) and answers.is_worth_another_try(response)):
                     raise attempts.final(refusal)
                 text, status = str(refusal), refusal.status
+                # An attempt that the deadline cuts off would make a definite refusal unknown.
+                needed = min(loop.time() - began, _PACE.pause_max)
             self._use_another_node_than(url)
             await asyncio.sleep(attempts.next_pause(loop.time()))
-            if not attempts.seconds_left(loop.time()):
+            if not attempts.seconds_left(loop.time() + needed):
                 raise ServiceError(text, status=status, outcome=attempts.outcome)
 
     async def _call(self, method: str, url: str, **options: Any) -> httpx.Response:

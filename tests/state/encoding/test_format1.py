@@ -2,13 +2,17 @@
 
 import subprocess
 import sys
+from io import BytesIO
 from pathlib import Path
 
 import pytest
 
 import rafthttp
 from harness.typed_members import format_1_activation
-from rafthttp import StateMachine, command
+from rafthttp import Log, StateMachine, command
+from rafthttp.raft.types import LogType
+from rafthttp.state.replica import active_rules
+from rafthttp.state.replica.fsm import TypedFSM
 
 SOURCES = Path(rafthttp.__file__).parent
 
@@ -105,6 +109,17 @@ def run(program, argument):
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=200)
     assert done.returncode == 0, done.stderr
     return done.stdout.splitlines()
+
+
+def test_a_cluster_that_began_in_format_1_loads_it_before_a_client_needs_it(monkeypatch):
+    old, restarted, loads = TypedFSM(Counter), TypedFSM(Counter), []
+    old.apply(Log(1, 1, LogType.COMMAND, format_1_activation(Counter)))
+    old.apply(Log(2, 1, LogType.COMMAND, old.activation()))
+    old.snapshot().persist(saved := BytesIO())
+    monkeypatch.setattr(active_rules, "format1", lambda: loads.append(True))
+    restarted.restore(BytesIO(saved.getvalue()))
+    assert restarted.rules.is_format_2
+    assert loads
 
 
 def test_exactly_one_module_outside_compat_names_the_package():

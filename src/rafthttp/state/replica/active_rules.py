@@ -79,6 +79,8 @@ class ActiveRules:
             for machine in machines:
                 if machine._prefix in active:
                     self.of[machine._prefix] = format1().OldRules(machine, active[machine._prefix])
+        if was_format_1(active):
+            format1()  # for its old clients and backups, before an upgrade replaces the files
         for rules in self.of.values():
             found = found or rules.why_unfit
         self.refusal = None if found is None else f"{CANNOT_GO_ON}: {found}"

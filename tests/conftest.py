@@ -29,6 +29,7 @@ import os
 import signal
 import time
 from collections.abc import Coroutine, Generator
+from pathlib import Path
 from typing import Any, Final
 
 import pytest
@@ -169,6 +170,14 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         items.sort(key=lambda item: not item.nodeid.startswith("tests/harness/"))
         if os.environ.get(_UNTIL):
             items.sort(key=lambda item: (_may_be_left_out(item), not item.nodeid.startswith(NEXT)))
+
+
+@pytest.fixture
+def tmp_path(tmp_path: Path) -> Path:
+    """Remove pytest's link, behind which a member takes other tests' data for a release's."""
+    for link in tmp_path.parent.glob("*current"):
+        link.unlink()
+    return tmp_path
 
 
 @pytest.fixture(params=["alone", pytest.param("worker", marks=pytest.mark.slow)])

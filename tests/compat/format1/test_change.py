@@ -112,7 +112,7 @@ async def test_an_outdated_check_is_repeated_when_the_last_member_is_there(
 ):
     checks = []
     trial = change.Trial
-    monkeypatch.setattr(change, "Trial", lambda rules: checks.append(1) or trial(rules))
+    monkeypatch.setattr(change, "Trial", lambda rules: checks.append(id(rules.machine)) or trial(rules))
     monkeypatch.setattr(change, "_VALID_SECONDS", 0.0)
     nodes = TypedNodes[Any](tmp_path, EmptyFSM)
     try:
@@ -142,7 +142,7 @@ async def test_an_outdated_check_is_repeated_when_the_last_member_is_there(
         fsm = node._typed.fsm
         if is_fit:
             await until(lambda: fsm.rules.is_format_2, "format 2")
-            assert len(checks) >= 5
+            assert {id(node.state), id(other.state)} <= {*checks[2:]}
         else:
             await until(lambda: "format 2 cannot keep" in caplog.text, "a warning")
             assert fsm.rules.is_format_1

@@ -22,8 +22,8 @@ def refusal(status):
 class Scripted(KVClient):
     """Gets the given answers, each a status and a body or an error, and finds no other members."""
 
-    def __init__(self, *answers):
-        super().__init__(["http://127.0.0.1:1"], timeout=60)
+    def __init__(self, *answers, token=None):
+        super().__init__(["http://127.0.0.1:1"], timeout=60, token=token)
         self.answers, self.requests = list(answers), []
 
     async def _send(self, request):
@@ -76,3 +76,18 @@ async def test_a_slow_refusal_is_not_repeated_if_the_deadline_would_cut_it_off(m
         with pytest.raises(ServiceError, match="refused") as raised:
             await client.put("key", b"")
     assert (raised.value.outcome, len(client.requests)) == (Outcome.DEFINITE, 1)
+
+
+@pytest.mark.parametrize("token", ["hidden", "hidden\n", "\ufeff hidden\r\n", "", "\n"])
+async def test_a_token_counts_without_what_a_file_has_around_it(token):
+    async with Scripted(DONE, token=token) as client:
+        await client.put("key", b"")
+    expected = "Bearer hidden" if token.strip() else None
+    assert client.requests[0].headers.get("Authorization") == expected
+
+
+@pytest.mark.parametrize("token", ["hidden\nsecond", "hidden\0", "hidden\xe4"])
+def test_an_invalid_token_is_refused_and_not_shown(token):
+    with pytest.raises(ValueError, match="one line of ASCII") as raised:
+        Scripted(token=token)
+    assert "hidden" not in str(raised.value)

@@ -52,14 +52,14 @@ class KVClient:
     Args:
         urls: one or more nodes, as `http://HOST:PORT`, in a list or in one text. Without a scheme
             it is https if `ssl` is given, and http otherwise.
-        token: the cluster's token.
+        token: the cluster's token. Spaces and line ends around it do not count.
         timeout: seconds for one call with all its attempts.
         ssl: the context for https URLs.
         discover: use all members of the cluster, and request their list once a minute. Otherwise
             only `urls` are used.
 
     Raises:
-        ValueError: there is no URL, or one that is neither http nor https.
+        ValueError: there is no URL, or one that is neither http nor https, or the token is invalid.
     """
 
     def __init__(
@@ -75,6 +75,9 @@ class KVClient:
         self._urls = [_base_url(url, scheme) for url in split_list(urls, "urls")]
         if not self._urls:
             raise ValueError("at least one URL is needed")
+        token = str(token or "").strip(" \t\r\n\ufeff")
+        if not (token.isascii() and token.isprintable()):  # the error of httpx would show it
+            raise ValueError("a token is one line of ASCII characters, and this one is not")
         self._given = tuple(self._urls)
         self._timeout = seconds_of(timeout, "timeout")
         self._discover_at = -math.inf if discover else math.inf
@@ -90,7 +93,7 @@ class KVClient:
             timeout=_ATTEMPT_TIMEOUT,
             trust_env=False,
             verify=ssl or httpx.create_ssl_context(trust_env=False),
-            headers={} if token is None else {"Authorization": f"Bearer {token}"},
+            headers={"Authorization": f"Bearer {token}"} if token else {},
         )
         self._http = make_pool()
         # A watch keeps its connection, so watches must not use up those of other requests.

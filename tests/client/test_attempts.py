@@ -70,11 +70,30 @@ async def test_a_new_secret_counts_once_the_member_has_read_it(tmp_path):
         assert await node.call(Tally.get) == 1
 
 
+async def test_a_lock_is_released_once_the_key_is_accepted_again(monkeypatch):
+    listener, refused = loopback_listener(), []
+    node = Node(Tally, address=address_of(listener))
+    async with served(node.mount(FastAPI()), listener), AsyncClient([node.address]) as client:
+        async with client.lock("a", ttl=FOR_EVER):
+            sender = client._background().sender
+            request = sender._request
+
+            async def refuse_twice(*args):
+                if len(refused) < 2:
+                    refused.append(args)
+                    raise WrongKeyError("no", outcome=Outcome.DEFINITE)
+                return await request(*args)
+
+            monkeypatch.setattr(sender, "_request", refuse_twice)
+        async with node.lock("a", timeout=30):
+            assert len(refused) == 2
+
+
 async def test_a_wrong_key_is_named_if_the_member_of_this_host_is_down(tmp_path):
     listener, path = loopback_listener(), tmp_path / "secret"
     write_secret(path, new_secret())
     other = Node(Tally, address=address_of(listener))
-    members = [MEMBERS[0], address_of(listener)]
+    members = [MEMBERS[0], address_of(listener), f"localhost:{listener.getsockname()[1]}"]
     own = Node(Tally, address=members[0], members=members, data_dir=tmp_path, secret_file=path)
     async with (
         served(other.mount(FastAPI()), listener),
@@ -88,7 +107,7 @@ async def test_a_wrong_key_is_named_if_the_member_of_this_host_is_down(tmp_path)
     ("errors", "is_refused"),
     [
         ([WrongKeyError] * 3 + [ForwardError] * 2, True),
-        ([WrongKeyError] + [NoMemberError] * 4, True),
+        ([WrongKeyError] + [NoMemberError] * 4, False),
         ([WrongKeyError] * 2 + [ForwardError] * 3, False),
         ([WrongKeyError] * 4, False),
         ([NoMemberError] * 5, False),

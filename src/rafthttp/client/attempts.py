@@ -8,7 +8,7 @@ from typing import Any, Final, Literal, NamedTuple, TypeAlias
 import msgspec
 
 from rafthttp.client.connection import Frame
-from rafthttp.client.order import NoMemberError
+from rafthttp.client.order import LOCAL, NoMemberError
 from rafthttp.http.streams.call_frames import NOT_DONE
 from rafthttp.http.streams.handshake import printable
 from rafthttp.node.forwarding.format import ForwardFormatError, decode_answers
@@ -123,6 +123,7 @@ class Rounds(Attempts):
         reasons: why each member has failed.
         has_found: whether a member of this round may exist: not every connection was refused.
         found_at: the last time that this was so.
+        wrong_keys: how many addresses have refused the key in this round.
         was_unanswered: whether a member has got the request, and has not answered in time.
     """
 
@@ -133,11 +134,9 @@ class Rounds(Attempts):
         super().__init__(effect, now + seconds, PACE, final_errors)
         self.reasons: dict[ServerAddress, str] = {}
         self.has_found = self.was_unanswered = False
-        self.found_at = now
+        self.found_at, self.wrong_keys = now, 0
         self._refusal: RaftError | None = None
         """Of a member whose release does not fit, or of its proxy. Other members may differ."""
-        self._wrong_keys = 0
-        """How many addresses have refused the key in this round."""
 
     def note(self, address: ServerAddress, error: RaftError, now: float) -> None:
         """Note an attempt, and raise its error if no other member can do better."""
@@ -147,7 +146,7 @@ class Rounds(Attempts):
             self._refusal = error
         elif isinstance(error, ProxyLimitError):
             self._refusal = EntryTooLargeError(str(error), outcome=self.outcome)
-        self._wrong_keys += isinstance(error, WrongKeyError)
+        self.wrong_keys += isinstance(error, WrongKeyError)
         if not isinstance(error, NoMemberError):
             self.has_found, self.found_at = True, now
         if error.outcome is Outcome.UNKNOWN and is_caused_by(error, TimeoutError):
@@ -159,17 +158,16 @@ class Rounds(Attempts):
         """Begin the next round, or raise the error that it would only repeat.
 
         One refusal of the key is not enough: the secret may be changing, or another cluster may
-        have got that address. Most addresses must refuse it, or all at which a server listens.
+        have got that address. Most addresses must refuse it.
 
         Args:
             needs_key: False if the member of this host may answer, which needs none.
         """
         if self._refusal is not None:
             raise self.error()
-        needed = len(self.reasons) // 2 if self.has_found else 0
-        if needs_key and self._wrong_keys > needed:
+        if needs_key and self.wrong_keys > len(self.reasons.keys() - {LOCAL}) // 2:
             raise self.error(NoAccessError, "the members refuse this client's key")
-        self.has_found, self._wrong_keys = False, 0
+        self.has_found, self.wrong_keys = False, 0
 
     def error(self, kind: type[TimedOutError] = TimedOutError, cause: str = _TOO_LATE) -> RaftError:
         """Return the error of a request for which no attempt is left."""

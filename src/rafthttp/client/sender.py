@@ -240,12 +240,14 @@ class Sender:
             if refusal is not None:
                 raise rounds.final(refusal)
             if (address := next(members, None)) is None:
+                needs_key = own is None
                 if own is None or rounds.has_found:
                     limit = min(2 * limit, max(limit, left / 2), SECONDS_MAX)
-                elif own.is_in_vain(loop.time() - rounds.found_at):
-                    rounds.end_round(needs_key=True)
-                    raise rounds.final(ShutdownError("; ".join(rounds.reasons.values())))
-                rounds.end_round(needs_key=own is None)
+                else:
+                    needs_key = own.is_in_vain(loop.time() - rounds.found_at)
+                    if needs_key and not rounds.wrong_keys:
+                        raise rounds.final(ShutdownError("; ".join(rounds.reasons.values())))
+                rounds.end_round(needs_key=needs_key)
                 await asyncio.sleep(rounds.next_pause(loop.time()))
                 members = order.round()
                 continue

@@ -112,7 +112,9 @@ async def test_an_outdated_check_is_repeated_when_the_last_member_is_there(
 ):
     checks = []
     trial = change.Trial
-    monkeypatch.setattr(change, "Trial", lambda rules: checks.append(id(rules.machine)) or trial(rules))
+    monkeypatch.setattr(
+        change, "Trial", lambda rules: checks.append(id(rules.machine)) or trial(rules)
+    )
     monkeypatch.setattr(change, "_VALID_SECONDS", 0.0)
     nodes = TypedNodes[Any](tmp_path, EmptyFSM)
     try:

@@ -157,7 +157,7 @@ class ClaimSender:
             if change.answer.done():
                 continue
             if change.is_release:
-                if is_over or isinstance(error, NoAccessError | ShutdownError):
+                if is_over or isinstance(error, ShutdownError):
                     change.answer.set_result(None)  # the leader removes the claim after its ttl
             elif is_over or is_final:
                 _fail(change.answer, error)

@@ -162,11 +162,11 @@ MAIN_TABLES = (
     _adapter("Django's cache, `get`", "get", 0.3),
     _adapter("Django's cache, a stale `get`", "stale_get", 1.0),
     _adapter("`limits` on the cache, `hit`", "fixed-window", 0.4),
+    _without_persistence("Django's cache, `set`", "set"),
+    _without_persistence("`limits` on the cache, `hit`", "fixed-window"),
 )
 TABLES = (
     *MAIN_TABLES,
-    _without_persistence("Django's cache, `set`", "set"),
-    _without_persistence("`limits` on the cache, `hit`", "fixed-window"),
     _adapter("`limits`, `hit` of a moving window", "moving-window", 0.4),
     _adapter("`limits`, `hit` of a sliding window counter", "sliding-window-counter", 0.4),
     Table(

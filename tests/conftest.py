@@ -27,6 +27,7 @@ import gc
 import inspect
 import os
 import signal
+import sys
 import time
 from collections.abc import Coroutine, Generator
 from pathlib import Path
@@ -188,3 +189,10 @@ def both_modes(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) 
 
         monkeypatch.setattr(request.module, "Node", WorkerNode, raising=False)
         monkeypatch.setattr("harness.servers.typed_nodes.Node", WorkerNode)
+
+
+@pytest.fixture(autouse=True)
+def _log_details_again():
+    """Let each test's log have the details of an answer, though an earlier test had the same."""
+    if (details := sys.modules.get("rafthttp.http.details")) is not None:
+        details._ids_of.cache_clear()

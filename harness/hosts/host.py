@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple
 
 import psutil
 
+from harness.error_ids import details
 from harness.hosts.processes import kill_all_in, working_in
 from harness.hosts.servers import Server
 from harness.servers.ports import free_ports
@@ -138,6 +139,10 @@ class Host:
         """Return the words that start its server."""
         words = (word.replace("{port}", str(self.port)) for word in self.server.command)
         return [word.replace("{app_port}", str(self.app_port)) for word in words]
+
+    def details(self, path: str) -> str:
+        """Request a path, and return the lines of the log that have the answer's error id."""
+        return details(self.request("GET", path).text, self.output())
 
     def wait_ready(self) -> None:
         """Wait until `/raft/readyz` has 200."""

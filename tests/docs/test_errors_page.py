@@ -4,8 +4,8 @@ import re
 from importlib import import_module
 
 from harness.pages import ROOT, rows
-from harness.pages.source import defined
 from rafthttp import Outcome, RaftError, RaftHttpError
+from rafthttp.node.web.failed_requests import Visit
 
 PAGE = "docs/reference/errors.md"
 OF_CALLS = rows(PAGE, "A call has failed")
@@ -44,7 +44,6 @@ def test_each_default_outcome_is_that_of_the_code():
 
 
 def test_the_page_has_the_status_for_each_outcome():
-    found = re.findall(r"`Outcome\.(\w+)`.* answer (\d+)", (ROOT / PAGE).read_text("utf-8"))
-    answer_to = defined("answer_to")
-    statuses = {one.name: str(answer_to(RaftError("text", outcome=one))[1]) for one in Outcome}
-    assert dict(found) == statuses
+    found = re.findall(r'\*\*(\d+)\*\*, `"outcome": "(\w+)"`', (ROOT / PAGE).read_text("utf-8"))
+    answers = [Visit().answer(RaftError("text", outcome=one)) for one in Outcome]
+    assert found == [(str(one.status), one.outcome.value) for one in answers]

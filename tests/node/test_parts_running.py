@@ -7,6 +7,7 @@ import httpx
 import pytest
 from fastapi import FastAPI
 
+from harness.error_ids import details
 from harness.memory_cluster import Recorder
 from harness.servers.in_process import address_of, loopback_listener, served
 from harness.waiting import until
@@ -56,7 +57,10 @@ async def test_a_task_that_keeps_failing_fails_the_probes_if_the_node_needs_it(
         await until(lambda: "after 5 failures in a row" in caplog.text and node.leader)
         ((status, text),) = await probes(node.address)
     assert status == (503 if is_needed else 200)
-    assert ("must be started again: the task that follows the leader keeps" in text) is is_needed
+    assert (
+        "must be started again: the task that follows the leader keeps"
+        in details(text, caplog.text)
+    ) is is_needed
 
 
 async def test_a_node_whose_join_has_failed_fails_its_probes(tmp_path, monkeypatch, caplog):
@@ -67,7 +71,9 @@ async def test_a_node_whose_join_has_failed_fails_its_probes(tmp_path, monkeypat
         await until(lambda: "KeyError: 'planted'" in caplog.text)
         ((status, text),) = await probes(node.address)
     assert status == 503
-    assert "the task that forms or joins the cluster has failed (KeyError)" in text
+    assert "the task that forms or joins the cluster has failed (KeyError)" in details(
+        text, caplog.text
+    )
 
 
 async def test_tasks_that_other_code_cancels_are_logged_and_started_again(caplog):

@@ -29,7 +29,7 @@ def ask_while_the_leader_is_killed(hosts):
     def ask(host):
         while len(refused) < 100:
             replies.append(reply := host.request("GET", "/limited"))
-            assert reply.status in (200, 429, 503), reply  # after 503, nothing was counted
+            assert reply.status in (200, 429, 504), reply  # an adapter's error is never definite
             assert len(replies) < 50_000
             if reply.status == 429:
                 refused.append(reply)

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from harness.error_ids import details
 from harness.hosts import FASTAPI, Host, Hosts, Server, gunicorn, uvicorn
 from harness.servers.processes import ServeCluster
 from harness.waiting import TIMEOUT_SECONDS, wait_until
@@ -237,7 +238,8 @@ def test_workers_without_a_copy_call_the_member_which_runs_the_jobs(tmp_path: Pa
         assert [one.write("a") for _ in range(5)] == list(range(5))
         assert {*wait_until(lambda: one.call("job_runs"))} == {one.member()}
         refused = one.request("GET", "/count")
-        assert (refused.status, "no copy of the state" in refused.text) == (503, True)
+        assert refused.status == 503
+        wait_until(lambda: "no copy of the state" in details(refused.text, one.output()))
 
 
 def test_rafthttp_serve_ignores_the_variable(tmp_path: Path, monkeypatch) -> None:

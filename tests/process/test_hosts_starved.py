@@ -6,6 +6,7 @@ from contextlib import contextmanager
 
 import pytest
 
+from harness.error_ids import details
 from harness.hosts import Hosts, gunicorn
 from harness.hosts.history import check_statuses, check_writes
 from harness.hosts.load import Load
@@ -94,7 +95,7 @@ def test_a_call_waits_for_a_quorum_while_another_worker_is_free(tmp_path):
             other.stop()
         reply = host.try_call("count")
         assert reply.status == 503
-        assert "in time" in reply.text
+        wait_until(lambda: "in time" in details(reply.text, host.output()))
         assert REFUSAL not in host.output()
 
 
@@ -119,4 +120,4 @@ def test_the_only_worker_waits_for_a_held_lock_until_the_quorum_is_lost(tmp_path
         holder.crash()
         third.crash()
         assert waiting.result().status == 503
-        assert REFUSAL in waiting.result().text
+        wait_until(lambda: REFUSAL in details(waiting.result().text, waiter.output()))

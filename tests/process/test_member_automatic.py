@@ -46,10 +46,7 @@ def test_a_release_behind_a_link_keeps_the_data_directory(tmp_path, name):
             host.stop()
             host.start()
             wait_until(
-                lambda: (
-                    f"last ran from {host.code}/one/data"
-                    in host.request("GET", "/raft/readyz").text
-                )
+                lambda: f"last ran from {host.code}/one/data" in host.details("/raft/readyz")
             )
         assert not (host.code / "two/data/raft.db").exists()
 

@@ -232,9 +232,7 @@ def test_others_only_attach_also_while_the_member_is_away(host, tmp_path):
         host.stop()
         for done in (host.run("-c", GUEST), host.run("-c", WRITE % "lost")):
             assert "Start it with `rafthttp member shared:node`" in done.stderr
-        wait_until(
-            lambda: "rafthttp member shared" in servers[0].request("GET", "/raft/readyz").text
-        )
+        wait_until(lambda: "rafthttp member shared" in servers[0].details("/raft/readyz"))
         assert [one.members() for one in (host, *servers)] == [[], [], []]
         host.start()
         for server in servers:

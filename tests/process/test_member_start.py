@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from harness.error_ids import details
 from harness.hosts import DJANGO, Hosts, Server, gunicorn, kill, single, uvicorn
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
@@ -83,7 +84,8 @@ def in_member(host, code):
 def wait_for_probe(host, text):
     def has_text():
         status, answer = host.request("GET", "/raft/readyz")
-        return status == 503 and text in answer and answer
+        logged = details(answer, host.output())
+        return status == 503 and text in logged and logged
 
     return wait_until(has_text, f"the probe says {text!r}")
 

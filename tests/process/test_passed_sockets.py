@@ -1,6 +1,7 @@
 """Requests for `/raft` reach the member through each web server, with all guards and limits."""
 
 import http.client
+import json
 import os
 import re
 import socket
@@ -14,6 +15,7 @@ import msgspec
 import psutil
 import pytest
 
+from harness.error_ids import fields
 from harness.hosts import DJANGO, FASTAPI, FLASK, Hosts, gunicorn, paused, single, uvicorn, uwsgi
 from harness.releases import LAST_WITH_FORMAT_1, build
 from harness.servers.client_streams import ClientStream, client_layer
@@ -271,12 +273,14 @@ def test_a_unix_socket_and_a_prefix_work(tmp_path, tmp_path_factory, app):
         assert peer.exchange(peer.put(body, path=f"{prefix}/raft") + body).status == 200
 
 
-def test_the_503_of_a_member_that_cannot_start_has_the_reason(tmp_path):
+def test_the_503_of_a_member_that_cannot_start_leads_to_the_reason(tmp_path):
     with Hosts(tmp_path, gunicorn(workers=1), size=1, starts=False) as (host,):
         failing = 'import sys\nassert "gunicorn" in sys.modules, "no such table"\nnode = '
         host.edit("shared.py", "node = ", failing)
         host.start()
-        wait_until(lambda: "no such table" in host.request("GET", "/raft/healthz").text)
+        wait_until(lambda: "no such table" in host.details("/raft/healthz"))
+        for path in ("/raft", "/raft/healthz"):
+            assert "no such table" not in host.request("GET", path).text
         assert host.request("GET", "/raft/healthz").status == 503
         assert host.request("GET", "/process").status == 200
 
@@ -289,8 +293,9 @@ def test_a_raft_error_of_a_django_view_gives_503_or_504(tmp_path):
         )
         host.start()
         host.wait_ready()
-        assert host.try_call("definite") == (503, '{"error":"why","outcome":"definite"}')
-        assert host.try_call("unknown") == (504, '{"error":"why","outcome":"unknown"}')
+        for outcome, expected in (("definite", 503), ("unknown", 504)):
+            status, text = host.try_call(outcome)
+            assert (status, json.loads(text)) == (expected, fields(text, outcome))
 
 
 def test_the_test_client_of_flask_finds_a_member_without_settings(tmp_path):

@@ -10,6 +10,7 @@ import httpx
 import pytest
 from fastapi import Depends, FastAPI, HTTPException, WebSocket
 
+from harness.error_ids import fields
 from harness.servers.typed_nodes import TypedNodes
 from rafthttp import (
     FSM,
@@ -186,7 +187,7 @@ async def test_a_mounted_application_answers_503_or_504_to_a_raft_error(
         assert (answer.status_code, answer.json()["outcome"]) == (503, "definite")
         answer = await client.get("/unknown")
         assert answer.status_code == 504
-        assert answer.json() == {"error": "no answer in time", "outcome": "unknown"}
+        assert answer.json() == fields(answer.text, "unknown")
     sockets = test_client(app)
     with pytest.raises(TimedOutError), sockets.websocket_connect("/live"):
         pass

@@ -17,6 +17,7 @@ from starlette.responses import JSONResponse
 
 from rafthttp import ShutdownError
 from rafthttp.http import Tokens
+from rafthttp.http.details import MAY_SEE_DETAILS
 
 Scope: TypeAlias = MutableMapping[str, Any]
 Receive: TypeAlias = Callable[[], Awaitable[MutableMapping[str, Any]]]
@@ -77,7 +78,7 @@ class Guard:
         address: returns the node's own address, which may be unknown before the node starts.
         token: the token or tokens to accept. None accepts requests without a token.
         allow: the networks that may use the service. If empty, all may.
-        open_paths: paths that everybody may use.
+        open_paths: paths that everybody may use. Only those who may use the others get details.
     """
 
     def __init__(
@@ -97,9 +98,10 @@ class Guard:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve one ASGI connection."""
-        if scope["type"] == "http" and route_path(scope) not in self._open_paths:
+        if scope["type"] == "http":
             refusal = self.refusal(scope)
-            if refusal is not None:
+            scope[MAY_SEE_DETAILS] = refusal is None
+            if refusal is not None and route_path(scope) not in self._open_paths:
                 await refusal(scope, receive, send)
                 return
         await self._app(scope, receive, send)
@@ -114,9 +116,9 @@ class Guard:
             if host is not None and host not in {"localhost", self._host()}:
                 return error_response(
                     403,
-                    "without a token, the URL must have an IP address, localhost or"
-                    f" {self._host()} as its host. Use one of them, or set a token (--token-file,"
-                    " or `token` of admin_app)",
+                    "without a token, the URL must have an IP address, localhost or the host of"
+                    " the node's address as its host. Use one of them, or set a token"
+                    " (--token-file, or `token` of admin_app)",
                 )
         else:
             authorization = headers.get(b"authorization", b"").decode("latin-1")
@@ -143,7 +145,10 @@ class Guard:
         client = scope.get("client")
         if client is None or any(_is_forwarding(name) for name, _ in scope["headers"]):
             return False  # this is the address of a proxy, not of the client
-        address = ip_address(client[0].partition("%")[0])
+        try:
+            address = ip_address(client[0].partition("%")[0])
+        except ValueError:  # a test client, or a Unix socket
+            return False
         mapped = getattr(address, "ipv4_mapped", None)
         return any((mapped or address) in network for network in self._allow)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import weakref
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import (
     _AsyncGeneratorContextManager,
     _GeneratorContextManager,
@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, Self, Type
 from rafthttp.client import direct
 from rafthttp.client.background import Background
 from rafthttp.client.feature_call import SendableUse
-from rafthttp.client.invocation import Invocation
+from rafthttp.client.invocation import Invocation, Sendable
 from rafthttp.client.settings import ClientSettings
 from rafthttp.features.cache.handles import AsyncCache, Cache
 from rafthttp.features.locks import client as locks
@@ -31,6 +31,7 @@ from rafthttp.http.security.access import HeadersFactory
 from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.durations import Duration, seconds_of
+from rafthttp.raft.support.effects import call_counted, counted
 from rafthttp.raft.support.generations import generation
 
 if TYPE_CHECKING:
@@ -117,7 +118,10 @@ class Client(_BaseClient):
         return Cache(self._use)
 
     def _use(self, call: FeatureCall) -> bytes:
-        return direct.send(self._background(), SendableUse(call))
+        return self._send(SendableUse(call))
+
+    def _send(self, call: Sendable) -> bytes:
+        return call_counted(call.is_query, direct.send, self._background(), call)
 
     def call(
         self, function: Callable[Concatenate[Any, P], R], /, *args: P.args, **kwargs: P.kwargs
@@ -135,7 +139,7 @@ class Client(_BaseClient):
             TypeError: the arguments do not fit, and nothing was sent.
         """
         call = Invocation(function, args, kwargs, None)
-        result: R = call.result(direct.send(self._background(), call))
+        result: R = call.result(self._send(call))
         return result
 
     def call_once(
@@ -148,7 +152,7 @@ class Client(_BaseClient):
     ) -> R:
         """Call a command once for a key, such as the id of a task; see `Node.call_once`."""
         call = Invocation(function, args, kwargs, key)
-        result: R = call.result(direct.send(self._background(), call))
+        result: R = call.result(self._send(call))
         return result
 
     def call_stale(
@@ -164,7 +168,7 @@ class Client(_BaseClient):
             Exception: the other errors of `call`.
         """
         call = Invocation(function, args, kwargs, None, is_stale=True)
-        result: R = call.result(direct.send(self._background(), call))
+        result: R = call.result(self._send(call))
         return result
 
     def lock(
@@ -212,14 +216,17 @@ class AsyncClient(_BaseClient):
         return AsyncCache(self._use)
 
     async def _use(self, call: FeatureCall) -> bytes:
-        return await direct.send_on_loop(self._background(), SendableUse(call))
+        return await self._send(SendableUse(call))
+
+    def _send(self, call: Sendable) -> Awaitable[bytes]:
+        return counted(direct.send_on_loop(self._background(), call), call.is_query)
 
     async def call(
         self, function: Callable[Concatenate[Any, P], R], /, *args: P.args, **kwargs: P.kwargs
     ) -> R:
         """Call a command or a query; see `Client.call`."""
         call = Invocation(function, args, kwargs, None)
-        result: R = call.result(await direct.send_on_loop(self._background(), call))
+        result: R = call.result(await self._send(call))
         return result
 
     async def call_once(
@@ -232,7 +239,7 @@ class AsyncClient(_BaseClient):
     ) -> R:
         """Call a command once for a key; see `Node.call_once`."""
         call = Invocation(function, args, kwargs, key)
-        result: R = call.result(await direct.send_on_loop(self._background(), call))
+        result: R = call.result(await self._send(call))
         return result
 
     async def call_stale(
@@ -240,7 +247,7 @@ class AsyncClient(_BaseClient):
     ) -> R:
         """Call a query on a copy of the state that may be behind; see `Client.call_stale`."""
         call = Invocation(function, args, kwargs, None, is_stale=True)
-        result: R = call.result(await direct.send_on_loop(self._background(), call))
+        result: R = call.result(await self._send(call))
         return result
 
     def lock(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Awaitable, Sequence
+from collections.abc import Sequence
 from functools import cache
 from typing import Any, Final, NamedTuple
 
@@ -14,6 +14,8 @@ from rafthttp.features.cache.handles import AsyncCache, Cache
 from rafthttp.features.cache.requests import Request
 from rafthttp.http.address_lists import split_list
 from rafthttp.node.guesses import callers
+from rafthttp.raft.errors import RaftError
+from rafthttp.raft.support.effects import note_effect
 
 
 class _Clients(NamedTuple):
@@ -45,10 +47,18 @@ class Caches:
         self.on_loop: Final = AsyncCache(self._send_on_loop)
 
     def _send(self, request: Request[Any]) -> bytes:
-        return self._current().blocking._use(request)
+        try:
+            return self._current().blocking._use(request)
+        except RaftError:
+            note_effect()  # the view may have written to its database, and expects no such error
+            raise
 
-    def _send_on_loop(self, request: Request[Any]) -> Awaitable[bytes]:
-        return self._current().on_loop._use(request)
+    async def _send_on_loop(self, request: Request[Any]) -> bytes:
+        try:
+            return await self._current().on_loop._use(request)
+        except RaftError:
+            note_effect()
+            raise
 
     def _current(self) -> _Clients:
         """Return the clients. Those that it replaces close behind their last call."""

@@ -65,6 +65,7 @@ class Request:
         subprotocols: What the client of such a WebSocket offers; some servers remove the header.
         port: The local port of the connection, if the web server provides it.
         signature: The member's signature, once `Handler` has checked it.
+        may_see_details: Whether a token or a list of networks has admitted the sender.
     """
 
     method: str
@@ -81,6 +82,7 @@ class Request:
     subprotocols: tuple[str, ...] = ()
     port: int | None = None
     signature: Signature | None = None
+    may_see_details: bool = False
 
     @property
     def target(self) -> str:

@@ -57,11 +57,13 @@ from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime.commands.proposals import check_command
 from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
 from rafthttp.raft.support.durations import Duration, seconds_of
+from rafthttp.raft.support.effects import counted
 from rafthttp.raft.support.refusals import refusable
 from rafthttp.raft.transport.protocols import ServerAddressProvider
 from rafthttp.raft.types import Index, Leader, ServerAddress, ServerID
 from rafthttp.state.calls import Calls
 from rafthttp.state.changes import Change
+from rafthttp.state.encoding.definition import KIND, QUERY
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.sessions.client import ClientSession
 from rafthttp.state.sessions.envelope import Payload, SessionRequest
@@ -296,7 +298,7 @@ class Node(Generic[M]):
             application = node.wsgi(get_wsgi_application())  # Django
 
         `rafthttp member`, or else the first request, starts the member process. Views call it with
-        `Client(node)`. A `RaftError` is answered with 503, or with 504 if its outcome is unknown.
+        `Client(node)`. A `RaftError` is answered with 503, or with 504 if a command may be applied.
         In a worker, `leader`, `health` and the like ask the member, and raise `ShutdownError` if
         there is none.
 
@@ -315,7 +317,7 @@ class Node(Generic[M]):
             application = node.mount(get_asgi_application())  # Django
 
         The node starts and stops with the application; without lifespan events it starts at the
-        first request. A `RaftError` is answered with 503, or with 504 if its outcome is unknown.
+        first request. A `RaftError` is answered with 503, or with 504 if a command may be applied.
 
         The node's own paths are served in front of the application's middleware and routes. With
         `trust=`, the middleware stays in front, so it needs Starlette or FastAPI.
@@ -403,7 +405,9 @@ class Node(Generic[M]):
             TypeError: the arguments do not fit, and nothing was sent; or the node has no
                 `StateMachine`.
         """
-        result: R = await self._typed_calls().call(function, args, kwargs)
+        result: R = await counted(
+            self._typed_calls().call(function, args, kwargs), _is_query(function)
+        )
         return result
 
     async def call_once(
@@ -430,7 +434,8 @@ class Node(Generic[M]):
                 more than 16 KiB, or the results of all keys have filled 64 MiB.
             Exception: as `call`.
         """
-        result: R = await self._typed_calls().call(function, args, kwargs, key=key)
+        call = self._typed_calls().call(function, args, kwargs, key=key)
+        result: R = await counted(call, _is_query(function))
         return result
 
     @refusable
@@ -525,7 +530,7 @@ class Node(Generic[M]):
                     await self._typed_calls().wait_active(timeout or self._call_timeout)
                 self._typed.fsm.check_readable(data)
             check_command(data)
-            return await requests.apply(data, timeout, request_id, request_payload)
+            return await counted(requests.apply(data, timeout, request_id, request_payload))
         except RaftError:
             await asyncio.sleep(0)  # as `refusable`, which would cost every command a coroutine
             raise
@@ -743,9 +748,9 @@ class Node(Generic[M]):
 
     async def probe(self, request: Request) -> Response:
         """Answer `GET …/healthz` and `GET …/readyz`, for adapters to web servers."""
-        return await answer_probe(
-            request.path, self._runner.serving, self._runner.why_not_running()
-        )
+        runner = self._runner
+        handler = None if runner.running is None else self.handler
+        return await answer_probe(request, runner.serving, runner.why_not_running(), handler)
 
     # -- inside
 
@@ -782,12 +787,19 @@ class Node(Generic[M]):
         feature, runner = features.by_request[call.kind], self._runner
         is_stale = call.is_stale and (runner.running is None or has_usable_copy(runner.parts))
         answer = feature.answer_stale(call.operation) if is_stale else None
-        return answer or await feature.answer(call.operation, self._call_timeout, None, "")
+        if answer:
+            return answer
+        asked = feature.answer(call.operation, self._call_timeout, None, "")
+        return await counted(asked, call.operation.is_query)
 
     def _typed_calls(self) -> Calls:
         if self._typed is None:
             raise TypeError("call() needs a StateMachine; an FSM gets its commands from apply()")
         return self._typed.calls
+
+
+def _is_query(function: Callable[..., Any]) -> bool:
+    return getattr(function, KIND, None) == QUERY
 
 
 def _seconds(duration: Duration | None, name: str = "timeout") -> float | None:

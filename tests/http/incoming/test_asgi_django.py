@@ -15,6 +15,7 @@ from typing import Any
 import httpx
 import pytest
 
+from harness.error_ids import fields
 from harness.pages import block
 from harness.servers.ports import free_ports
 from harness.servers.web_servers import COMMANDS, without
@@ -172,7 +173,7 @@ def test_a_django_project_serves_the_endpoint_of_its_node(
         for outcome, status in (("definite", 503), ("unknown", 504), ("other", 500)):
             answer = http.get(f"{first}/fail/{outcome}")
             assert answer.status_code == status
-            assert status == 500 or answer.json() == {"error": "no leader", "outcome": outcome}
+            assert status == 500 or answer.json() == fields(answer.text, outcome)
         logged = {name: len(log(name)) for name in ("n1", "n2")}
         for name, process in zip(("n2", "n1"), reversed(processes), strict=True):
             process.send_signal(signal.SIGTERM)

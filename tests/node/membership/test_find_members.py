@@ -12,6 +12,7 @@ import httpx
 import pytest
 from starlette.applications import Starlette
 
+from harness.error_ids import details
 from harness.memory_cluster import Recorder
 from harness.servers.in_process import served
 from harness.servers.ports import free_ports
@@ -125,10 +126,10 @@ async def test_without_all_members_the_log_and_the_probe_name_a_repair(tmp_path,
         await until(lambda: warnings(caplog, "Start n3 with"), "a warning")
         async with httpx.AsyncClient(trust_env=False, timeout=30) as http:
             probe = await http.get(f"http://{at[3]}/raft/readyz")
-    for text in (warnings(caplog, "Start n3 with")[0], probe.text):
+    for text in (warnings(caplog, "Start n3 with")[0], details(probe.text, caplog.text)):
         assert f"old addresses: n1 at {at[0]}, n2 at {at[1]}, n3 at {at[2]}" in text
     (tmp_path / "peers.json").write_text(json.dumps([{"id": "n1", "address": at[3]}]))
-    words = probe.text.split("`")[1].replace("DIR", "n1").split()
+    words = details(probe.text, caplog.text).split("`")[1].replace("DIR", "n1").split()
     command = await asyncio.create_subprocess_exec(sys.executable, "-m", *words, cwd=tmp_path)
     assert await command.wait() == 0
     for name in ("n2", "n3"):

@@ -8,6 +8,7 @@ import httpx
 import pytest
 from starlette.applications import Starlette
 
+from harness.error_ids import details
 from harness.memory_cluster import Recorder
 from harness.servers.in_process import served
 from harness.servers.ports import free_ports
@@ -53,7 +54,7 @@ def copy_of(data_dir):
         pytest.param(True, True, id="with the same address in its settings"),
     ],
 )
-async def test_a_twin_takes_no_part(tmp_path, at, of_leader, is_clone):
+async def test_a_twin_takes_no_part(tmp_path, at, of_leader, is_clone, caplog):
     form_cluster(tmp_path, at[:3])
     async with AsyncExitStack() as stack:
         hosts = {}
@@ -76,7 +77,8 @@ async def test_a_twin_takes_no_part(tmp_path, at, of_leader, is_clone):
             async with httpx.AsyncClient(trust_env=False, timeout=30) as http:
                 probe = await http.get(f"http://{at[3]}/raft/readyz")
             assert probe.status_code == 503
-            assert f"still answers at {original.address}, so this one takes no part" in probe.text
+            logged = details(probe.text, caplog.text)
+            assert f"still answers at {original.address}, so this one takes no part" in logged
             with pytest.raises(MembershipError, match="runs twice"):
                 await twin.leave()
             known = original.raft.get_configuration()

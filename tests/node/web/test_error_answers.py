@@ -5,6 +5,7 @@ import json
 import pytest
 from django.core.signals import got_request_exception
 
+from harness.error_ids import error_id, fields
 from rafthttp.node.web.error_answers import ErrorAnswers
 from rafthttp.raft.errors import Outcome, RaftError
 
@@ -39,9 +40,10 @@ def reporting(error):
 async def test_the_answer_has_the_outcome_and_the_other_headers(outcome, status):
     start, body = await serve(reporting(RaftError("why", outcome=outcome)), [])
     assert start["status"] == status
-    assert json.loads(body["body"]) == {"error": "why", "outcome": outcome.value}
+    assert json.loads(body["body"]) == fields(body["body"].decode(), outcome.value)
     assert start["headers"] == [
-        (b"Vary", b"Origin"),
+        (b"vary", b"Origin"),
+        (b"raft-error-id", error_id(body["body"].decode()).encode()),
         (b"content-type", b"application/json"),
         (b"content-length", b"%d" % len(body["body"])),
     ]

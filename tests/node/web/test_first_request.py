@@ -8,6 +8,7 @@ import httpx
 import pytest
 from fastapi import FastAPI
 
+from harness.error_ids import details
 from harness.servers.in_process import address_of, loopback_listener, served
 from harness.waiting import until
 from rafthttp import Node, ShutdownError, StateMachine, command
@@ -72,7 +73,7 @@ async def test_a_request_that_is_cancelled_does_not_cancel_the_start():
     await node.stop()
 
 
-async def test_the_program_may_still_start_the_node_and_a_stop_is_final():
+async def test_the_program_may_still_start_the_node_and_a_stop_is_final(caplog):
     node = Node(Count)
     async with client_of(application(node)) as client:
         assert (await client.post("/up")).json() == 1
@@ -82,20 +83,22 @@ async def test_the_program_may_still_start_the_node_and_a_stop_is_final():
                 await node.start()
         answer = await client.post("/up")
     assert answer.status_code == 503
-    assert "it was stopped" in answer.text
+    assert "it was stopped" in details(answer.text, caplog.text)
 
 
-async def test_a_failed_start_is_logged_once_named_in_answers_and_tried_again(
+async def test_a_failed_start_is_logged_once_hidden_in_answers_and_tried_again(
     tmp_path, caplog, monkeypatch
 ):
     monkeypatch.setattr(first_request, "_RETRY_SECONDS", 0)
     (tmp_path / "data").touch()
     node = Node(Count, data_dir=tmp_path / "data")
     async with client_of(application(node)) as client:
-        for answer in (await client.post("/up"), await client.get("/raft/healthz")):
+        for path in ("/up", "/raft", "/raft/healthz"):
+            answer = await client.request("GET" if "healthz" in path else "POST", path)
             assert answer.status_code == 503
-            assert "could not start" in answer.text
-            assert "is not a directory" in answer.text
+            assert "could not start" in details(answer.text, caplog.text)
+            assert "is not a directory" in details(answer.text, caplog.text)
+            assert "directory" not in answer.text
         assert (await client.get("/openapi.json")).status_code == 200
         (record,) = [one for one in caplog.records if one.levelname == "ERROR"]
         assert "is not a directory" in record.getMessage()

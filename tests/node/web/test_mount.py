@@ -14,6 +14,7 @@ from starlette.middleware.httpsredirect import HTTPSRedirectMiddleware
 from starlette.middleware.trustedhost import TrustedHostMiddleware
 from starlette.staticfiles import StaticFiles
 
+from harness.error_ids import fields
 from harness.memory_cluster import Recorder
 from harness.servers.in_process import address_of, loopback_listener, served
 from harness.waiting import until
@@ -152,7 +153,7 @@ async def test_any_asgi_application_answers_a_raft_error(outcome, status):
         assert (await client.get("/")).text == "own"
         answer = await client.get(f"/{outcome}")
     assert answer.status_code == status
-    assert answer.json() == {"error": "no <leader>", "outcome": outcome}
+    assert answer.json() == fields(answer.text, outcome)
 
 
 @pytest.mark.parametrize("path", ["/raft/healthz", "/shop/raft/healthz"])

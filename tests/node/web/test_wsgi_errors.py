@@ -6,6 +6,7 @@ from flask import Blueprint, Flask, signals
 from werkzeug.middleware.proxy_fix import ProxyFix
 from werkzeug.test import Client
 
+from harness.error_ids import details, fields
 from rafthttp.node.web.wsgi_errors import WsgiErrorAnswers
 from rafthttp.raft.errors import Outcome, RaftError
 
@@ -50,11 +51,12 @@ def test_flask_answers_with_the_outcome(outcome, status, wrapper, debug, caplog)
     app.debug = debug
     response = app.test_client().get("/")
     assert response.status_code == status
-    assert response.json == {"error": "why", "outcome": outcome.value}
+    assert response.json == fields(response.text, outcome.value)
+    assert details(response.text, caplog.text).endswith("RaftError: why")
     assert response.content_length == len(response.data)
     if wrapper != "opaque":
         assert response.headers["Vary"] == "Origin"
-        assert not caplog.records
+        assert [record.name for record in caplog.records] == ["rafthttp.node"]
 
 
 def test_another_error_stays_a_500():
@@ -103,7 +105,8 @@ def test_the_500_of_django_is_replaced_and_closed(outcome, status):
         return Body([b"oops"])
 
     response = Client(WsgiErrorAnswers(app)).get("/")
-    assert (response.status_code, response.json["error"], closed) == (status, "why", [True])
+    assert (response.status_code, closed) == (status, [True])
+    assert response.json == fields(response.text, outcome.value)
     assert (response.headers["Vary"], response.content_length) == ("Origin", len(response.data))
 
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from harness.error_ids import details
 from harness.servers.echoing_member import echoing_member, host_at
 from rafthttp.node.workers import passing
 from rafthttp.node.workers.messages import PASSED, framed
@@ -36,16 +37,18 @@ def test_the_member_answers_with_the_scheme_that_the_worker_saw():
     assert (response.body, response.headers) == (b"GET /raft\n", (("scheme", "https"),))
 
 
-def test_without_a_member_the_answer_is_definite_and_has_the_reason(lonely):
+def test_without_a_member_the_answer_is_definite_and_the_log_has_the_reason(lonely, caplog):
     assert "is starting or has ended" in refusal_text(lonely)
     lonely.failure = "no module\nnamed shop"
-    assert refusal_text(lonely).endswith("does not run: no module named shop\n")
+    text = refusal_text(lonely)
+    assert "shop" not in text
+    assert details(text, caplog.text).endswith("does not run: no module named shop")
 
     def malformed():
         raise ConfigError("RAFTHTTP_MEMBERS is malformed")
 
     lonely.place = malformed
-    assert "RAFTHTTP_MEMBERS is malformed" in refusal_text(lonely)
+    assert "RAFTHTTP_MEMBERS is malformed" in details(refusal_text(lonely), caplog.text)
 
 
 def test_a_member_that_does_not_confirm_never_gets_the_request(lonely):

@@ -11,6 +11,7 @@ import pytest
 from fastapi import FastAPI
 from prometheus_client import generate_latest
 
+from harness.error_ids import details
 from harness.servers import typed_nodes
 from harness.servers.ports import free_ports
 from harness.servers.typed_nodes import Empty, TypedNodes
@@ -74,7 +75,7 @@ async def test_the_member_counts_each_command_of_a_worker_once() -> None:
         assert counted() == first + 3
 
 
-async def test_the_probes_report_a_worker_that_cannot_work(monkeypatch) -> None:
+async def test_the_probes_report_a_worker_that_cannot_work(monkeypatch, caplog) -> None:
     async with WorkerNode(Empty) as node:
         await node.read()
         assert await node._runner.worker.obstacle(must_be_ready=False) is None
@@ -82,7 +83,8 @@ async def test_the_probes_report_a_worker_that_cannot_work(monkeypatch) -> None:
         async with httpx.AsyncClient(transport=httpx.ASGITransport(node.asgi)) as http:
             for probe in ("healthz", "readyz"):
                 answer = await http.get(f"http://localhost/raft/{probe}")
-                assert (answer.status_code, answer.text.strip()) == (503, "start it again")
+                assert answer.status_code == 503
+                assert details(answer.text, caplog.text).endswith(": start it again")
 
 
 async def test_errors_of_the_member_arrive_with_their_types_and_attributes(tmp_path: Path) -> None:

@@ -5,10 +5,10 @@ Knows ASGI through `http.incoming.asgi`. `Handler` decides what a request means.
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Awaitable, Callable, MutableMapping
 from typing import Any
 
+from rafthttp.http.details import MAY_SEE_DETAILS
 from rafthttp.http.incoming.asgi import Receive, Scope, Send, serve, serve_lifespan
 from rafthttp.http.messages import NOTHING_DONE, Request, Response, text_response
 from rafthttp.http.probes import HEALTH, is_probe, probe_paths
@@ -18,9 +18,8 @@ from rafthttp.node.runner import Runner
 from rafthttp.node.served import ServedNode
 from rafthttp.node.web.asgi_passing import AsgiPasser
 from rafthttp.node.web.first_request import FirstRequest
+from rafthttp.node.web.probes import for_anybody
 from rafthttp.node.workers.passing import Passer
-
-_log = logging.getLogger("rafthttp.node")
 
 
 class Endpoint:
@@ -52,9 +51,6 @@ class Endpoint:
         self._passer = AsgiPasser(passer)
         self._own_paths = (node.path, *probe_paths(node.path))
         self._runner = runner
-        self._is_silent = False
-        """Set by the first request: later refusals are not worth a warning. Either the node did run
-        and is stopping, or the warning was logged."""
 
     async def __call__(
         self,
@@ -77,11 +73,10 @@ class Endpoint:
             return
         handler = self._node.handler
         if is_probe(scope["path"]):
-            await serve(self._node.probe, scope, receive, send)
+            await self._probe(scope, receive, send)
         elif handler is None:
             await serve(self._refuse, scope, receive, send)
         else:
-            self._is_silent = True
             await serve(handler.handle, scope, receive, send)
 
     def check_server(self, receive: Receive | None) -> None:
@@ -95,16 +90,23 @@ class Endpoint:
         if not is_probe(path):
             await self._passer.serve(endpoint, scope, receive, send)
             return
-        if self._runner.worker is not None and self._runner.worker.failure is not None:
-            await serve(self._node.probe, scope, receive, send)
+        # The member process knows no token of `admin_app`, so the worker asks it for the details.
+        worker = self._runner.worker
+        if worker is not None and (worker.failure is not None or scope.get(MAY_SEE_DETAILS)):
+            await self._probe(scope, receive, send)
             return
         # `admin_app` may have a web server of its own, of any kind.
         answer = self._passer.serve if path.endswith(self._own_paths) else self._passer.relay
         await answer(health if path.endswith(HEALTH) else readiness, scope, receive, send)
 
+    async def _probe(self, scope: Scope, receive: Receive, send: Send) -> None:
+        async def answer(request: Request) -> Response:
+            request.may_see_details = bool(scope.get(MAY_SEE_DETAILS))
+            return await self._node.probe(request)
+
+        await serve(answer, scope, receive, send)
+
     async def _refuse(self, request: Request) -> Response:
-        text = self._runner.why_not_running()
-        if not self._is_silent:
-            self._is_silent = True
-            _log.warning("refused a request from %s: %s", request.client, text)
+        """Refuse without details: a node that does not run cannot check a signature."""
+        text = for_anybody(self._runner.why_not_running(), "is not running: it is starting")
         return text_response(503, text, NOTHING_DONE)

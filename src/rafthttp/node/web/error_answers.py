@@ -1,104 +1,139 @@
 """Answer a request that failed with a `RaftError`, in any ASGI application.
 
-The status is 503 if nothing was done, so that the client may repeat the request. It is 504 if the
-command may still be applied.
+`failed_requests.py` decides the answer. A browser gets the site's own error page as its body.
 """
 
 from __future__ import annotations
 
-import json
-import sys
-from collections.abc import MutableMapping
-from contextvars import ContextVar
+import inspect
+from collections.abc import MutableMapping, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
+from rafthttp.http.details import ERROR_ID_HEADER
 from rafthttp.http.incoming.asgi import Application, Receive, Scope, Send
-from rafthttp.raft.errors import Outcome, RaftError
+from rafthttp.http.messages import encoded_headers
+from rafthttp.node.web.failed_requests import (
+    Answer,
+    Visit,
+    current_visit,
+    visiting,
+    wants_page,
+    watch_frameworks,
+)
+from rafthttp.raft.errors import RaftError
 
 if TYPE_CHECKING:  # an application that serves aiohttp or Django does not have it
     from starlette.requests import HTTPConnection
     from starlette.responses import Response
 
-JSON: Final = "application/json"
-DESCRIBE_BODY: Final = ("content-type", "content-length", "content-encoding", "etag")
-
-caught_errors: Final[ContextVar[list[BaseException | None]]] = ContextVar("rafthttp_request_errors")
-"""The exceptions that Django or Flask has caught during the current request."""
+_VISIT: Final = "rafthttp.visit"
+"""The key in a scope. A request passes several `ErrorAnswers` if applications are nested."""
 
 
-def answer_to(error: RaftError) -> tuple[bytes, int]:
-    """Return the body and the status."""
-    fields = {"error": str(error), "outcome": error.outcome.value}
-    body = json.dumps(fields, separators=(",", ":")).encode()
-    return body, 503 if error.outcome is Outcome.DEFINITE else 504
-
-
-async def answer_error(request: HTTPConnection, error: Exception) -> Response:
-    """Be the exception handler of a Starlette application."""
+async def answer_error(apps: Sequence[Any], request: HTTPConnection, error: Exception) -> Response:
+    """Be the exception handler of the first Starlette application, which is inside the others."""
     from starlette.responses import Response
 
     if not isinstance(error, RaftError) or request.scope["type"] != "http":
         raise error  # a WebSocket gets no response
-    return Response(*answer_to(error), media_type=JSON)
+    answer, is_page = current_visit().answer(error), _wants_page(request.scope)
+    response = None
+    if is_page:
+        with suppress(RaftError):  # the page needs the cluster, too
+            response = await _own_page(apps, request, error, answer.status)
+    if response is None:
+        body, media_type = answer.body(is_page)
+        response = Response(body, media_type=media_type)
+    response.status_code = answer.status
+    response.headers[ERROR_ID_HEADER] = answer.error_id
+    return response
+
+
+async def _own_page(
+    apps: Sequence[Any], request: HTTPConnection, error: RaftError, status: int
+) -> Response | None:
+    """Return the response of the nearest handler for this status, or else for 500."""
+    from starlette.concurrency import run_in_threadpool
+    from starlette.exceptions import HTTPException
+
+    for app in apps:
+        for key in (status, 500, Exception):
+            if (handler := app.exception_handlers.get(key)) is not None:
+                given = HTTPException(status) if key == status else error
+                if inspect.iscoroutinefunction(handler):
+                    page = handler(request, given)
+                else:
+                    page = await run_in_threadpool(handler, request, given)
+                response: Response | None = await page if inspect.isawaitable(page) else page
+                return response
+    return None
 
 
 class ErrorAnswers:
     """Answers the `RaftError` that an application raises, or for which Django answers 500.
 
     Django reports the exception by a signal, also from within wrappers such as those of Channels.
+
+    Args:
+        app: the application.
+        site: the Starlette application whose middleware `app` is. It has the error pages.
     """
 
-    def __init__(self, app: Application) -> None:
+    def __init__(self, app: Application, site: Any = None) -> None:
         self.app = app
+        self._site = site
         watch_frameworks()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve one ASGI connection."""
-        if scope["type"] != "http":
+        if scope["type"] != "http" or _VISIT in scope:
             await self.app(scope, receive, send)
             return
-        errors: list[BaseException | None] = []
+        visit = Visit()
         has_begun = is_replaced = False
 
         async def send_or_replace(message: MutableMapping[str, Any]) -> None:
             nonlocal has_begun, is_replaced
             if message["type"] == "http.response.start":
                 has_begun = True
-                if message["status"] == 500 and errors and isinstance(errors[0], RaftError):
-                    is_replaced = True
-                    await _send_answer(errors[0], message.get("headers", ()), send)
+                if (answer := visit.correction(message["status"])) is not None:
+                    is_page = _wants_page(scope)
+                    keeps_body = is_page and message["status"] == 500
+                    is_replaced = not keeps_body
+                    await _begin(answer, message.get("headers", ()), is_page, keeps_body, send)
+                    return
             if not is_replaced:
                 await send(message)
 
-        token = caught_errors.set(errors)
+        scope[_VISIT] = True
         try:
-            await self.app(scope, receive, send_or_replace)
+            with visiting(visit):
+                await self.app(scope, receive, send_or_replace)
         except RaftError as error:
             if has_begun:
                 raise
-            await _send_answer(error, (), send)
+            if self._site is None or not _wants_page(scope):
+                await _begin(visit.answer(error), (), _wants_page(scope), False, send)
+            else:
+                from starlette.requests import Request
+
+                with visiting(visit):
+                    page = await answer_error((self._site,), Request(scope, receive), error)
+                await page(scope, receive, send)
         finally:
-            caught_errors.reset(token)
+            scope.pop(_VISIT, None)
 
 
-def watch_frameworks() -> None:
-    """Let Django and Flask, if they are in use, add to `caught_errors`."""
-    for module in ("django.core.signals", "flask.signals"):
-        signals = sys.modules.get(module)
-        # Flask before 2.3 has signals only with blinker.
-        if signals is not None and vars(signals).get("signals_available", True):
-            signals.got_request_exception.connect(_note_error)
+def _wants_page(scope: Scope) -> bool:
+    return wants_page(dict(scope.get("headers", ())).get(b"accept", b"").decode("latin-1"))
 
 
-def _note_error(sender: object = None, **_: object) -> None:
-    caught_errors.get([]).append(sys.exception())
-
-
-async def _send_answer(error: RaftError, headers: Any, send: Send) -> None:
-    """Send the answer, with those headers of the application that do not describe its own body."""
-    body, status = answer_to(error)
-    described = [name.encode() for name in DESCRIBE_BODY]
-    fields = [(name, value) for name, value in headers if name.lower() not in described]
-    fields += [(b"content-type", JSON.encode()), (b"content-length", b"%d" % len(body))]
-    await send({"type": "http.response.start", "status": status, "headers": fields})
-    await send({"type": "http.response.body", "body": body})
+async def _begin(answer: Answer, headers: Any, is_page: bool, keeps_body: bool, send: Send) -> None:
+    """Send the head of the answer, and its body unless the application's follows."""
+    decoded = [(name.decode("latin-1"), value.decode("latin-1")) for name, value in headers]
+    fields, body = answer.rewrite(decoded, is_page, keeps_body)
+    encoded = encoded_headers(tuple(fields))
+    await send({"type": "http.response.start", "status": answer.status, "headers": encoded})
+    if body is not None:
+        await send({"type": "http.response.body", "body": body})

@@ -162,29 +162,30 @@ def _add_to_starlette(app: Starlette, new: Mount) -> None:
 
     def build_with_front() -> Any:
         _answer_errors(app)  # for sub-applications that were mounted later
-        return _with_front(build(), new)
+        return _with_front(app, build(), new)
 
     vars(app)["build_middleware_stack"] = build_with_front
     if app.middleware_stack is not None:
-        app.middleware_stack = _with_front(app.middleware_stack, new)
+        app.middleware_stack = _with_front(app, app.middleware_stack, new)
 
 
-def _answer_errors(app: Any) -> None:
+def _answer_errors(app: Any, *outer: Any) -> None:
     """Add the handler to an application and those mounted in it, unless they have their own."""
     if isinstance(handlers := getattr(app, "exception_handlers", None), dict):
-        handlers.setdefault(RaftError, answer_error)
+        outer = (app, *outer)
+        handlers.setdefault(RaftError, partial(answer_error, outer))
     for route in getattr(app, "routes", ()):
         if hasattr(route, "routes"):  # a `Mount` or a `Host`
-            _answer_errors(getattr(route, "app", None))
+            _answer_errors(getattr(route, "app", None), *outer)
 
 
-def _with_front(stack: Any, new: Mount) -> Any:
+def _with_front(app: Starlette, stack: Any, new: Mount) -> Any:
     from starlette.middleware.errors import ServerErrorMiddleware
 
     if not isinstance(stack, ServerErrorMiddleware):
-        return Front(stack, new, has_routes=True)
+        return Front(ErrorAnswers(stack, app), new, has_routes=True)
     # It stays outermost: OpenTelemetry instruments no application that begins otherwise.
-    stack.app = Front(stack.app, new, has_routes=True)
+    stack.app = Front(ErrorAnswers(stack.app, app), new, has_routes=True)
     return stack
 
 

@@ -2,26 +2,73 @@
 
 `GET …/healthz` has 200 while the node works. If it has not, restart the process.
 `GET …/readyz` has 200 while the node can answer requests with the cluster's state. If it has not,
-send requests elsewhere; the answer is one sentence with the reason and what to do.
+send requests elsewhere. Anybody gets a short reason. The log, a trusted host and an operator with a
+token get a sentence with the details and what to do.
 """
 
 from __future__ import annotations
 
-from rafthttp.http.messages import Response, text_response
+from typing import Final
+
+from rafthttp.http.details import without_details
+from rafthttp.http.incoming.admission import check_signature
+from rafthttp.http.incoming.handler import Handler
+from rafthttp.http.messages import Request, Response, text_response
 from rafthttp.http.probes import HEALTH
 from rafthttp.node.serving import Serving
+from rafthttp.raft.errors import RequestRefusedError
+
+_REASONS: Final = (
+    "could not start",
+    "is not running: it was never started",
+    "is not running: it was stopped",
+    "has stopped, and must be started again",
+    "must be started again",
+    "runs alone",
+    "runs twice",
+    "knows no leader",
+    "left its cluster",
+    "is not a member yet",
+    "is not up to date yet",
+)
+"""The only parts of an obstacle that anybody may read. An obstacle is a text, because it may come
+from a member process of another release."""
 
 
-async def answer_probe(path: str, running: Serving | None, why_not_running: str) -> Response:
+async def answer_probe(
+    request: Request, running: Serving | None, why_not_running: str, handler: Handler | None
+) -> Response:
     """Answer a probe.
 
     Args:
-        path: The path of the request.
+        request: The probe.
         running: The node, or None while it does not run.
         why_not_running: The reason in that case.
+        handler: Knows the secret and the trusted hosts, if this process has it.
     """
+    is_health = request.path.endswith(HEALTH)
     if running is None:
         obstacle: str | None = why_not_running
     else:
-        obstacle = await running.obstacle(must_be_ready=not path.endswith(HEALTH))
-    return text_response(200, "ok") if obstacle is None else text_response(503, obstacle)
+        obstacle = await running.obstacle(must_be_ready=not is_health)
+    if obstacle is None:
+        return text_response(200, "ok")
+    if request.may_see_details or _is_of_member(request, handler):
+        return text_response(503, obstacle)
+    return text_response(503, for_anybody(obstacle, "has failed" if is_health else "is not ready"))
+
+
+def for_anybody(obstacle: str, otherwise: str) -> str:
+    """Return a short reason, and the id under which the log has the obstacle."""
+    reason = next((reason for reason in _REASONS if reason in obstacle), otherwise)
+    return without_details(f"the node {reason}", obstacle)
+
+
+def _is_of_member(request: Request, handler: Handler | None) -> bool:
+    if handler is None or handler.identity is None:
+        return False
+    try:
+        check_signature(handler.identity, request)
+    except RequestRefusedError:
+        return False
+    return True

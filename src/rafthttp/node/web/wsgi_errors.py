@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Generator, Iterable
 from functools import partial
 from types import GeneratorType
 from typing import Any, Final
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
-from rafthttp.node.web.error_answers import (
-    DESCRIBE_BODY,
-    JSON,
-    answer_to,
-    caught_errors,
+from rafthttp.http.details import ERROR_ID_HEADER
+from rafthttp.node.web.failed_requests import (
+    Visit,
+    current_visit,
+    visiting,
+    wants_page,
     watch_frameworks,
 )
 from rafthttp.node.workers.passing import status_line
@@ -35,7 +36,7 @@ class WsgiErrorAnswers:
 
     def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
         """Serve one request."""
-        errors: list[BaseException | None] = []
+        visit = Visit()
         replacement: list[bytes] = []
         has_begun = False
 
@@ -44,30 +45,42 @@ class WsgiErrorAnswers:
         ) -> Callable[[bytes], object]:
             nonlocal has_begun
             has_begun = True
-            if errors and status.startswith("500") and isinstance(errors[0], RaftError):
-                status, headers, body = _answer(errors[0], headers)
-                replacement.append(body)
+            if (answer := visit.correction(int(status[:3]))) is not None:
+                is_page = _wants_page(environ)
+                headers, body = answer.rewrite(headers, is_page, is_page and status[:3] == "500")
+                status = status_line(answer.status)
+                if body is not None:
+                    replacement.append(body)
             return start_response(status, headers, *exc_info, **named)
 
         def answer_raised(error: RaftError) -> bytes:
-            status, headers, body = _answer(error, [])
+            answer = visit.answer(error)
+            headers, body = answer.rewrite([], _wants_page(environ), keeps_body=False)
             # With `exc_info`, the web server raises the error again if it has sent a head.
-            start_response(status, headers, sys.exc_info() if has_begun else None)
-            return body
+            start_response(
+                status_line(answer.status), headers, sys.exc_info() if has_begun else None
+            )
+            return body or b""
 
-        def answering(pieces: Iterable[bytes]) -> Iterable[bytes]:
+        def answering(pieces: Generator[bytes]) -> Iterable[bytes]:
             try:
-                yield from pieces
+                while True:
+                    with visiting(visit):  # the web server's own code runs between two pieces
+                        piece = next(pieces, None)
+                    if piece is None or replacement:
+                        break
+                    yield piece
+                yield from replacement
             except RaftError as error:
                 yield answer_raised(error)
+            finally:
+                pieces.close()
 
-        token = caught_errors.set(errors)
         try:
-            response = self._app(environ, start_or_replace)
+            with visiting(visit):
+                response = self._app(environ, start_or_replace)
         except RaftError as error:
             return [answer_raised(error)]
-        finally:
-            caught_errors.reset(token)
         if not replacement:
             return answering(response) if isinstance(response, GeneratorType) else response
         if (close := getattr(response, "close", None)) is not None:
@@ -75,14 +88,8 @@ class WsgiErrorAnswers:
         return replacement
 
 
-def _answer(
-    error: RaftError, headers: list[tuple[str, str]]
-) -> tuple[str, list[tuple[str, str]], bytes]:
-    """Return the answer, with those headers of the application that do not describe its body."""
-    body, status = answer_to(error)
-    fields = [(name, value) for name, value in headers if name.lower() not in DESCRIBE_BODY]
-    fields += [("Content-Type", JSON), ("Content-Length", str(len(body)))]
-    return status_line(status), fields, body
+def _wants_page(environ: WSGIEnvironment) -> bool:
+    return wants_page(environ.get("HTTP_ACCEPT", ""))
 
 
 def _flask_in(app: Any) -> Any:
@@ -97,8 +104,22 @@ def _flask_in(app: Any) -> Any:
 
 def _answer_in_flask(app: Any, error: RaftError) -> Any:
     """Be the error handler, unless one for all exceptions has a better answer than 500."""
-    if (general := app.error_handler_spec[None][None].get(Exception)) is not None:
+    handlers, response = app.error_handler_spec[None], None
+    if (general := handlers[None].get(Exception)) is not None:
         response = app.make_response(app.ensure_sync(general)(error))
         if response.status_code != 500:
             return response
-    return app.response_class(*answer_to(error), content_type=JSON)
+    visit = current_visit()
+    answer = visit.answer(error)
+    if not _wants_page(sys.modules["flask"].request.environ):
+        body, media_type = answer.body(is_page=False)
+        response = app.response_class(body, content_type=media_type)
+    elif handlers.get(answer.status):
+        refusal = app.aborter.mapping[answer.status]()
+        response = app.make_response(app.handle_http_exception(refusal))
+    elif response is None:
+        visit.errors.append(error)
+        raise error  # Flask makes its page for 500, whose status `WsgiErrorAnswers` corrects
+    response.status_code = answer.status
+    response.headers[ERROR_ID_HEADER] = answer.error_id
+    return response

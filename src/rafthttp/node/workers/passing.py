@@ -21,6 +21,7 @@ from typing import Final
 import h11
 import msgspec
 
+from rafthttp.http.details import without_details
 from rafthttp.http.incoming.budgets import DRAIN_SECONDS
 from rafthttp.http.messages import NOTHING_DONE, Response, text_response
 from rafthttp.http.probes import is_probe
@@ -122,11 +123,11 @@ class Passer:
             except TimeoutError:
                 reason = "is busy or stopped: try again, or ask another member"
             except ConfigError as error:
-                reason = f"does not run: {printable(str(error), 1000)}"
+                reason = _does_not_run(str(error))
             except OSError as error:
-                reason = f"is starting or has ended ({error.strerror or error}): try again"
+                reason = "is starting or has ended: try again"
                 if failure := self.host.failure:
-                    reason = f"does not run: {printable(failure, 1000)}"
+                    reason = _does_not_run(failure)
                 elif isinstance(error, ConnectionRefusedError) and not request.is_probe:
                     # The member was killed. A follower that dials it begins an election only once
                     # it is refused, and requests that wait would keep the workers from that.
@@ -161,6 +162,11 @@ class Passer:
                 return _read_response(ours, has_body=not request.received.startswith(b"HEAD "))
             except (OSError, h11.RemoteProtocolError):
                 return text_response(504, "the member of this host has not answered", close=True)
+
+
+def _does_not_run(cause: str) -> str:
+    details = f"the member of this host does not run: {printable(cause, 1000)}"
+    return without_details("does not run", details)
 
 
 def _unavailable(reason: str) -> Response:

@@ -1,0 +1,143 @@
+"""Decide the answer to a request that failed with a `RaftError`, for ASGI and WSGI alike.
+
+The status is 503 if no command of the whole request was or may be applied, so that the client may
+repeat the request. Otherwise it is 504. A reused key gets 422, because no repetition can succeed.
+The answer has a fixed text and an id; the log has the error.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Final, NamedTuple
+
+from rafthttp.http.details import ERROR_ID_HEADER, new_error_id
+from rafthttp.raft.errors import Outcome, RaftError, RequestReusedError, describe_error, one_line
+from rafthttp.raft.support.effects import Effects, current_effects
+
+_log: Final = logging.getLogger("rafthttp.node")
+
+_DESCRIBE_BODY: Final = ("content-type", "content-length", "content-encoding", "etag")
+_TEXTS: Final = {
+    422: "the key of this request was used for another request",
+    503: "the service is unavailable; try again later",
+    504: "the service is unavailable; the request may have taken effect",
+}
+
+
+class Answer(NamedTuple):
+    """What a client learns of an error."""
+
+    status: int
+    outcome: Outcome
+    error_id: str
+
+    def body(self, is_page: bool) -> tuple[bytes, str]:
+        """Return the body and its type: JSON, or a page for a site that has none of its own."""
+        text = _TEXTS[self.status]
+        if is_page:
+            page = (
+                f'<!doctype html>\n<html lang="en"><title>Error {self.status}</title>\n'
+                f"<p>{text.capitalize()}.</p>\n<p>Error id: {self.error_id}</p></html>\n"
+            )
+            return page.encode(), "text/html; charset=utf-8"
+        fields = {"error": text, "outcome": self.outcome.value, "error_id": self.error_id}
+        return json.dumps(fields, separators=(",", ":")).encode(), "application/json"
+
+    def rewrite(
+        self, headers: list[tuple[str, str]], is_page: bool, keeps_body: bool
+    ) -> tuple[list[tuple[str, str]], bytes | None]:
+        """Return the application's headers for this answer, and the body unless its own stays."""
+        dropped = (ERROR_ID_HEADER.lower(), *(() if keeps_body else _DESCRIBE_BODY))
+        fields = [field for field in headers if field[0].lower() not in dropped]
+        fields.append((ERROR_ID_HEADER, self.error_id))
+        if keeps_body:
+            return fields, None
+        body, media_type = self.body(is_page)
+        return [*fields, ("Content-Type", media_type), ("Content-Length", str(len(body)))], body
+
+
+class Visit(Effects):
+    """One request to the application.
+
+    Attributes:
+        errors: the exceptions that Django or Flask has caught.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.errors: list[BaseException | None] = []
+        self._answered: tuple[RaftError, Answer] | None = None
+
+    def answer(self, error: RaftError) -> Answer:
+        """Return the answer as of now, and log the error. A request has one id."""
+        before, earlier = self._answered or (None, None)
+        is_definite = error.outcome is Outcome.DEFINITE and not self.are_possible
+        status = 422 if isinstance(error, RequestReusedError) else 503 if is_definite else 504
+        outcome = Outcome.DEFINITE if is_definite else Outcome.UNKNOWN
+        answer = Answer(status, outcome, new_error_id() if earlier is None else earlier.error_id)
+        if error is not before or answer != earlier:
+            text = one_line(describe_error(error))
+            _log.warning("answered %d with error id %s: %s", status, answer.error_id, text)
+        self._answered = error, answer
+        return answer
+
+    def correction(self, status: int) -> Answer | None:
+        """Return the answer that replaces a response which begins with this status, if any.
+
+        Middleware, such as that of sessions, may have sent a command after the error was answered.
+        """
+        if status == 500 and self.errors and isinstance(self.errors[0], RaftError):
+            return self.answer(self.errors[0])
+        if self._answered is not None:
+            error, earlier = self._answered
+            if status == earlier.status and (answer := self.answer(error)) != earlier:
+                return answer
+        return None
+
+
+_current: Final[ContextVar[Visit | None]] = ContextVar("rafthttp_visit", default=None)
+
+
+@contextmanager
+def visiting(visit: Visit) -> Iterator[None]:
+    """Count the commands of a block for a request, and for one that it is a part of."""
+    outer = current_effects.get()
+    token, effects_token = _current.set(visit), current_effects.set(visit)
+    try:
+        yield
+    finally:
+        current_effects.reset(effects_token)
+        _current.reset(token)
+        if outer is not None and visit.are_possible:
+            outer.begin()
+
+
+def current_visit() -> Visit:
+    """Return the current request. If nothing has counted its commands, it may have had some."""
+    if (visit := _current.get()) is None:
+        visit = Visit()
+        visit.begin()
+    return visit
+
+
+def wants_page(accept: str) -> bool:
+    """Return whether an `Accept` header is that of a browser, which names HTML first."""
+    return accept.partition(",")[0].partition(";")[0].strip().lower() == "text/html"
+
+
+def watch_frameworks() -> None:
+    """Let Django and Flask, if they are in use, add to `Visit.errors`."""
+    for module in ("django.core.signals", "flask.signals"):
+        signals = sys.modules.get(module)
+        # Flask before 2.3 has signals only with blinker.
+        if signals is not None and vars(signals).get("signals_available", True):
+            signals.got_request_exception.connect(_note_error)
+
+
+def _note_error(sender: object = None, **_: object) -> None:
+    current_visit().errors.append(sys.exception())

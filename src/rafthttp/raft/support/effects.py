@@ -1,0 +1,86 @@
+"""Count the commands of one HTTP request that were, or may still be, applied.
+
+The outcome of an error is about one call. An answer may say "definite" only if that holds for all
+calls of its request. A context variable ties a call to its request, also in the tasks and threads
+that inherit the context.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextvars import ContextVar
+from typing import Final, TypeVar
+
+from rafthttp.raft.errors import Outcome, RaftError
+
+_T = TypeVar("_T")
+
+_latest_stray = object()
+"""Replaced at each blocking command outside of a request. A view may have passed that command to a
+thread without its context, so it counts for all requests that are under way."""
+
+
+class Effects:
+    """The commands of one request. Any thread may add to them."""
+
+    def __init__(self) -> None:
+        self._commands: set[object] = set()
+        self._stray_before = _latest_stray
+
+    @property
+    def are_possible(self) -> bool:
+        """Whether a command was applied, is under way, or has an unknown outcome."""
+        return bool(self._commands) or self._stray_before is not _latest_stray
+
+    def begin(self) -> object:
+        """Count a command, and return the argument for `fail`."""
+        self._commands.add(command := object())
+        return command
+
+    def fail(self, command: object, error: RaftError) -> None:
+        """Stop counting a command if its error is definite."""
+        if error.outcome is Outcome.DEFINITE:
+            self._commands.discard(command)
+
+
+current_effects: Final[ContextVar[Effects | None]] = ContextVar("rafthttp_effects", default=None)
+
+
+def note_effect() -> None:
+    """Keep the current request from being answered as definite."""
+    global _latest_stray  # noqa: PLW0603 - one assignment needs no lock
+    if (effects := current_effects.get()) is None:
+        _latest_stray = object()
+    else:
+        effects.begin()
+
+
+def counted(call: Awaitable[_T], is_query: bool = False) -> Awaitable[_T]:
+    """Return a call to await, which counts for the current request unless it is a query."""
+    if is_query or (effects := current_effects.get()) is None:
+        return call
+    return _count(effects, call)
+
+
+async def _count(effects: Effects, call: Awaitable[_T]) -> _T:
+    command = effects.begin()
+    try:
+        return await call
+    except RaftError as error:
+        effects.fail(command, error)
+        raise
+
+
+def call_counted(is_query: bool, send: Callable[..., _T], *args: object) -> _T:
+    """Make a blocking call, which counts for the current request unless it is a query."""
+    if is_query:
+        return send(*args)
+    if (effects := current_effects.get()) is None:
+        note_effect()
+        return send(*args)
+    command = effects.begin()
+    try:
+        return send(*args)
+    except RaftError as error:
+        effects.fail(command, error)
+        raise

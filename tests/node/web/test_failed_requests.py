@@ -1,0 +1,237 @@
+"""A visitor learns no internals, a browser gets the site's page, and "definite" is about all."""
+
+import asyncio
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+
+import httpx
+import pytest
+from fastapi import FastAPI
+from flask import Flask
+from starlette.applications import Starlette
+from starlette.responses import HTMLResponse
+
+from harness.error_ids import details, fields
+from rafthttp import AsyncClient, Client, Node, Outcome, RaftError, StateMachine, command, query
+from rafthttp.admin import admin_app
+from rafthttp.contrib.clients import Caches
+from rafthttp.node.web.wsgi_errors import WsgiErrorAnswers
+
+SECRET = "postgres://shop:password@db"
+BROWSER = {"Accept": "text/html,application/xhtml+xml,*/*;q=0.8"}
+
+
+class Bank(StateMachine):
+    paid: int = 0
+
+    @command
+    def pay(self, amount: int = 1) -> None:
+        self.paid += amount
+
+    @query
+    def total(self) -> int:
+        return self.paid
+
+
+def fail(*_):
+    raise RaftError(SECRET)
+
+
+async def get(app, path="/", headers=None):
+    transport = httpx.ASGITransport(app)
+    async with httpx.AsyncClient(transport=transport, base_url="http://localhost") as client:
+        return await client.get(path, headers=headers)
+
+
+def flask_with(view):
+    app = Flask(__name__)
+    app.add_url_rule("/", "view", view)
+    app.wsgi_app = WsgiErrorAnswers(app.wsgi_app)
+    return app
+
+
+async def refused(node):
+    with pytest.raises(RaftError) as raised:
+        await node.cache.set("key", bytes(17 << 20))
+    assert raised.value.outcome is Outcome.DEFINITE
+
+
+STEPS = {
+    "call": (lambda node: node.call(Bank.pay), 504),
+    "call_once": (lambda node: node.call_once("key", Bank.pay), 504),
+    "task": (lambda node: asyncio.create_task(node.call(Bank.pay)), 504),
+    "cache write": (lambda node: node.cache.set("key", b""), 504),
+    "client": (lambda node: AsyncClient(node).call(Bank.pay), 504),
+    "query": (lambda node: node.call(Bank.total), 503),
+    "cache read": (lambda node: node.cache.get("key"), 503),
+    "client query": (lambda node: AsyncClient(node).call(Bank.total), 503),
+    "refused": (refused, 503),
+}
+
+
+@pytest.mark.parametrize("name", STEPS)
+async def test_an_answer_is_definite_only_if_the_request_has_changed_nothing(name, caplog):
+    (step, status), node = STEPS[name], Node(Bank)
+    app = node.mount(FastAPI())
+    app.get("/next")(lambda: fail())
+
+    @app.get("/")
+    async def view():
+        await step(node)
+        fail()
+
+    async with node:
+        answer = await get(app)
+        assert (await get(app, "/next")).status_code == 503
+    assert answer.status_code == status
+    assert answer.json() == fields(answer.text, "definite" if status == 503 else "unknown")
+    assert SECRET in details(answer.text, caplog.text)
+
+
+async def test_a_command_of_middleware_after_the_error_counts():
+    node = Node(Bank)
+    app = node.mount(FastAPI())
+    app.get("/")(lambda: fail())
+
+    @app.middleware("http")
+    async def save(request, call_next):
+        response = await call_next(request)
+        await node.call(Bank.pay)
+        return response
+
+    async with node:
+        answer = await get(app)
+    assert (answer.status_code, answer.json()) == (504, fields(answer.text, "unknown"))
+
+
+async def test_an_error_of_middleware_is_answered_like_that_of_a_route():
+    node = Node(Bank)
+    app = node.mount(FastAPI())
+    app.add_exception_handler(500, lambda *_: HTMLResponse("Sorry", 500))
+    app.middleware("http")(fail)
+    async with node:
+        answer, page = await get(app), await get(app, headers=BROWSER)
+    assert (answer.status_code, answer.json()) == (503, fields(answer.text, "definite"))
+    assert (page.status_code, page.text) == (503, "Sorry")
+
+
+async def test_a_reused_key_invites_no_retry():
+    node = Node(Bank)
+    app = node.mount(FastAPI())
+
+    @app.get("/{amount}")
+    async def pay(amount: int):
+        await node.call_once("key", Bank.pay, amount)
+
+    async with node:
+        first, second = await get(app, "/1"), await get(app, "/2")
+    assert (first.status_code, second.status_code) == (200, 422)
+    assert second.json()["outcome"] == "definite"
+
+
+def test_the_commands_of_a_wsgi_request_count_wherever_they_are_made():
+    with Node(Bank) as node, Client(node) as client, ThreadPoolExecutor(1) as pool:
+
+        def status(step):
+            return flask_with(lambda: fail(step())).test_client().get("/").status_code
+
+        assert status(lambda: client.call(Bank.pay)) == 504
+        assert status(lambda: pool.submit(client.call, Bank.pay).result()) == 504
+        assert status(lambda: client.call(Bank.total)) == 503
+        app = flask_with(fail)
+        app.after_request(lambda response: client.call(Bank.pay) or response)
+        assert app.test_client().get("/").json["outcome"] == "unknown"
+
+        def generator(environ, start_response):
+            yield fail(client.call(Bank.pay))
+
+        started = []
+        list(WsgiErrorAnswers(generator)({}, lambda status, *_: started.append(status)))
+        assert started == ["504 Gateway Timeout"]
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_the_error_of_an_adapter_is_never_definite(is_async, monkeypatch):
+    monkeypatch.setattr(Caches, "_current", fail)
+    caches = Caches((), {})
+
+    def view():
+        return asyncio.run(caches.on_loop.get("key")) if is_async else caches.blocking.get("key")
+
+    answer = flask_with(view).test_client().get("/")
+    assert (answer.status_code, answer.json) == (504, fields(answer.text, "unknown"))
+
+
+@pytest.mark.parametrize("handled", [503, 500, Exception, None])
+@pytest.mark.parametrize("make", [FastAPI, Starlette])
+async def test_a_browser_gets_the_page_of_a_starlette_site(make, handled, caplog):
+    app, part, node = make(), make(), Node(Bank)
+    part.add_route("/", fail)
+    app.mount("/part", part)
+    if handled:
+        app.add_exception_handler(handled, lambda *_: HTMLResponse("Sorry", 500))
+    async with node:
+        page = await get(node.mount(app), "/part/", BROWSER)
+        assert (await get(app, "/part/")).json()["outcome"] == "definite"
+    assert (page.status_code, page.headers["Content-Type"]) == (503, "text/html; charset=utf-8")
+    assert page.text == "Sorry" if handled else "is unavailable" in page.text
+    assert SECRET not in page.text
+    assert SECRET in details(f"error id {page.headers['Raft-Error-Id']}", caplog.text)
+
+
+@pytest.mark.parametrize("handled", [503, 500, Exception, None])
+def test_a_browser_gets_the_page_of_a_flask_site(handled, caplog):
+    app = flask_with(fail)
+    if handled:
+        app.register_error_handler(handled, lambda _: ("Sorry", 500))
+    page = app.test_client().get("/", headers=BROWSER)
+    assert (page.status_code, page.mimetype) == (503, "text/html")
+    assert page.text == "Sorry" if handled else "Internal Server Error" in page.text
+    assert SECRET in details(f"error id {page.headers['Raft-Error-Id']}", caplog.text)
+
+
+def test_a_page_that_needs_the_cluster_is_replaced():
+    app = flask_with(fail)
+    app.register_error_handler(500, fail)
+    page = app.test_client().get("/", headers=BROWSER)
+    assert (page.status_code, "is unavailable" in page.text) == (503, True)
+
+
+DJANGO = """
+import asyncio, httpx
+from django.conf import settings
+from django.core.asgi import get_asgi_application
+from django.core.wsgi import get_wsgi_application
+from django.http import HttpResponse
+from django.urls import path
+from rafthttp import RaftError
+from rafthttp.node.web.error_answers import ErrorAnswers
+from rafthttp.node.web.wsgi_errors import WsgiErrorAnswers
+settings.configure(ALLOWED_HOSTS=["*"], ROOT_URLCONF="__main__")
+def view(request):
+    raise RaftError("why")
+urlpatterns, handler500 = [path("", view)], lambda request: HttpResponse("Sorry", status=500)
+wsgi = httpx.Client(transport=httpx.WSGITransport(WsgiErrorAnswers(get_wsgi_application())))
+asgi = httpx.AsyncClient(transport=httpx.ASGITransport(ErrorAnswers(get_asgi_application())))
+asked = {"url": "http://site/", "headers": {"Accept": "text/html"}}
+for page in (wsgi.get(**asked), asyncio.run(asgi.get(**asked))):
+    print(page.status_code, page.text, "Raft-Error-Id" in page.headers)
+"""
+
+
+@pytest.mark.slow
+def test_a_browser_gets_the_page_of_a_django_site():
+    output = subprocess.check_output([sys.executable, "-c", DJANGO], text=True)
+    assert output == "503 Sorry True\n" * 2
+
+
+async def test_a_probe_has_details_only_with_a_token(caplog):
+    async with Node(Bank, id="private") as node:
+        app = admin_app(node, token="right")
+        known = await get(app, "/readyz", {"Authorization": "Bearer right"})
+        others = [await get(app, "/readyz", one) for one in ({}, {"Authorization": "Bearer no"})]
+    assert known.text.startswith("private runs alone")
+    for answer in others:
+        assert answer.text.startswith("the node runs alone (error id ")
+        assert known.text.strip() in details(answer.text, caplog.text)

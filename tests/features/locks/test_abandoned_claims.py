@@ -23,7 +23,9 @@ async def test_claims_are_removed_together_once_all_members_know_how(is_active, 
         return command(locks, *arguments)
 
     cluster = SimpleNamespace(state=locks, call_within=call_within, is_active=lambda _: is_active)
-    task = asyncio.create_task(remove_abandoned_claims(cluster, lambda: True, lambda: True))
+    task = asyncio.create_task(
+        remove_abandoned_claims(cluster, lambda: True, lambda: True, lambda: 1)
+    )
     await until(lambda: list(locks.claims) == [alive])
     task.cancel()
     assert len(sent) == entries
@@ -44,3 +46,37 @@ def test_a_new_leader_goes_on_with_its_count_but_first_waits_for_renewals():
     assert seconds_until_removal(as_follower=5) == 10
     locks.renew(list(locks.claims))
     assert seconds_until_removal(as_follower=9.25) == 11
+
+
+@pytest.mark.parametrize(("renews", "removed_after"), [(False, 6), (True, None)])
+def test_only_a_dead_holder_loses_its_lock_while_leaders_keep_changing(renews, removed_after):
+    locks, now = Locks(), 0.0
+    fence, _ = locks.acquire("x", "holder", "request", 4)
+    members = [Silences(locks, lambda: now) for _ in range(3)]
+
+    def find_removal():
+        nonlocal now
+        while now < 30:
+            term = 1 + int(now)
+            if renews and now % 2 == 0:
+                locks.renew([fence])
+            for number, member in enumerate(members):
+                member.note_leader(term)
+                if member.find_abandoned(has_leader=True, leads=term % 3 == number):
+                    return now
+            now += 0.25
+        return None
+
+    assert find_removal() == removed_after
+
+
+def test_one_change_of_leader_leaves_time_for_a_renewal_however_long_it_took():
+    locks, now = Locks(), 0.0
+    locks.acquire("x", "alive", "request", 4)
+    silences = Silences(locks, lambda: now)
+    silences.note_leader(1)
+    while now < 20:  # the leader is frozen, and this member has not noticed yet
+        assert not silences.find_abandoned(has_leader=True, leads=False)
+        now += 0.25
+    silences.note_leader(3)
+    assert not silences.find_abandoned(has_leader=True, leads=True)

@@ -24,11 +24,16 @@ _SINGLE_MAX: Final = 100
 
 
 async def remove_abandoned_claims(
-    cluster: ClusterClient, has_leader: Callable[[], bool], leads: Callable[[], bool]
+    cluster: ClusterClient,
+    has_leader: Callable[[], bool],
+    leads: Callable[[], bool],
+    term: Callable[[], int],
 ) -> None:
     """Count the silence of each claim, and remove claims as the leader, until cancelled."""
     silences = Silences(cluster.state, read_clock)
     while True:
+        if has_leader():
+            silences.note_leader(term())
         abandoned = silences.find_abandoned(has_leader=has_leader(), leads=leads())
         with suppress(RaftError, CommandError):  # the next look finds the claims again
             await _expire(cluster, abandoned)

@@ -55,7 +55,9 @@ class LockFeature(Feature):
         self._cluster.state.turns.on_hand_over = announce
         tasks.keep(
             "removes abandoned claims",
-            lambda: remove_abandoned_claims(self._cluster, has_leader, leads),
+            lambda: remove_abandoned_claims(
+                self._cluster, has_leader, leads, lambda: raft.current_term
+            ),
         )
 
     async def close(self, seconds: float) -> None:

@@ -166,8 +166,16 @@ class Silences:
         self._counted = 0.0
         """The time in which renewals could arrive."""
         self._leads_since = 0.0
-        self._seen: dict[tuple[int, float], float] = {}
-        """When a renewal was first seen, by its log index and the ttl of its claims."""
+        self._term = 0
+        self._leaders = 0
+        """How many terms with a leader were seen."""
+        self._seen: dict[tuple[int, float], tuple[float, int]] = {}
+        """`_counted` and `_leaders` when a renewal was first seen, by its log index and ttl."""
+
+    def note_leader(self, term: int) -> None:
+        """Note that this term has a leader."""
+        self._leaders += term != self._term
+        self._term = term
 
     def find_abandoned(self, *, has_leader: bool, leads: bool) -> list[Abandoned]:
         """Look at the claims. On the leader, return those that were not renewed for their ttl."""
@@ -178,7 +186,7 @@ class Silences:
         if has_leader:
             self._counted += min(now - self._looked_at, 2 * LOOK_SECONDS_MAX)
         self._looked_at, counted = now, self._counted
-        self._seen = seen = {one: self._seen.get(one, counted) for one in renewals}
+        self._seen = seen = {one: self._seen.get(one, (counted, self._leaders)) for one in renewals}
         shortest = min((ttl for _, ttl in renewals), default=math.inf)
         pause = max(shortest / LOOKS, len(claims) * _LOOK_SECONDS_A_CLAIM)
         self.pause = min(pause, LOOK_SECONDS_MAX)
@@ -186,10 +194,13 @@ class Silences:
             self._leads_since = counted
             return []
         led = counted - self._leads_since
+        # A new leader first gives the claims time for a renewal. If every leader began that time
+        # again, no claim would be removed while leaders keep changing. So it is given only once.
         silent = {
             (renewed, ttl)
-            for (renewed, ttl), since in seen.items()
-            if counted - since >= ttl and led >= min(ttl / 2, _GRACE_SECONDS_MAX)
+            for (renewed, ttl), (since, leaders) in seen.items()
+            if (counted - since >= ttl and led >= min(ttl / 2, _GRACE_SECONDS_MAX))
+            or (counted - since >= ttl + _GRACE_SECONDS_MAX and self._leaders - leaders > 1)
         }
         if not silent:
             return []

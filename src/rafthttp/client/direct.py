@@ -2,7 +2,8 @@
 
 That saves two switches of threads. It needs an idle stream to the member that the client prefers.
 `Sender` gets every other call, and every call whose first attempt fails, with its number in the
-session, its deadline and that failure. So only `Sender` decides on repetitions.
+session, its deadline and that failure. So only `Sender` decides on repetitions. It also gets a
+large command while another is under way, because that needs admission.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from rafthttp.client.errand import closed_during_call
 from rafthttp.client.invocation import Sendable
 from rafthttp.client.pool import Pool
 from rafthttp.client.sender import Sender
+from rafthttp.node.forwarding.admission import ADMITTED_SIZE_BYTES
 from rafthttp.raft.errors import CommandError, EntryTooLargeError, Outcome, RaftError, ShutdownError
 from rafthttp.state.sessions.envelope import SessionRequest
 
@@ -62,6 +64,8 @@ class _Sending:
         return self
 
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
+        if self._background.sender.lone_call is self._call:
+            self._background.sender.lone_call = None
         if self._number is not None:
             self._background.sender.numbering.end(self._number)
         if error is None:
@@ -75,6 +79,10 @@ class _Sending:
     def begin(self) -> tuple[Pool, Connection, bytes, float] | None:
         """Return the arguments of `Pool.call`, if the caller can make the first attempt."""
         sender, call = self._background.sender, self._call
+        if call.size_bytes >= ADMITTED_SIZE_BYTES and not call.is_query:
+            if sender.lone_call is not None or not sender.admission.is_idle:
+                return None
+            sender.lone_call = call  # if two threads get here at once, both may send
         if call.needs_number:
             self._number = sender.numbering.begin_for(call)
             if self._number is None:

@@ -17,6 +17,7 @@ class SendableUse:
         self.is_query = call.operation.is_query
         self.is_stale = call.is_stale
         self.needs_number = not self.is_query
+        self.size_bytes = len(call.data)
         self.request_id: str | SessionRequest | None = None
 
     def request(self, *, is_described: bool = False) -> Use:

@@ -41,11 +41,13 @@ class Sendable(Protocol):
         is_stale: whether a copy that is behind may answer it.
         needs_number: whether it is a command without a key, which is sent in a session.
         request_id: lets a command be applied once; None for a query.
+        size_bytes: of the arguments.
     """
 
     is_query: bool
     is_stale: bool
     needs_number: bool
+    size_bytes: int
     request_id: str | SessionRequest | None
 
     def request(self, *, is_described: bool = False) -> ClientRequest:
@@ -97,6 +99,7 @@ class Invocation:
                 break
         else:
             self._arguments = PLAIN + pack(given)
+        self.size_bytes = len(self._arguments)
         self._payload = b"" if self.request_id is None else method.encode_given(given)
         self._fingerprint = self._payload and hashlib.sha256(self._payload).digest()
 

@@ -34,6 +34,7 @@ from rafthttp.client.settings import ClientSettings
 from rafthttp.client.starvation import Starvation
 from rafthttp.features.probes import CONFIRMED_READ, LOCAL_READ
 from rafthttp.features.requests import PlainRequest
+from rafthttp.node.forwarding.admission import ADMITTED_SIZE_BYTES, COMMAND_BYTES, Admission
 from rafthttp.node.guesses.runners import note_real_member
 from rafthttp.node.operations.client_format import SECONDS_MAX, ClientRequest, Open
 from rafthttp.raft.errors import Outcome, RaftError, SessionExpiredError, ShutdownError
@@ -61,6 +62,8 @@ class Sender:
         timeout: seconds for one call.
         first_attempt_seconds: the part of it for the first attempt of a command or query.
         numbering: numbers the commands.
+        admission: of the large commands. Other threads only ask whether it is idle.
+        lone_call: the large command that a caller sends itself, if there is one.
         tasks: owns the background tasks of the client.
         own_host: None for a client without a node.
 
@@ -101,6 +104,9 @@ class Sender:
             # A repetition would only make the same member work again.
             self.first_attempt_seconds = min(self.timeout, SECONDS_MAX)
         self.numbering = SharedNumbering()
+        self.admission = Admission(self.timeout)
+        self._small = Admission(self.timeout, is_small=True)
+        self.lone_call: Sendable | None = None
         self._opening = asyncio.Lock()
 
     def start(self) -> None:
@@ -143,6 +149,20 @@ class Sender:
 
         A command without a request id gets the next number of the session.
         """
+        seconds = deadline - time.monotonic()
+        # After an attempt of the caller, a refusal would no longer be definite.
+        if call.is_query or failed or seconds <= 0:
+            return await self._send_call(call, deadline, failed)
+        admission = self._small if call.size_bytes < ADMITTED_SIZE_BYTES else self.admission
+        return await admission.run(
+            call.size_bytes + COMMAND_BYTES,
+            seconds,
+            lambda _: self._send_call(call, deadline, None),
+        )
+
+    async def _send_call(
+        self, call: Sendable, deadline: float, failed: FailedAttempt | None
+    ) -> Any:
         if not call.needs_number:
             return await self._send_invocation(call, deadline, failed)
         number = None

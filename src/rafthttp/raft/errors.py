@@ -127,7 +127,8 @@ class LeadershipTransferError(RaftError):
 class OverloadedError(RaftError):
     """Too many commands or bytes are pending; the command was not proposed. Try again later.
 
-    The limits are `Config.pending_applies_max` and `Config.pending_bytes_max`.
+    The limits are `Config.pending_applies_max` and `Config.pending_bytes_max`. A `Node` or `Client`
+    also refuses commands when more arrive than the cluster can store within their timeout.
     """
 
 

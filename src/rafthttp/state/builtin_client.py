@@ -9,6 +9,7 @@ from rafthttp.raft.errors import VersionError
 from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.calls import Calls
 from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.sessions.attempts import IS_URGENT
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")
@@ -68,8 +69,13 @@ class ClusterClient:
         *args: _P.args,
         **kwargs: _P.kwargs,
     ) -> _R:
-        """Call a command or a query within a time; otherwise the same as `Node.call`."""
-        result: _R = await self.calls.call(function, args, kwargs, seconds)
+        """Call a command or a query within a time, ahead of an overload; else as `Node.call`."""
+        was_urgent = IS_URGENT.get()
+        IS_URGENT.set(True)
+        try:
+            result: _R = await self.calls.call(function, args, kwargs, seconds)
+        finally:
+            IS_URGENT.set(was_urgent)  # `reset` fails if the collector closes this coroutine
         return result
 
     async def wait_until(self, condition: Callable[[ClusterState], _R | None]) -> _R:

@@ -11,10 +11,13 @@ A new leader whose program is not active holds commands back until it has tried 
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, Final
 
+from rafthttp.node.forwarding.admission import ADMITTED_SIZE_BYTES, Admission
 from rafthttp.raft.errors import Outcome, TimedOutError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.types import State
@@ -26,6 +29,9 @@ _LARGE_SIZE_BYTES: Final = 64 << 10
 
 _PROPOSED_MAX: Final = 4096
 """So many large commands fit into the default `pending_bytes_max`."""
+
+_CALL_SECONDS: Final = 10.0
+"""The default timeout of a call. A follower tells the leader only the time for one attempt."""
 
 _SECONDS_MIN: Final = 0.001
 """A barrier may use up the timeout, and `Raft.apply` refuses one that is not above 0."""
@@ -39,12 +45,16 @@ class Proposer:
 
     Args:
         remembered: `SessionFSM.remembered` of this server.
+        pending_bytes_max: see `Admission`.
 
     Attributes:
         typed: this server's copy, if it has a `StateMachine`.
     """
 
-    def __init__(self, remembered: Callable[[bytes], bytes | None]) -> None:
+    def __init__(
+        self, remembered: Callable[[bytes], bytes | None], pending_bytes_max: float = math.inf
+    ) -> None:
+        self._admission = Admission(_CALL_SECONDS, pending_bytes_max)
         self._remembered = remembered
         self.typed: TypedFSM[Any] | None = None
         self._proposed = OrderedDict[bytes, None]()
@@ -53,9 +63,15 @@ class Proposer:
         """While commands are held back. They go on in the order in which they came."""
 
     def checked_size_bytes(self) -> int:
-        """Return from which size on a command needs `apply`. A smaller one can skip that call."""
+        """Return from which size on a command needs `apply_forwarded`, and not only `Raft`."""
         is_plain = self.typed is None or not (self.typed.rules.differ or self._released)
-        return _LARGE_SIZE_BYTES if is_plain else 0
+        return ADMITTED_SIZE_BYTES if is_plain else 0
+
+    def apply_forwarded(self, raft: Raft, data: bytes, timeout: float) -> Awaitable[Any]:
+        """Do the same as `apply` for another member. A large command needs admission first."""
+        if len(data) < ADMITTED_SIZE_BYTES:
+            return self.apply(raft, data, timeout)
+        return self._admission.run(len(data), timeout, partial(self.apply, raft, data))
 
     def apply(self, raft: Raft, data: bytes, timeout: float) -> Awaitable[Any]:
         """Do the same as `Raft.apply`."""

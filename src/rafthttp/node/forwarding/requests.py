@@ -7,6 +7,7 @@ attempt. They know no stores and no membership; `format.py` defines the bodies.
 from __future__ import annotations
 
 import asyncio
+import math
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Awaitable, Callable
@@ -17,6 +18,12 @@ from rafthttp.http.layer import Layer
 from rafthttp.http.messages import ForwardResponse
 from rafthttp.http.streams.call_frames import Receipt
 from rafthttp.node.forwarding import format as messages
+from rafthttp.node.forwarding.admission import (
+    ADMITTED_SIZE_BYTES,
+    COMMAND_BYTES,
+    UNCHECKED_BYTES_MAX,
+    Admission,
+)
 from rafthttp.node.forwarding.batches import Forwarder
 from rafthttp.node.forwarding.once import OnceClient
 from rafthttp.node.forwarding.proposer import Proposer
@@ -35,7 +42,7 @@ from rafthttp.raft.errors import (
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.reading import Asker
 from rafthttp.raft.types import Index, Leader, ServerAddress, ServerID, State
-from rafthttp.state.sessions.attempts import Effect
+from rafthttp.state.sessions.attempts import IS_URGENT, Effect
 from rafthttp.state.sessions.client import ClientSession
 from rafthttp.state.sessions.envelope import Payload, SessionRequest, plain
 
@@ -61,6 +68,7 @@ class BaseRequests(ABC):
         sessions: whether commands are applied once, however often they are sent.
         timeout: seconds for a request without a timeout of its own.
         ends_reads: returns whether it is useless to repeat a read, although the server runs.
+        pending_bytes_max: see `Admission`.
 
     Attributes:
         commands: how many commands were called.
@@ -75,7 +83,11 @@ class BaseRequests(ABC):
         sessions: bool,
         timeout: float,
         ends_reads: Callable[[], bool],
+        pending_bytes_max: float = math.inf,
     ) -> None:
+        self._large = Admission(timeout, pending_bytes_max)
+        self._small = Admission(timeout, pending_bytes_max, is_small=True)
+        self._unchecked_bytes = 0
         self.commands = 0
         self.failures = Counter[Outcome]()
         self._command_size_bytes_max = command_size_bytes_max
@@ -83,6 +95,7 @@ class BaseRequests(ABC):
         self._retry = retries.run
         self._retry_read = retries.also_ended_by(ends_reads).run
         self._session_client = OnceClient(self.attempt, retries, timeout) if sessions else None
+        self._send = self._session_client.apply if self._session_client else self._send_plain
 
     @abstractmethod
     def attempt(self, envelope: bytes, timeout: float) -> Awaitable[Any]:
@@ -112,17 +125,32 @@ class BaseRequests(ABC):
                     f"the command has {size} bytes; at most {size_max} are allowed. Send the data"
                     " in parts, or raise entry_size_bytes_max on all members"
                 )
-            if self._session_client is not None:
-                return await self._session_client.apply(
-                    command, self._seconds(timeout), request_id, request_payload
-                )
-            if request_id is not None:
-                raise ConfigError("request_id needs a SessionFSM: Node(SessionFSM(fsm))")
-            attempt = partial(self._only_attempt, plain(command))
-            return await self._retry(attempt, self._seconds(timeout), _EACH_TIME)
+            seconds = self._seconds(timeout)
+            admission = self._small if size < ADMITTED_SIZE_BYTES else self._large
+            size += COMMAND_BYTES
+            has_room = self._unchecked_bytes < UNCHECKED_BYTES_MAX and not admission.waiting_bytes
+            if (has_room and admission is self._small) or IS_URGENT.get():
+                self._unchecked_bytes += size
+                try:
+                    return await self._send(command, seconds, request_id, request_payload)
+                finally:
+                    self._unchecked_bytes -= size
+            send = partial(self._send, command, request_id=request_id, payload=request_payload)
+            return await admission.run(size, seconds, send)
         except RaftError as error:
             self.failures[error.outcome] += 1
             raise
+
+    def _send_plain(
+        self,
+        command: bytes,
+        timeout: float,
+        request_id: str | bytes | SessionRequest | None,
+        payload: Payload,
+    ) -> Awaitable[Any]:
+        if request_id is not None:
+            raise ConfigError("request_id needs a SessionFSM: Node(SessionFSM(fsm))")
+        return self._retry(partial(self._only_attempt, plain(command)), timeout, _EACH_TIME)
 
     async def open_session(self, timeout: float | None) -> ClientSession:
         """Open a session; see `Node.open_session`."""
@@ -183,6 +211,7 @@ class Requests(BaseRequests):
             sessions=sessions,
             timeout=timeout,
             ends_reads=ends_reads,
+            pending_bytes_max=leader_client.pending_bytes_max,
         )
 
     async def watch_leader(self) -> None:
@@ -226,6 +255,7 @@ class LeaderClient:
         remembered: see `Proposer`.
 
     Attributes:
+        pending_bytes_max: as given.
         calls: the streams to the leader.
         proposer: takes the commands of all members while this server leads.
         asker: describes this server in its requests for a read index (`Reads.asker`).
@@ -241,7 +271,8 @@ class LeaderClient:
         remembered: Callable[[bytes], bytes | None] = lambda _: None,
     ) -> None:
         self.calls = CallClient(layer, needs_receipts=not applies_once)
-        self.proposer = Proposer(remembered)
+        self.pending_bytes_max = pending_bytes_max
+        self.proposer = Proposer(remembered, pending_bytes_max)
         self.asker: Callable[[], Asker | None] = lambda: None
         self._address_of = address_of
         self._found: Leader | None = None

@@ -113,7 +113,7 @@ async def apply(parts: NodeParts, request: ForwardRequest) -> ForwardResponse:
     calls = [
         raft.apply(data, timeout=timeout)
         if len(data) < checked
-        else proposer.apply(raft, data, timeout)
+        else proposer.apply_forwarded(raft, data, timeout)
         for data, timeout in messages.decode_commands(request.body)
     ]
     if len(calls) == 1:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import copy
 import random
+from contextvars import ContextVar
 from enum import Enum
 from typing import Any, Final, NamedTuple, Protocol, TypeVar, cast
 
@@ -23,6 +24,9 @@ from rafthttp.raft.support.backoff import backoff
 
 FINAL_ERRORS: Final = (EntryTooLargeError, OverloadedError, RequestReusedError, SessionExpiredError)
 """Errors that another attempt would not change, at whichever member."""
+
+IS_URGENT: Final = ContextVar("rafthttp_is_urgent", default=False)
+"""Whether the present call keeps a lock or a job going. It then needs no admission at its node."""
 
 
 class NoAccessError(TimedOutError):

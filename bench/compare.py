@@ -47,6 +47,7 @@ FIGURES = (
     "growth",
     "busy_loop",
     "wide_area",
+    "overload",
 )
 RESULTS = Path(__file__).parents[1] / "build" / "bench"
 MAIN_FIGURES: dict[str, Measure] = {

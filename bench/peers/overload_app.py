@@ -1,0 +1,31 @@
+"""A member for `bench.figures.overload`.
+
+uvicorn bench.peers.overload_app:app
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from fastapi import FastAPI
+
+from bench.peers.overload_load import overload
+from rafthttp import Node
+
+node: Node[Any] = Node()
+api = FastAPI()
+
+
+@api.get("/load")
+async def load(size: int, tasks: int, seconds: float) -> dict[str, Any]:
+    """Make the load in this member."""
+    return await overload(node, size, tasks, seconds)
+
+
+@api.get("/role")
+async def role() -> dict[str, Any]:
+    """Return this member's role and term."""
+    return {"state": node.raft.state.value, "term": node.raft.current_term}
+
+
+app = node.mount(api)

@@ -3,7 +3,9 @@
 import re
 from datetime import timedelta
 
+import httpx
 import pytest
+from fastapi import FastAPI, Request
 
 from harness.pages import Terminal, block, run_python
 from rafthttp import Node
@@ -81,3 +83,68 @@ def test_the_flask_application_admits_three_requests(tmp_path):
         )
     assert output.count("welcome") == 3
     assert "429 Too Many Requests" in output
+
+
+FLASK_START = """
+from flask import Flask, session
+import flask_caching, flask_session
+
+app = Flask("shop")
+app.secret_key = "secret"
+"""
+
+FLASK_VISITS = """
+flask_session.Session(app)
+cache = flask_caching.Cache(app)
+computed = []
+
+@app.get("/page")
+@cache.cached()
+def page():
+    computed.append(1)
+    return str(len(computed))
+
+@app.get("/")
+def visit():
+    session["visits"] = session.get("visits", 0) + 1
+    return str(session["visits"])
+
+browser = app.test_client()
+results += [browser.get(path).text for path in ("/", "/page", "/page")]
+cache.clear()
+results += [browser.get(path).text for path in ("/", "/page")]
+"""
+
+
+@pytest.mark.slow
+async def test_flask_keeps_pages_and_sessions_apart_in_the_cache():
+    results = []
+    await run_python(FLASK_START + block(PAGE, "SESSION_CACHELIB") + FLASK_VISITS, results=results)
+    assert results == ["1", "1", "1", "2", "2"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("lifetime", [0, 60])
+async def test_starsessions_keeps_and_removes_a_session(lifetime):
+    from starsessions import SessionMiddleware, load_session
+
+    app, node, stores = FastAPI(), Node(), []
+
+    @app.get("/")
+    async def visit(request: Request, leave: bool = False):
+        await load_session(request)
+        request.session["visits"] = visits = request.session.get("visits", 0) + 1
+        if leave:
+            request.session.clear()
+        return visits
+
+    code = block(PAGE, "SessionStore") + "\nstores.append(Store())"
+    await run_python(code, node=node, stores=stores)
+    app.add_middleware(SessionMiddleware, store=stores[0], lifetime=lifetime)
+    transport = httpx.ASGITransport(app)
+    async with node, httpx.AsyncClient(transport=transport, base_url="https://shop") as browser:
+        assert [(await browser.get("/")).json() for _ in range(2)] == [1, 2]
+        cookie = {"Cookie": f"session={browser.cookies['session']}"}
+        assert (await browser.get("/?leave=1")).json() == 3
+        assert (await browser.get("/", headers=cookie)).json() == 1
+        assert (await browser.get("/", headers={"Cookie": "session=" + "a" * 2000})).json() == 1

@@ -57,7 +57,9 @@ def test_the_page_lists_exactly_the_tasks_that_the_code_gives_to_a_supervisor():
     for path in (ROOT / "src/rafthttp").rglob("*.py"):
         if "tasks." in (source := path.read_text()):
             started = dict(started_in(ast.parse(source)))
-            is_of_client = path.parent.name == "client" or path.match("locks/remote_claims.py")
+            is_of_client = path.parent.name in ("client", "contrib") or path.match(
+                "locks/remote_claims.py"
+            )
             if not is_of_client:
                 of_node |= started
             if is_of_client or path.match("locks/keeper.py"):

@@ -76,3 +76,30 @@ def test_slowapi_needs_no_setting_under_uvicorn_and_under_the_test_client(tmp_pa
         kill(host.member())  # the blocked loop must get free to start the next one
         assert host.request("GET", "/limited", timeout=8).status in (200, 503, 504)
         wait_until(lambda: host.request("GET", "/limited").status == 200)
+
+
+def test_a_site_that_loses_its_quorum_computes_its_cached_pages(tmp_path):
+    server = gunicorn("--preload", app="cached_site:application", workers=2)
+    with Hosts(tmp_path, server, variables={"CALL_TIMEOUT": "600"}) as hosts:
+        host, *others = hosts
+        pages = []
+
+        def visit():
+            while len(set(pages)) < 200 and len(pages) < 20_000:
+                reply = host.request("GET", "/page")
+                assert reply.status == 200, reply
+                pages.append(reply.value())
+
+        cached = host.request("GET", "/page").value()
+        with ThreadPoolExecutor(6) as pool:
+            visits = [pool.submit(visit) for _ in range(6)]
+            wait_until(lambda: len(pages) >= 100 or visits[0].done())
+            assert set(pages) == {cached}
+            for other in others:
+                other.crash()
+            for one in visits:
+                one.result()
+        assert len(set(pages)) >= 200
+        for other in others:
+            other.start()
+        wait_until(lambda: host.request("GET", "/page").value() == cached)

@@ -117,11 +117,11 @@ class Client(_BaseClient):
         """Keys that expire, which all members share."""
         return Cache(self._use)
 
-    def _use(self, call: FeatureCall) -> bytes:
-        return self._send(SendableUse(call))
+    def _use(self, call: FeatureCall, guard: direct.Guard | None = None) -> bytes:
+        return self._send(SendableUse(call), guard)
 
-    def _send(self, call: Sendable) -> bytes:
-        return call_counted(call.is_query, direct.send, self._background(), call)
+    def _send(self, call: Sendable, guard: direct.Guard | None = None) -> bytes:
+        return call_counted(call.is_query, direct.send, self._background(), call, guard)
 
     def call(
         self, function: Callable[Concatenate[Any, P], R], /, *args: P.args, **kwargs: P.kwargs
@@ -215,11 +215,11 @@ class AsyncClient(_BaseClient):
         """Keys that expire, which all members share."""
         return AsyncCache(self._use)
 
-    async def _use(self, call: FeatureCall) -> bytes:
-        return await self._send(SendableUse(call))
+    async def _use(self, call: FeatureCall, guard: direct.Guard | None = None) -> bytes:
+        return await self._send(SendableUse(call), guard)
 
-    def _send(self, call: Sendable) -> Awaitable[bytes]:
-        return counted(direct.send_on_loop(self._background(), call), call.is_query)
+    def _send(self, call: Sendable, guard: direct.Guard | None = None) -> Awaitable[bytes]:
+        return counted(direct.send_on_loop(self._background(), call, guard), call.is_query)
 
     async def call(
         self, function: Callable[Concatenate[Any, P], R], /, *args: P.args, **kwargs: P.kwargs

@@ -9,8 +9,9 @@ large command while another is under way, because that needs admission.
 from __future__ import annotations
 
 import time
-from collections.abc import Coroutine
-from typing import Any, Self
+from collections.abc import Awaitable, Callable, Coroutine
+from functools import partial
+from typing import Any, Self, TypeAlias
 
 from rafthttp.client.attempts import REFUSALS, FailedAttempt, answer_in, body_of
 from rafthttp.client.background import Background
@@ -23,8 +24,11 @@ from rafthttp.node.forwarding.admission import ADMITTED_SIZE_BYTES
 from rafthttp.raft.errors import CommandError, EntryTooLargeError, Outcome, RaftError, ShutdownError
 from rafthttp.state.sessions.envelope import SessionRequest
 
+Guard: TypeAlias = Callable[[Sender, Callable[[], Awaitable[bytes]]], Coroutine[Any, Any, bytes]]
+"""Runs the attempts that `Sender` makes for a call, and may end them early."""
 
-def send(background: Background, call: Sendable) -> bytes:
+
+def send(background: Background, call: Sendable, guard: Guard | None = None) -> bytes:
     """Return the answer to a call, and block until then. For the errors, see `Sender.send`."""
     with _Sending(background, call) as sending:
         if (attempt := sending.begin()) is not None:
@@ -33,10 +37,10 @@ def send(background: Background, call: Sendable) -> bytes:
                     return sending.answer
             except RaftError as error:
                 sending.note(error)
-        return background.run(sending.hand_over)
+        return background.run(partial(sending.hand_over, guard))
 
 
-async def send_on_loop(background: Background, call: Sendable) -> bytes:
+async def send_on_loop(background: Background, call: Sendable, guard: Guard | None = None) -> bytes:
     """Do the same as `send`, and let the running event loop wait."""
     with _Sending(background, call) as sending:
         if (attempt := sending.begin()) is not None:
@@ -45,7 +49,7 @@ async def send_on_loop(background: Background, call: Sendable) -> bytes:
                     return sending.answer
             except RaftError as error:
                 sending.note(error)
-        return await background.run_on_loop(sending.hand_over)
+        return await background.run_on_loop(partial(sending.hand_over, guard))
 
 
 class _Sending:
@@ -106,6 +110,7 @@ class _Sending:
         """Note that the first attempt has failed."""
         self._failed = FailedAttempt(self._address, error, self._states_lost)
 
-    def hand_over(self, sender: Sender) -> Coroutine[Any, Any, bytes]:
+    def hand_over(self, guard: Guard | None, sender: Sender) -> Coroutine[Any, Any, bytes]:
         """Return the coroutine that makes all further attempts."""
-        return sender.send_call(self._call, self._deadline, self._failed)
+        work = partial(sender.send_call, self._call, self._deadline, self._failed)
+        return work() if guard is None else guard(sender, work)

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
-from functools import cache
+from functools import cache, partial
 from typing import Any, Final, NamedTuple
 
 from rafthttp.client.client import AsyncClient, Client
 from rafthttp.contrib.members import find_members, situation
 from rafthttp.contrib.memory import member_in_memory
+from rafthttp.contrib.outages import Outage
 from rafthttp.features.cache.handles import AsyncCache, Cache
 from rafthttp.features.cache.requests import Request
 from rafthttp.http.address_lists import split_list
@@ -25,6 +26,7 @@ class _Clients(NamedTuple):
     made_from: object
     blocking: Client
     on_loop: AsyncClient
+    outage: Outage
 
 
 class Caches:
@@ -42,23 +44,31 @@ class Caches:
     def __init__(self, listed: Sequence[str], options: dict[str, Any]) -> None:
         self._listed = listed
         self._options = options
-        self._clients = _Clients(None, None, Client(**options), AsyncClient(**options))
+        self._clients = _Clients(None, None, Client(**options), AsyncClient(**options), Outage())
         self.blocking: Final = Cache(self._send)
         self.on_loop: Final = AsyncCache(self._send_on_loop)
 
     def _send(self, request: Request[Any]) -> bytes:
         try:
-            return self._current().blocking._use(request)
+            _, _, client, _, outage = self._current()
+            call = outage.admit(is_query=request.operation.is_query, is_stale=request.is_stale)
+            answer = client._use(request, partial(outage.guard, call))
         except RaftError:
             note_effect()  # the view may have written to its database, and expects no such error
             raise
+        outage.has_answered |= not request.is_stale
+        return answer
 
     async def _send_on_loop(self, request: Request[Any]) -> bytes:
         try:
-            return await self._current().on_loop._use(request)
+            _, _, _, client, outage = self._current()
+            call = outage.admit(is_query=request.operation.is_query, is_stale=request.is_stale)
+            answer = await client._use(request, partial(outage.guard, call))
         except RaftError:
             note_effect()
             raise
+        outage.has_answered |= not request.is_stale
+        return answer
 
     def _current(self) -> _Clients:
         """Return the clients. Those that it replaces close behind their last call."""
@@ -71,7 +81,7 @@ class Caches:
                 clients = clients._replace(situation=now)
             else:
                 pair = Client(members, **options), AsyncClient(members, **options)
-                clients = _Clients(now, made_from, *pair)
+                clients = _Clients(now, made_from, *pair, Outage())
             self._clients = clients
         return clients
 
@@ -82,7 +92,9 @@ class _CachesInMemory(Caches):
     def _current(self) -> _Clients:
         node, clients = member_in_memory(), self._clients
         if clients.made_from is not node:
-            self._clients = clients = _Clients(None, node, Client(node), AsyncClient(node))
+            self._clients = clients = _Clients(
+                None, node, Client(node), AsyncClient(node), Outage()
+            )
         return clients
 
 

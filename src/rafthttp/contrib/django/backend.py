@@ -15,9 +15,12 @@ from django.core.exceptions import ImproperlyConfigured
 
 from rafthttp.contrib.clients import Caches, caches_for, caches_in_memory
 from rafthttp.contrib.django import plans
+from rafthttp.contrib.django.ignoring import ignoring
 from rafthttp.contrib.django.layout import Layout, Place
+from rafthttp.contrib.django.locks import CacheLock
 from rafthttp.contrib.django.plans import Plan
 from rafthttp.contrib.django.sessions import SessionReads
+from rafthttp.contrib.signing import storable
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.durations import Duration
 
@@ -27,6 +30,9 @@ _log: Final = logging.getLogger("rafthttp.contrib.django")
 
 _LAYOUT_OPTIONS: Final = ("NAMESPACE", "SIZE_MAX", "STALE")
 _CLIENT_OPTIONS: Final = ("KEY_FILE", "TLS", "PATH", "HEADERS", "TIMEOUT")
+_UNCACHED_SESSIONS: Final = [
+    f"django.contrib.sessions.backends.{name}" for name in ("db", "file", "signed_cookies")
+]
 
 
 class Cache(BaseCache):
@@ -52,7 +58,11 @@ class Cache(BaseCache):
     - `SIZE_MAX`: the limit of each namespace, such as `"256MiB"`, or of some: `{"pages": "1GiB"}`.
     - `STALE`: if true, reads of pages and other keys are faster, and may lack the latest changes.
       Those of sessions and counters never do.
-    - `KEY_FILE`, `TLS`, `PATH`, `HEADERS` and `TIMEOUT`: the arguments of `Client`.
+    - `IGNORE_EXCEPTIONS`: if true and the cluster fails, a read is a miss and a write is dropped.
+      `add` and `incr` then return None, and `set_many` all keys. Calls for a session that no
+      database has still raise the error, as do those that would remove any session.
+    - `CALL_TIMEOUT`: the seconds for one call. Its earlier name `TIMEOUT` works, too.
+    - `KEY_FILE`, `TLS`, `PATH` and `HEADERS`: the arguments of `Client`.
 
     Raises:
         ImproperlyConfigured: an option is unknown or not valid.
@@ -61,7 +71,7 @@ class Cache(BaseCache):
     def __init__(self, location: str | list[str] | None, params: dict[str, Any]) -> None:
         super().__init__(params)
         options = {str(name).upper(): value for name, value in params.get("OPTIONS", {}).items()}
-        known = (*_LAYOUT_OPTIONS, *_CLIENT_OPTIONS)
+        known = (*_LAYOUT_OPTIONS, *_CLIENT_OPTIONS, "CALL_TIMEOUT", "IGNORE_EXCEPTIONS")
         if unknown := [name for name in options if name not in known]:
             raise ImproperlyConfigured(
                 f"CACHES: rafthttp.contrib.django.Cache has no option {', '.join(unknown)}. Its"
@@ -70,6 +80,18 @@ class Cache(BaseCache):
         if re.search(r"(?i)\b(rediss?|valkeys?|unix)://", str(location)):
             raise ImproperlyConfigured(
                 "CACHES: LOCATION is still that of Redis. Remove it, or list the members there"
+            )
+        if "CALL_TIMEOUT" in options:
+            if "TIMEOUT" in options:
+                raise ImproperlyConfigured(
+                    "CACHES: OPTIONS has CALL_TIMEOUT and its earlier name TIMEOUT. Remove TIMEOUT,"
+                    " or put it beside OPTIONS if it is the lifetime of keys"
+                )
+            options["TIMEOUT"] = options["CALL_TIMEOUT"]
+        self._ignores = options.get("IGNORE_EXCEPTIONS", False)
+        if not isinstance(self._ignores, bool):
+            raise ImproperlyConfigured(
+                f"CACHES: IGNORE_EXCEPTIONS is {self._ignores!r}; it must be True or False"
             )
         try:
             self._layout = Layout(self.key_prefix, **_arguments(options, _LAYOUT_OPTIONS))
@@ -98,26 +120,79 @@ class Cache(BaseCache):
             return self.default_timeout
         return timeout if timeout is None or isinstance(timeout, timedelta) else float(timeout)
 
+    def _or(self, result: object, plan: Plan[_T], *places: Place) -> Plan[_T]:
+        """Give a plan the result that it has if the cluster fails, and that may be ignored."""
+        if not self._ignores or any(place.is_only_copy for place in places):
+            return plan
+        return ignoring(plan, lambda: result)
+
     def _get(self, key: Any, default: object, version: int | None) -> Plan[Any]:
         place = self._place(key, version)
-        return (self._sessions.get if place.is_only_copy else plans.get)(place, default)
+        if place.is_only_copy:
+            return self._sessions.get(place, default)
+        return self._or(default, plans.get(place, default))
 
     def _set(self, key: Any, value: object, timeout: Any, version: int | None) -> Plan[None]:
         place = self._place(key, version)
         self._sessions.check_write(place)
-        return plans.store(place, value, self._ttl(timeout))
+        return self._or(None, plans.store(place, value, self._ttl(timeout)), place)
+
+    def _add(self, key: Any, value: object, timeout: Any, version: int | None) -> Plan[bool]:
+        place = self._place(key, version)
+        return self._or(None, plans.add(place, value, self._ttl(timeout)), place)
+
+    def _get_or_set(self, key: Any, default: Any, timeout: Any, version: int | None) -> Plan[Any]:
+        place, ttl = self._place(key, version), self._ttl(timeout)
+        if not self._ignores or place.is_only_copy:
+            return plans.get_or_set(place, default, ttl)
+        once = cache(lambda: default() if callable(default) else default)
+        return ignoring(plans.get_or_set(place, once, ttl), once)
+
+    def _has_key(self, key: Any, version: int | None) -> Plan[bool]:
+        place = self._place(key, version)
+        return self._or(False, plans.has_key(place), place)
+
+    def _touch(self, key: Any, timeout: Any, version: int | None) -> Plan[bool]:
+        place = self._place(key, version)
+        plan = plans.touch(place, self._ttl(timeout))
+        return plan if place.is_session else self._or(False, plan)
+
+    def _delete(self, key: Any, version: int | None) -> Plan[bool]:
+        place = self._place(key, version)
+        return plans.delete(place) if place.is_session else self._or(False, plans.delete(place))
+
+    def _incr(self, key: Any, delta: int, version: int | None) -> Plan[int]:
+        place = self._place(key, version)
+        return self._or(None, plans.incr(place, delta), place)
+
+    def _get_many(self, keys: Iterable[Any], version: int | None) -> Plan[dict[Any, Any]]:
+        places = {self._place(key, version): key for key in keys}
+        return self._or({}, plans.get_many(places), *places)
 
     def _set_many(
         self, data: Mapping[Any, Any], timeout: Any, version: int | None
     ) -> Plan[list[Any]]:
         items = {self._place(key, version): (key, value) for key, value in data.items()}
-        return plans.store_many(items, self._ttl(timeout))
+        return self._or(list(data), plans.store_many(items, self._ttl(timeout)), *items)
+
+    def _delete_many(self, keys: Iterable[Any], version: int | None) -> Plan[None]:
+        places = [self._place(key, version) for key in keys]
+        plan = plans.delete_many(places)
+        return plan if any(place.is_session for place in places) else self._or(None, plan)
+
+    def _clear(self) -> Plan[None]:
+        plan = plans.clear(self._layout.spaces)
+        return self._or(None, plan) if settings.SESSION_ENGINE in _UNCACHED_SESSIONS else plan
 
     def _incr_version(self, key: Any, delta: int, version: int | None) -> Plan[int]:
         old = self.version if version is None else version
         places = self._place(key, old), self._place(key, old + delta)
-        yield from plans.move(*places, self.default_timeout)
-        return old + delta
+
+        def move() -> Plan[int]:
+            yield from plans.move(*places, self.default_timeout)
+            return old + delta
+
+        return move() if places[0].is_session else self._or(None, move())
 
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
         """Return the value of a key, or `default`."""
@@ -143,63 +218,59 @@ class Cache(BaseCache):
         self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> bool:
         """Store a value if the key is missing, atomically, and return whether it was stored."""
-        return self._run(plans.add(self._place(key, version), value, self._ttl(timeout)))
+        return self._run(self._add(key, value, timeout, version))
 
     async def aadd(
         self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> bool:
         """Do the same as `add`."""
-        return await self._run_on_loop(
-            plans.add(self._place(key, version), value, self._ttl(timeout))
-        )
+        return await self._run_on_loop(self._add(key, value, timeout, version))
 
     def get_or_set(
         self, key: Any, default: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> Any:
         """Return the value of a key. If it is missing, add `default` or what that returns."""
-        return self._run(plans.get_or_set(self._place(key, version), default, self._ttl(timeout)))
+        return self._run(self._get_or_set(key, default, timeout, version))
 
     async def aget_or_set(
         self, key: Any, default: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> Any:
         """Do the same as `get_or_set`."""
-        return await self._run_on_loop(
-            plans.get_or_set(self._place(key, version), default, self._ttl(timeout))
-        )
+        return await self._run_on_loop(self._get_or_set(key, default, timeout, version))
 
     def has_key(self, key: Any, version: int | None = None) -> bool:
         """Return whether a key has a value."""
-        return self._run(plans.has_key(self._place(key, version)))
+        return self._run(self._has_key(key, version))
 
     async def ahas_key(self, key: Any, version: int | None = None) -> bool:
         """Do the same as `has_key`."""
-        return await self._run_on_loop(plans.has_key(self._place(key, version)))
+        return await self._run_on_loop(self._has_key(key, version))
 
     def touch(self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         """Give a key a new timeout, and return whether it exists."""
-        return self._run(plans.touch(self._place(key, version), self._ttl(timeout)))
+        return self._run(self._touch(key, timeout, version))
 
     async def atouch(
         self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> bool:
         """Do the same as `touch`."""
-        return await self._run_on_loop(plans.touch(self._place(key, version), self._ttl(timeout)))
+        return await self._run_on_loop(self._touch(key, timeout, version))
 
     def delete(self, key: Any, version: int | None = None) -> Any:
         """Remove a key, and return whether it existed."""
-        return self._run(plans.delete(self._place(key, version)))
+        return self._run(self._delete(key, version))
 
     async def adelete(self, key: Any, version: int | None = None) -> bool:
         """Do the same as `delete`."""
-        return await self._run_on_loop(plans.delete(self._place(key, version)))
+        return await self._run_on_loop(self._delete(key, version))
 
     def incr(self, key: Any, delta: int = 1, version: int | None = None) -> int:
         """Add to an integer atomically, and return the sum. A missing key raises `ValueError`."""
-        return self._run(plans.incr(self._place(key, version), delta))
+        return self._run(self._incr(key, delta, version))
 
     async def aincr(self, key: Any, delta: int = 1, version: int | None = None) -> int:
         """Do the same as `incr`."""
-        return await self._run_on_loop(plans.incr(self._place(key, version), delta))
+        return await self._run_on_loop(self._incr(key, delta, version))
 
     def incr_version(self, key: Any, delta: int = 1, version: int | None = None) -> int:
         """Move a value to another version, with the default timeout, and return that version."""
@@ -211,13 +282,11 @@ class Cache(BaseCache):
 
     def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
         """Return the values of those keys that exist."""
-        return self._run(plans.get_many({self._place(key, version): key for key in keys}))
+        return self._run(self._get_many(keys, version))
 
     async def aget_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
         """Do the same as `get_many`."""
-        return await self._run_on_loop(
-            plans.get_many({self._place(key, version): key for key in keys})
-        )
+        return await self._run_on_loop(self._get_many(keys, version))
 
     def set_many(
         self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
@@ -233,19 +302,55 @@ class Cache(BaseCache):
 
     def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
         """Remove several keys."""
-        self._run(plans.delete_many(self._place(key, version) for key in keys))
+        self._run(self._delete_many(keys, version))
 
     async def adelete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
         """Do the same as `delete_many`."""
-        await self._run_on_loop(plans.delete_many(self._place(key, version) for key in keys))
+        await self._run_on_loop(self._delete_many(keys, version))
 
     def clear(self) -> None:
         """Remove all keys of this back end's four namespaces, also the sessions."""
-        self._run(plans.clear(self._layout.spaces))
+        self._run(self._clear())
 
     async def aclear(self) -> None:
         """Do the same as `clear`."""
-        await self._run_on_loop(plans.clear(self._layout.spaces))
+        await self._run_on_loop(self._clear())
+
+    def lock(
+        self,
+        key: Any,
+        version: int | None = None,
+        timeout: float | None = None,
+        sleep: float = 0.1,
+        blocking: bool = True,
+        blocking_timeout: float | None = None,
+        *,
+        thread_local: bool = True,
+    ) -> CacheLock:
+        """Return a lock for `with`, or for `acquire` and `release`, as django-redis does.
+
+        Waiters get it in their order. `IGNORE_EXCEPTIONS` does not apply.
+
+        Args:
+            key: its name. A value with the same key is another thing.
+            version: as for a key.
+            timeout: it is freed after so many seconds. If its process dies, that time begins again.
+                With None, it is held until its release, or until 10 s after its process has died.
+            sleep: has no effect, because waiters do not poll.
+            blocking: whether to wait for it.
+            blocking_timeout: for how many seconds.
+            thread_local: whether only the thread that has acquired it may release it.
+        """
+        del sleep
+        place = self._place(key, version)
+        return CacheLock(
+            self._caches,
+            storable(f"{place.space.name}/{place.key}"),
+            timeout,
+            blocking=blocking,
+            blocking_timeout=blocking_timeout,
+            thread_local=thread_local,
+        )
 
 
 class MemoryCache(Cache):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import sys
 from collections.abc import Mapping
 from importlib import import_module
@@ -11,12 +10,11 @@ from typing import Any, Final, NamedTuple
 from django.apps import apps
 from django.conf import settings
 
-from rafthttp.features.cache.arguments import checked_key
+from rafthttp.contrib.signing import hashed, storable
 from rafthttp.features.cache.requests import Requests
 from rafthttp.raft.errors import ConfigError
 
 _KINDS: Final = ("sessions", "counters", "pages", "other")
-_HASHED: Final = "sha256:"
 _PREFIX_LENGTH_MAX: Final = 100
 
 
@@ -71,7 +69,7 @@ class Layout:
     def place(self, given: str, made: str) -> Place:
         """Return the place of a key, from its text before and after `KEY_FUNCTION`."""
         sessions, counters, pages, other = self.spaces
-        key = _storable(made)
+        key = storable(made)
         if given.startswith("django.contrib.sessions."):
             is_only_copy = not given.startswith("django.contrib.sessions.cached_db")
             return Place(sessions, key, is_session=True, is_only_copy=is_only_copy)
@@ -96,21 +94,9 @@ def _own_session_store() -> object:
     return getattr(module, "SessionStore", None)
 
 
-def hashed(text: str) -> str:
-    """Return a short key that stands for any text."""
-    return _HASHED + hashlib.sha256(text.encode(errors="surrogatepass")).hexdigest()
-
-
-def _storable(key: str) -> str:
-    try:
-        return hashed(key) if key.startswith(_HASHED) else checked_key(key)
-    except ConfigError:
-        return hashed(key)
-
-
 def _default_namespace(key_prefix: object) -> str:
     # A prefix that is no `str` may have another text in each request, such as a tenant's name.
     if not isinstance(key_prefix, str) or not key_prefix:
         return "django"
     is_long = len(key_prefix) > _PREFIX_LENGTH_MAX
-    return f"django:{hashed(key_prefix) if is_long else _storable(key_prefix)}"
+    return f"django:{hashed(key_prefix) if is_long else storable(key_prefix)}"

@@ -16,7 +16,8 @@ from asgiref.sync import sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
 
 from rafthttp.contrib.django import signing
-from rafthttp.contrib.django.layout import Place, hashed
+from rafthttp.contrib.django.layout import Place
+from rafthttp.contrib.signing import UntrustedValueError, decode, hashed
 from rafthttp.features.cache.arguments import Value, checked_integer
 from rafthttp.features.cache.handles import AsyncCache, Cache
 from rafthttp.features.cache.records import KEYS_MAX
@@ -73,7 +74,7 @@ async def run_on_loop(cache: AsyncCache, plan: Plan[_T]) -> _T:
 def get(place: Place, default: object) -> Plan[Any]:
     """Return a value, or `default`."""
     found = _trusted(place, (yield place.space.get(place.key, None, place.is_stale)))
-    return default if found is None else (yield from _converting(signing.decode, found))
+    return default if found is None else (yield from _converting(decode, found))
 
 
 def has_key(place: Place) -> Plan[bool]:
@@ -178,7 +179,7 @@ def get_many(keys: Mapping[Place, _T]) -> Plan[dict[_T, Any]]:
         values = yield space.get_many([place.key for place in part], part[0].is_stale)
         for place in part:
             if (one := _trusted(place, values.get(place.key))) is not None:
-                found[place] = yield from _converting(signing.decode, one)
+                found[place] = yield from _converting(decode, one)
 
     yield from _in_parts(keys, read)
     return {key: found[place] for place, key in keys.items() if place in found}
@@ -259,7 +260,7 @@ def _converting(convert: Callable[..., _T], *args: object) -> Plan[_T]:
 def _trusted(place: Place, stored: Value | None) -> int | memoryview | None:
     try:
         return None if stored is None else signing.verify(place.space.name, place.key, stored)
-    except signing.UntrustedValueError as error:
+    except UntrustedValueError as error:
         _log.warning("The value of %s counts as missing: %s.", str(place), str(error))
         return None
 

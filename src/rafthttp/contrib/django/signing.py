@@ -1,71 +1,20 @@
-"""Convert values to what the cluster keeps, and back. Only this module uses `pickle`.
-
-An integer of 64 bits stays one, so that the cluster can add to it. Any other value becomes `_MARK`,
-a signature, and a pickle. The signature also covers the namespace and the key.
-"""
+"""Sign values with Django's `SECRET_KEY`, and accept those of `SECRET_KEY_FALLBACKS`, too."""
 
 from __future__ import annotations
-
-import hmac
-import pickle
-from functools import lru_cache
-from typing import Final
 
 from django.conf import settings
 from django.utils.encoding import force_bytes
 
+from rafthttp.contrib import signing
 from rafthttp.features.cache.arguments import Value
-from rafthttp.features.cache.records import INTEGER_MAX, INTEGER_MIN
-
-_MARK: Final = b"dj1:"
-_PICKLE_AT: Final = len(_MARK) + 32
-_PROTOCOL: Final = 5
-"""Not the highest, because the hosts of one cluster may run different versions of Python."""
-_PURPOSE: Final = b"rafthttp.contrib.django"
-
-
-class UntrustedValueError(Exception):
-    """A stored value must not be unpickled. The text says why."""
 
 
 def encode(namespace: str, key: str, value: object) -> Value:
     """Return what the cluster keeps for a value."""
-    if type(value) is int and INTEGER_MIN <= value <= INTEGER_MAX:
-        return value
-    pickled = pickle.dumps(value, _PROTOCOL)
-    return b"".join((_MARK, _signature(settings.SECRET_KEY, namespace, key, pickled), pickled))
+    return signing.encode(force_bytes(settings.SECRET_KEY), namespace, key, value)
 
 
 def verify(namespace: str, key: str, stored: Value) -> int | memoryview:
     """Return the integer or the pickle in a stored value, or raise `UntrustedValueError`."""
-    if isinstance(stored, int):
-        return stored
-    if isinstance(stored, str) or not stored.startswith(_MARK):
-        raise UntrustedValueError(
-            "it has no signature, so another program wrote it. Give that program another namespace"
-        )
-    signature, pickled = stored[len(_MARK) : _PICKLE_AT], memoryview(stored)[_PICKLE_AT:]
-    for secret in (settings.SECRET_KEY, *settings.SECRET_KEY_FALLBACKS):
-        if hmac.compare_digest(signature, _signature(secret, namespace, key, pickled)):
-            return pickled
-    raise UntrustedValueError(
-        "it was signed with another SECRET_KEY, or was altered. Give all hosts the same SECRET_KEY,"
-        " keep an earlier one in SECRET_KEY_FALLBACKS, and give each project its own KEY_PREFIX"
-    )
-
-
-def decode(verified: int | memoryview) -> object:
-    """Return the value for a result of `verify`."""
-    return verified if isinstance(verified, int) else pickle.loads(verified)  # noqa: S301
-
-
-def _signature(secret: str | bytes, namespace: str, key: str, pickled: bytes | memoryview) -> bytes:
-    signer = _signer(force_bytes(secret)).copy()
-    signer.update(f"{len(namespace)}:{namespace}{len(key)}:{key}".encode())
-    signer.update(pickled)
-    return signer.digest()
-
-
-@lru_cache(maxsize=32)
-def _signer(secret: bytes) -> hmac.HMAC:
-    return hmac.new(hmac.digest(secret, _PURPOSE, "sha256"), digestmod="sha256")
+    secrets = map(force_bytes, (settings.SECRET_KEY, *settings.SECRET_KEY_FALLBACKS))
+    return signing.verify(secrets, namespace, key, stored)

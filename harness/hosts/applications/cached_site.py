@@ -1,0 +1,33 @@
+"""A Django site in one file, with its node. It has a cached page, and ignores the cache's errors.
+
+CALL_TIMEOUT has the seconds for one call.
+"""
+
+import os
+
+from django.conf import settings
+from django.core.wsgi import get_wsgi_application
+from django.http import JsonResponse
+from django.urls import path
+from django.views.decorators.cache import cache_page
+
+from rafthttp import Node
+
+OPTIONS = {"IGNORE_EXCEPTIONS": True, "CALL_TIMEOUT": float(os.environ["CALL_TIMEOUT"])}
+settings.configure(
+    ROOT_URLCONF=__name__,
+    ALLOWED_HOSTS=["127.0.0.1"],
+    SECRET_KEY="only for tests",  # noqa: S106 - no real secret
+    CACHES={"default": {"BACKEND": "rafthttp.contrib.django.Cache", "OPTIONS": OPTIONS}},
+)
+
+node = Node()
+application = node.wsgi(get_wsgi_application())
+
+
+@cache_page(600)
+def page(_):
+    return JsonResponse(os.urandom(8).hex(), safe=False)
+
+
+urlpatterns = [path("page", page)]

@@ -1,0 +1,113 @@
+"""A cache for the package `cachelib`, and so for Flask-Caching and Flask-Session."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+from datetime import timedelta
+from typing import Any, Final
+
+from rafthttp.contrib import signing
+from rafthttp.contrib.clients import caches_for
+from rafthttp.features.cache.arguments import Value
+from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.transport.bounded_log import BoundedLog
+
+try:
+    from cachelib import BaseCache
+except ImportError as error:
+    raise ImportError(
+        "rafthttp.contrib.cachelib needs cachelib: pip install 'raft-http[cachelib]'"
+    ) from error
+
+__all__ = ["Cache"]
+
+_log: Final = BoundedLog(logging.getLogger("rafthttp.contrib.cachelib"))
+
+
+class Cache(BaseCache):
+    """The keys of one namespace. A call raises `RaftError` if the cluster fails.
+
+    Args:
+        secret_key: signs the pickled values. A value with another signature counts as missing.
+        default_timeout: the lifetime of keys; 0 means for ever.
+        namespace: `clear` empties it, so give sessions their own.
+        size_max: its limit.
+        members: their addresses. By default they are found as for Django's cache.
+        ignore_delete_many_errors: that of `cachelib`.
+        options: `key_file`, `tls`, `path`, `headers` and `timeout` of `Client`.
+
+    Raises:
+        ConfigError: an argument is not valid.
+    """
+
+    def __init__(
+        self,
+        secret_key: str | bytes,
+        default_timeout: int | timedelta = 300,
+        *,
+        namespace: str = "cachelib",
+        size_max: int | str | None = None,
+        members: str | Sequence[str] | None = None,
+        ignore_delete_many_errors: bool = True,
+        **options: Any,
+    ) -> None:
+        if not secret_key or not isinstance(secret_key, str | bytes):
+            raise ConfigError("secret_key must be text or bytes, such as Flask's app.secret_key")
+        super().__init__(default_timeout, ignore_delete_many_errors)
+        self._secret = secret_key.encode() if isinstance(secret_key, str) else secret_key
+        self._name = namespace
+        self._keys = caches_for(members, **options).blocking.namespace(namespace, size_max=size_max)
+
+    def _ttl(self, timeout: int | timedelta | None) -> int | None:
+        return self._normalize_timeout(timeout) or None
+
+    def _encoded(self, key: str, value: object) -> Value:
+        return signing.encode(self._secret, self._name, key, value)
+
+    def _trusted(self, key: str) -> int | memoryview | None:
+        if (stored := self._keys.get(key)) is None:
+            return None
+        try:
+            return signing.verify([self._secret], self._name, key, stored)
+        except signing.UntrustedValueError:
+            text = "A value in the namespace %r counts as missing: this secret_key did not sign it."
+            _log.warning(text, self._name)
+            return None
+
+    def get(self, key: str) -> Any:
+        """Return the value of a key, or None."""
+        found = self._trusted(signing.storable(key))
+        return None if found is None else signing.decode(found)
+
+    def has(self, key: str) -> bool:
+        """Return whether `get` would find a value."""
+        return self._trusted(signing.storable(key)) is not None
+
+    def set(self, key: str, value: Any, timeout: int | timedelta | None = None) -> bool:
+        """Store a value. One beyond 4 MiB raises `EntryTooLargeError`."""
+        key = signing.storable(key)
+        self._keys.set(key, self._encoded(key, value), self._ttl(timeout))
+        return True
+
+    def add(self, key: str, value: Any, timeout: int | timedelta | None = None) -> bool:
+        """Store a value if the key is missing, atomically, and return whether it was stored."""
+        key = signing.storable(key)
+        return self._keys.add(key, self._encoded(key, value), self._ttl(timeout))
+
+    def delete(self, key: str) -> bool:
+        """Remove a key, and return whether it existed."""
+        return self._keys.delete(signing.storable(key))
+
+    def clear(self) -> bool:
+        """Remove all keys of the namespace."""
+        self._keys.clear()
+        return True
+
+    def inc(self, key: str, delta: int = 1) -> int:
+        """Add to an integer atomically. A missing key begins at 0, with the default timeout."""
+        return self._keys.incr(signing.storable(key), delta, ttl=self._ttl(None))
+
+    def dec(self, key: str, delta: int = 1) -> int:
+        """Subtract from an integer, as `inc` adds."""
+        return self.inc(key, -delta)

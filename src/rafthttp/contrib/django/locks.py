@@ -1,0 +1,205 @@
+"""`CacheLock`: the lock of django-redis, kept as a lock of the cluster.
+
+It is no key of the cache, so neither an eviction nor `clear` frees it. The client renews it until
+its release or its timeout.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import threading
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from types import SimpleNamespace
+from typing import Any, Final, Self, TypeVar, cast
+
+from rafthttp.client.background import Background
+from rafthttp.client.sender import Sender
+from rafthttp.contrib.clients import Caches
+from rafthttp.features.locks.claims import TTL_SECONDS_MIN
+from rafthttp.features.locks.client import LocksOfClient, _leave
+from rafthttp.features.locks.hold import Hold
+from rafthttp.features.locks.keeper import LockKeeper
+from rafthttp.features.locks.requests import Look
+from rafthttp.features.probes import CONFIRMED_READ
+from rafthttp.raft.errors import RaftHttpError, ShutdownError, TimedOutError
+
+_T = TypeVar("_T")
+
+_TTL_SECONDS: Final = 10.0
+"""How long a dead process keeps a lock without a timeout; the default of `Client.lock`."""
+
+
+class LockError(RaftHttpError, ValueError):
+    """A lock of the cache was not free in time, or this thread does not hold it."""
+
+
+class LockNotOwnedError(LockError):
+    """A lock of the cache has reached its timeout, or was lost."""
+
+
+@dataclass
+class _Held:
+    """One acquisition. Only the client's thread changes it."""
+
+    background: Background
+    hold: Hold
+    ends: float = math.inf
+    timer: asyncio.TimerHandle | None = None
+
+    @property
+    def keeper(self) -> LockKeeper:
+        return cast("LocksOfClient", self.background.parts[LocksOfClient]).keeper
+
+    @property
+    def is_owned(self) -> bool:
+        return not self.hold.is_lost() and time.monotonic() < self.ends
+
+    async def take(self, timeout: float | None) -> bool:
+        hold = self.hold
+        hold.enter()
+        try:
+            await self.keeper.take(hold)
+        except BaseException as error:
+            self._end()
+            if isinstance(error, TimedOutError) and hold.lease and not hold.lease.is_first:
+                return False
+            raise
+        if timeout:
+            self._end_at(time.monotonic() + timeout)
+        return True
+
+    async def extend(self, seconds: float, replaces: bool) -> bool:
+        if is_owned := self.is_owned:
+            self._end_at((time.monotonic() if replaces else self.ends) + seconds)
+        return is_owned
+
+    async def stop_timer(self) -> None:
+        if self.timer is not None:
+            self.timer.cancel()
+
+    def _end_at(self, ends: float) -> None:
+        if self.timer is not None:
+            self.timer.cancel()
+        self.ends = ends
+        self.timer = asyncio.get_running_loop().call_later(ends - time.monotonic(), self._end)
+
+    def _end(self) -> None:
+        if self.hold.leave():
+            self.keeper.give_back(self.hold)
+
+
+class CacheLock:
+    """What `Cache.lock` returns. Calls that need the cluster raise `RaftError` if it fails."""
+
+    def __init__(
+        self,
+        caches: Caches,
+        name: str,
+        timeout: float | None,
+        *,
+        blocking: bool,
+        blocking_timeout: float | None,
+        thread_local: bool,
+    ) -> None:
+        self.name = name
+        self.timeout = timeout
+        self.blocking = blocking
+        self.blocking_timeout = blocking_timeout
+        self._caches = caches
+        self._local: Any = threading.local() if thread_local else SimpleNamespace()
+
+    def __enter__(self) -> Self:
+        if not self.acquire():
+            raise LockError(f"the lock {self.name!r} was not free in time")
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.release()
+
+    def acquire(
+        self,
+        sleep: float | None = None,
+        blocking: bool | None = None,
+        blocking_timeout: float | None = None,
+    ) -> bool:
+        """Take the lock, and return whether it was free in time. `sleep` has no effect."""
+        del sleep
+        wait = self.blocking_timeout if blocking_timeout is None else blocking_timeout
+        if not (self.blocking if blocking is None else blocking):
+            wait = 0
+        hold = Hold(self.name, max(self.timeout or _TTL_SECONDS, TTL_SECONDS_MIN), wait)
+        hold.client = client = self._caches._current().blocking
+        held = _Held(client._background(), hold)
+        try:
+            is_taken = self._run(held.background, lambda _: held.take(self.timeout))
+        except BaseException:  # after a signal's exception, it could be renewed for ever
+            _leave(held.background, held.keeper, hold)
+            raise
+        if is_taken:
+            self._local.held = held
+        return is_taken
+
+    def release(self) -> None:
+        """Give the lock back.
+
+        Raises:
+            LockError: it was not acquired.
+            LockNotOwnedError: it has reached its timeout, or was lost.
+        """
+        held = self._held()
+        self._local.held, was_owned = None, held.is_owned
+        _leave(held.background, held.keeper, held.hold)
+        with suppress(ShutdownError):
+            held.background.run(lambda _: held.stop_timer())
+        if not was_owned:
+            raise self._not_owned()
+
+    def extend(self, additional_time: float, replace_ttl: bool = False) -> bool:
+        """Add seconds to the time that is left, or replace it. The errors are as for `release`."""
+        held = self._held()
+        if not self.timeout:
+            raise LockError(f"the lock {self.name!r} has no timeout that could be extended")
+        if not held.background.run(lambda _: held.extend(additional_time, replace_ttl)):
+            raise self._not_owned()
+        return True
+
+    def reacquire(self) -> bool:
+        """Let the timeout begin again."""
+        return self.extend(self.timeout or 0, replace_ttl=True)
+
+    def owned(self) -> bool:
+        """Return whether this object holds the lock."""
+        held: _Held | None = getattr(self._local, "held", None)
+        return held is not None and held.is_owned
+
+    def locked(self) -> bool:
+        """Return whether any process holds the lock."""
+
+        async def look(sender: Sender) -> bool:
+            await sender.send(CONFIRMED_READ, sender.timeout)  # `Look` finds nothing in an outage
+            found = await sender.send(Look(self.name, 0, is_current=True), sender.timeout)
+            return found is not None
+
+        return self._run(self._caches._current().blocking._background(), look)
+
+    def _run(self, background: Background, work: Callable[[Sender], Awaitable[_T]]) -> _T:
+        outage = self._caches._current().outage
+        call = outage.admit(is_query=True)  # a lock that is cut short is given back
+        return background.run(lambda sender: outage.guard(call, sender, partial(work, sender)))
+
+    def _held(self) -> _Held:
+        held: _Held | None = getattr(self._local, "held", None)
+        if held is None:
+            raise LockError(f"the lock {self.name!r} was not acquired here, or is released already")
+        return held
+
+    def _not_owned(self) -> LockNotOwnedError:
+        return LockNotOwnedError(
+            f"the lock {self.name!r} has reached its timeout or was lost, and another process may"
+            " hold it now"
+        )

@@ -1,0 +1,163 @@
+"""`Outage`: lets the calls of an adapter fail at once while no member has a leader.
+
+1. A call has waited in vain, or has failed. The client's thread asks all members for a read.
+2. If none can read or names a leader for longer than an election takes, the outage begins. Calls
+   that wait end, and new calls are not sent.
+3. The thread goes on asking, and the first answer ends the outage.
+
+Until the first answer, and while this host's member starts, step 2 takes the timeout of a call.
+Stale reads need no leader, so they go on until one of them has waited in vain, too.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import time
+from collections.abc import Awaitable, Callable
+from typing import Final, NamedTuple, TypeVar
+
+from rafthttp.client.attempts import UnknownRequestError, is_caused_by
+from rafthttp.client.order import LOCAL, NoMemberError
+from rafthttp.client.sender import Sender
+from rafthttp.features.probes import CONFIRMED_READ
+from rafthttp.raft.errors import Outcome, OverloadedError, RaftError, ShutdownError, TimedOutError
+from rafthttp.raft.types import ServerAddress
+from rafthttp.state.sessions.attempts import NoAccessError
+
+_T = TypeVar("_T")
+
+_log: Final = logging.getLogger("rafthttp.contrib")
+
+_SUSPECT_SECONDS: Final = 1.5
+"""A call that has waited so long starts the probes."""
+_PROBE_SECONDS: Final = 1.5
+_PAUSE_SECONDS: Final = 0.25
+_ELECTION_SECONDS: Final = 2.5
+"""A little more than a client gives one member, which is enough for an election."""
+_HOLDS_SECONDS: Final = 4.0
+"""An outage ends unless a probe renews it: its client may be closed, or the process forked."""
+_IDLE_SECONDS: Final = 60.0
+"""The probes end after so long without a call."""
+
+
+class Call(NamedTuple):
+    """A call that began at a monotonic time."""
+
+    began: float
+    is_query: bool
+    is_stale: bool
+
+
+class Outage:
+    """What one process knows of the leader. Its blocking and its async client share it."""
+
+    def __init__(self) -> None:
+        self.has_answered = False
+        """Whether a leader has answered since this process or its host's member started."""
+        self._until = self._called_at = -math.inf
+        self._refuses_stale = False
+        self._cause = ""
+        # Only the thread of a sender uses its entries.
+        self._waiting: dict[Sender, dict[asyncio.Timeout, Call]] = {}
+        self._watches: dict[Sender, asyncio.Task[None]] = {}
+
+    def admit(self, *, is_query: bool, is_stale: bool = False) -> Call:
+        """Begin a call, on any thread, or raise a definite `TimedOutError`."""
+        self._called_at = now = time.monotonic()
+        if now < self._until and (self._refuses_stale or not is_stale):
+            raise self._error(Outcome.DEFINITE)
+        return Call(now, is_query, is_stale)
+
+    async def guard(self, call: Call, sender: Sender, work: Callable[[], Awaitable[_T]]) -> _T:
+        """Do the work of a call on the client's thread, and end it if an outage begins."""
+        wait = call.began + _SUSPECT_SECONDS - time.monotonic()
+        timer = asyncio.get_running_loop().call_later(wait, self._suspect, sender, call.began)
+        waiting, limit = self._waiting.setdefault(sender, {}), asyncio.timeout(None)
+        try:
+            async with limit:
+                waiting[limit] = call
+                return await work()
+        except (TimedOutError, ShutdownError) as error:
+            if not isinstance(error, NoAccessError):
+                self._suspect(sender, call.began)
+            raise
+        except TimeoutError:
+            if not limit.expired():
+                raise
+            raise self._error(Outcome.DEFINITE if call.is_query else Outcome.UNKNOWN) from None
+        finally:
+            timer.cancel()
+            waiting.pop(limit, None)
+
+    def _error(self, outcome: Outcome) -> TimedOutError:
+        effect = "nothing was done" if outcome is Outcome.DEFINITE else "it may still be applied"
+        text = f"the call does not wait, because no member has a leader, and {effect}"
+        return TimedOutError(f"{text}; {self._cause}", outcome=outcome)
+
+    def _suspect(self, sender: Sender, since: float) -> None:
+        if (watch := self._watches.get(sender)) is None or watch.done():
+            self._watches[sender] = sender.tasks.start(
+                "looks for a leader", self._watch(sender, since)
+            )
+
+    async def _watch(self, sender: Sender, since: float) -> None:
+        waiting = self._waiting[sender]
+        while waiting or time.monotonic() < self._called_at + _IDLE_SECONDS:
+            errors = await _probe(sender)
+            now = time.monotonic()
+            if errors is None:
+                if now < self._until:
+                    _log.info("a leader answers again, so calls of the cache wait for it again")
+                self._until, self._refuses_stale, since = -math.inf, False, now
+                if all(now - call.began < _SUSPECT_SECONDS for call in waiting.values()):
+                    return
+                await asyncio.sleep(_SUSPECT_SECONDS)
+                continue
+            if isinstance(errors.get(LOCAL), NoMemberError) and _expects_member(sender):
+                self.has_answered = False
+            # A member that is silent, as during a long command, may well have a leader.
+            is_busy = LOCAL in errors and is_caused_by(errors[LOCAL], TimeoutError)
+            patience = 0 if self.has_answered and not is_busy else sender.timeout
+            if now < self._until or now - since >= max(patience, _ELECTION_SECONDS):
+                self._refuse(waiting, errors, now)
+            await asyncio.sleep(_PAUSE_SECONDS)
+
+    def _refuse(
+        self,
+        waiting: dict[asyncio.Timeout, Call],
+        errors: dict[ServerAddress, RaftError],
+        now: float,
+    ) -> None:
+        self._cause = "; ".join(f"{address}: {error}" for address, error in errors.items())
+        if now >= self._until:
+            self._refuses_stale = False
+            _log.warning("calls of the cache fail at once until a leader answers: %s", self._cause)
+        self._until = now + _HOLDS_SECONDS
+        for limit, call in list(waiting.items()):
+            if not call.is_stale or now - call.began >= _SUSPECT_SECONDS:
+                self._refuses_stale |= call.is_stale
+                del waiting[limit]
+                limit.reschedule(0)
+
+
+def _expects_member(sender: Sender) -> bool:
+    return sender.own_host is not None and not sender.own_host.is_in_vain(math.inf)
+
+
+async def _probe(sender: Sender) -> dict[ServerAddress, RaftError] | None:
+    """Return the error of each member, or None if there is a leader, however slow."""
+    async with asyncio.TaskGroup() as group:
+        reads = {
+            address: group.create_task(sender._try(address, CONFIRMED_READ, _PROBE_SECONDS))
+            for address in sender._order.round()
+        }
+        for read in asyncio.as_completed(reads.values()):
+            error = await read
+            if error is None or isinstance(error, OverloadedError | UnknownRequestError):
+                for other in reads.values():
+                    other.cancel()
+                return None
+    errors = {address: error for address, read in reads.items() if (error := read.result())}
+    return None if any(error.leader for error in errors.values()) else errors

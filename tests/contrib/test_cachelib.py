@@ -1,0 +1,38 @@
+"""The class for cachelib, with a real member."""
+
+import pytest
+
+from rafthttp import Client, ConfigError, Node
+from rafthttp.contrib import clients
+from rafthttp.contrib.cachelib import Cache
+
+
+@pytest.fixture
+def raw(monkeypatch):
+    monkeypatch.setattr(clients, "_shared", [])
+    with Node() as node, Client(node) as client:
+        monkeypatch.setattr(clients, "find_members", lambda *_: node)
+        yield client.cache.namespace("cachelib")
+
+
+def test_values_counters_and_timeouts_follow_cachelib(raw):
+    cache, sessions = Cache("secret", 50), Cache("secret", namespace="sessions")
+    assert cache.set("a", {"b": True}, 0)
+    assert cache.add("x" * 2000, None)
+    assert not cache.add("a", 1)
+    assert (cache.inc("n", 5), cache.dec("n", 2)) == (5, 3)
+    assert cache.get_many("a", "n", "missing") == [{"b": True}, 3, None]
+    assert raw.ttl("a") == float("inf")
+    assert 0 < raw.ttl("n") <= 50
+    assert (cache.delete("a"), cache.delete("a"), cache.has("x" * 2000)) == (True, False, True)
+    sessions.set("n", "kept")
+    assert cache.clear()
+    assert (cache.get("n"), sessions.get("n")) == (None, "kept")
+
+
+def test_a_value_of_another_secret_or_key_is_not_unpickled(raw):
+    Cache("first").set("a", "value")
+    raw.set("b", raw.get("a"))
+    assert (Cache("second").get("a"), Cache("first").get("b")) == (None, None)
+    with pytest.raises(ConfigError, match="secret_key"):
+        Cache(None)

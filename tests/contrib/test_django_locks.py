@@ -1,0 +1,65 @@
+"""`cache.lock` behaves as that of django-redis."""
+
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from django.conf import UserSettingsHolder, global_settings, settings
+
+from rafthttp.contrib.django import LockError, LockNotOwnedError, MemoryCache
+
+
+@pytest.fixture
+def cache():
+    before, settings._wrapped = settings._wrapped, UserSettingsHolder(global_settings)
+    settings.SECRET_KEY = "secret"
+    yield MemoryCache("", {})
+    settings._wrapped = before
+
+
+def test_a_lock_excludes_others_until_its_release_also_after_clear(cache):
+    other = cache.lock("import", blocking_timeout=0.01)
+    with cache.lock("import") as lock:
+        cache.clear()
+        assert (lock.owned(), other.owned(), other.locked()) == (True, False, True)
+        assert not other.acquire(blocking=False)
+        with pytest.raises(LockError, match="not free"), other:
+            pass
+        with pytest.raises(LockError, match="no timeout"):
+            lock.extend(1)
+        with cache.lock("import", 2), MemoryCache("", {"KEY_PREFIX": "p"}).lock("import"):
+            pass
+    assert not lock.owned()
+    with pytest.raises(LockError, match="released already"):
+        lock.release()
+    assert other.acquire(blocking_timeout=30)
+    other.release()
+    with cache.lock("é" * 200, timeout=60):
+        assert not cache.lock("another").locked()
+
+
+def test_a_lock_ends_at_its_timeout_and_its_late_release_spares_the_next_holder(cache):
+    first = cache.lock("import", timeout=600)
+    assert first.acquire()
+    assert first.extend(600)
+    assert first.reacquire()
+    assert first.extend(0.01, replace_ttl=True)
+    with cache.lock("import", blocking_timeout=30) as second:
+        with pytest.raises(LockNotOwnedError):
+            first.extend(1)
+        with pytest.raises(LockNotOwnedError):
+            first.release()
+        assert second.owned()
+        assert first.locked()
+    assert cache.lock("once", timeout=0.01).acquire()
+    with cache.lock("once", blocking_timeout=30) as later:
+        assert later.owned()
+
+
+def test_another_thread_may_release_only_a_lock_that_is_not_thread_local(cache):
+    own, shared = cache.lock("own"), cache.lock("shared", thread_local=False)
+    with ThreadPoolExecutor(1) as pool, own:
+        assert shared.acquire()
+        with pytest.raises(LockError):
+            pool.submit(own.release).result()
+        pool.submit(shared.release).result()
+        assert (own.locked(), shared.locked()) == (True, False)

@@ -390,3 +390,22 @@ def test_aliases_that_share_their_keys_are_named_once(caplog):
 def test_a_location_that_is_left_from_redis_is_named(location):
     with pytest.raises(ImproperlyConfigured, match="still that of Redis"):
         Cache(location, {})
+
+
+async def test_the_calls_of_django_redis_for_timeouts_and_patterns():
+    def check(cache, other):
+        cache.set_many({"a:1": 1, "a:2": "two", PAGE: 3}, 60)
+        cache.set("a:3", 3, version=2)
+        other.set("a:1", 1)
+        assert [cache.persist(key) for key in ("a:1", "a:1", "missing")] == [True, False, False]
+        assert (cache.ttl("a:1"), cache.ttl("missing")) == (None, 0)
+        assert (cache.expire("a:1", 1000), cache.expire("missing", 1000)) == (True, False)
+        assert 60 < cache.ttl("a:1") <= 1000
+        assert sorted(cache.keys("*")) == ["a:1", "a:2", PAGE]
+        assert cache.delete_pattern("a:*") == 2
+        assert (cache.keys("*"), cache.keys("*", 2), other.keys("*")) == ([PAGE], ["a:3"], ["a:1"])
+
+    async with lone_node() as node:
+        shared = {"OPTIONS": {"NAMESPACE": "shop"}}
+        caches = [cache_of(node, KEY_PREFIX=prefix, **shared) for prefix in ("x*", "xy")]
+        await asyncio.to_thread(check, *caches)

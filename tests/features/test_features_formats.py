@@ -18,6 +18,7 @@ from rafthttp.features.locks import requests as locks
 from rafthttp.node.workers import questions, worker_parts
 from rafthttp.raft.types import LogType
 from rafthttp.state.builtin.state import ClusterState
+from rafthttp.state.replica.active_rules import encode_activation
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions.envelope import SessionRequest
 
@@ -31,9 +32,9 @@ def snapshot_of(fsm):
     return sink.getvalue()
 
 
-def used_state():
+def used_state(activation=None):
     fsm = TypedFSM(StateMachine)
-    fsm.apply(Log(1, 1, LogType.COMMAND, fsm.activation(), appended_at_ns=10**18))
+    fsm.apply(Log(1, 1, LogType.COMMAND, activation or fsm.activation(), appended_at_ns=10**18))
     calls = [
         (ClusterState.acquire, "job/a", "n1", "r1", 10.0),
         (ClusterState.acquire, "job/a", "n2", "r2", 10.0),
@@ -48,19 +49,22 @@ def used_state():
 
 
 def test_the_schema_has_its_digest_and_its_commands():
-    assert TypedFSM(StateMachine).digest.hex() == "b26ea22d72ade266cf939d11875c93a1"
+    assert TypedFSM(StateMachine).digest.hex() == "8683ac722db2061c7f8d51c490fa9f6b"
     names = """acquire activate begin begin_attempt change_cache compare declare end end_attempt
-        expire expire_all find_holders release renew trim_cache withdraw"""
+        expire expire_all find_holders poll_clocks release renew report_clock rewind_cache
+        trim_cache withdraw"""
     assert sorted(ClusterState._define().commands()) == [f"raft.{one}" for one in names.split()]
 
 
 def test_a_snapshot_has_its_bytes():
-    assert crc32(snapshot_of(used_state())) == 0xF7D8C23B
+    assert crc32(snapshot_of(used_state())) == 0x356EE879
 
 
 def test_a_snapshot_of_version_6_is_restored():
-    used, restored = used_state(), TypedFSM(StateMachine)
+    restored = TypedFSM(StateMachine)
     restored.restore(BytesIO(SNAPSHOT.read_bytes()))
+    used = used_state(encode_activation(restored.cluster.schemas))
+    assert crc32(snapshot_of(used)) == 0xF7D8C23B
     assert vars(restored.cluster) | {"schemas": None} == vars(used.cluster) | {"schemas": None}
     assert snapshot_of(restored) == SNAPSHOT.read_bytes()
     assert restored.cluster.queues == {"job/a": [2, 3]}

@@ -121,11 +121,15 @@ class Features:
         node: the `Node`, whose typed properties have what the application has declared.
         cluster: this process's copy of the library's state.
         owner: the name under which people see this process.
+        is_in_memory: whether it is a lone member without a disk, as in tests.
         by_name: all features.
         by_request: the same, by each of their `requests`.
     """
 
-    def __init__(self, node: Any, cluster: ClusterClient, owner: str) -> None:
+    def __init__(
+        self, node: Any, cluster: ClusterClient, owner: str, *, is_in_memory: bool = False
+    ) -> None:
+        self.is_in_memory = is_in_memory
         self.node, self.cluster, self.owner = node, cluster, owner
         self.by_name = {name: kind(self) for name, kind in kinds().items()}
         self._by_kind: dict[type, Any] = {type(one): one for one in self.by_name.values()}

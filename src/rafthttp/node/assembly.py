@@ -181,7 +181,11 @@ class Assembly:
             membership = await owner.admission.membership(config, address, settings, stores)
             identity = await owner.admission.identity(server_id, settings, tasks)
             if self._typed is not None:
-                self._features = Features(self._node, self._typed.cluster, server_id)
+                has_disk = settings.data_dir or owner.arguments.stores
+                is_in_memory = address == NO_ADDRESS and not has_disk
+                self._features = Features(
+                    self._node, self._typed.cluster, server_id, is_in_memory=is_in_memory
+                )
 
             def introduction() -> Introduction:
                 return membership.introduction(handler.first_request_at)

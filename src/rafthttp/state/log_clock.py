@@ -44,11 +44,15 @@ class LogClock:
     Args:
         machine: this process's copy.
         calls: sends its commands.
+
+    Attributes:
+        follows_wall: whether only the time of day counts, which a test may stop or set back.
     """
 
     def __init__(self, machine: Expiring, calls: Calls) -> None:
         self._machine = machine
         self._calls = calls
+        self.follows_wall = False
         self.reset()
 
     def reset(self) -> None:
@@ -62,6 +66,8 @@ class LogClock:
 
     def least_ns(self) -> int:
         """Return a lower bound of the present time: one from the log, plus the time since."""
+        if self.follows_wall:
+            return time.time_ns()
         now_ns = _slow_ns()
         self._offset_ns = offset_ns = max(self._offset_ns, self._machine.clock_ns - now_ns)
         return now_ns + offset_ns
@@ -92,10 +98,15 @@ class LogClock:
             with suppress(LookupError):
                 await self._remove(seconds)
             await self._calls.read_index(timeout=max(ends - time.monotonic(), seconds / 10))
+            await self._confirm(began_ns, max(ends - time.monotonic(), seconds / 10))
         except RaftError as error:
             error.outcome = Outcome.DEFINITE
             raise
-        self._ahead_ns = max(began_ns - self._machine.clock_ns, 0)
+        if not self.follows_wall:
+            self._ahead_ns = max(began_ns - self._machine.clock_ns, 0)
+
+    async def _confirm(self, began_ns: int, seconds: float) -> None:
+        """End `catch_up` for a machine that does not trust the leader's clock alone."""
 
     async def _remove(self, seconds: float) -> None:
         """Call one removal. After one that fails, the next names fewer keys.
@@ -115,6 +126,12 @@ class LogClock:
                 self._removal_size_bytes = min(2 * size_bytes + 1, REMOVAL_SIZE_BYTES_MAX)
                 return
 
+    async def follow(self) -> None:
+        """In a worker, note each new time in the log for `least_ns`, until cancelled."""
+        while True:
+            self.least_ns()
+            await asyncio.sleep(SLOT_NS / 1e9)
+
     async def remove_expired(self, raft: Raft) -> None:
         """Remove expired keys whenever this member leads, until cancelled."""
         is_reported = False
@@ -133,8 +150,8 @@ class LogClock:
 
 def _report_skew(skew_ns: int) -> None:
     _log.warning(
-        "The clock of this host is %d s %s the time in the log, by which keys expire. A leader"
-        " whose clock is ahead expires keys early, and the log then stays ahead. Check the clocks"
+        "The clock of this host is %d s %s the time in the log, by which keys expire. Clocks"
+        " that are ahead can expire keys early, and the log then stays ahead. Check the clocks"
         " of all members",
         abs(skew_ns) // 10**9,
         "ahead of" if skew_ns > 0 else "behind",

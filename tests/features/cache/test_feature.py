@@ -242,7 +242,7 @@ def test_without_a_quorum_only_a_stale_read_is_answered():
     simulate(scenario)
 
 
-def test_members_warn_once_when_a_leader_has_moved_the_log_ahead(monkeypatch):
+def test_members_warn_once_when_two_clocks_have_moved_the_log_ahead(monkeypatch):
     skews = []
     monkeypatch.setattr(log_clock, "_report_skew", skews.append)
 
@@ -251,9 +251,70 @@ def test_members_warn_once_when_a_leader_has_moved_the_log_ahead(monkeypatch):
         await cluster.use(leader, lambda cache: cache.set("a", 1))
         await asyncio.sleep(1)
         assert not skews
-        cluster.set_date(leader, 120)
+        for host in (leader, next(one for one in cluster.all if one is not leader)):
+            cluster.set_date(host, 120)
         await cluster.use(leader, lambda cache: cache.set("a", 1))
         await asyncio.sleep(2)
-        assert [round(skew_ns / 10**10) for skew_ns in skews] == [-12, -12]
+        assert [round(skew_ns / 10**10) for skew_ns in skews] == [-12]
+
+    simulate(scenario)
+
+
+def test_a_stale_read_has_the_writes_that_its_host_has_answered():
+    async def work(node):
+        for number in range(10):
+            await node.cache.set("a", number)
+            assert await node.cache.get("a", stale=True) == number
+            await node.cache.delete("a")
+            assert await node.cache.get("a", stale=True) is None
+
+    async def scenario(cluster):
+        for host in cluster.all:
+            await cluster.on(host, work)
+
+    simulate(scenario)
+
+
+def test_a_stale_read_on_a_follower_whose_clock_is_ahead_finds_a_live_key():
+    async def scenario(cluster):
+        leader, follower, _ = cluster.all
+        await cluster.lead(leader)
+        await cluster.use(leader, lambda cache: cache.set("a", 1, 60))
+        await asyncio.sleep(1)
+        cluster.set_date(follower, 3600)
+        assert await cluster.seen("a") == {1}
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("error", [-3600, 3600])
+@pytest.mark.parametrize("restarts", [False, True])
+def test_one_wrong_clock_neither_ends_a_key_nor_brings_one_back(error, restarts):
+    async def scenario(cluster):
+        wrong, right, _ = cluster.all
+        await cluster.use(right, lambda cache: cache.set("kept", 1, 60))
+        await cluster.use(right, lambda cache: cache.set("gone", 1, 0.5))
+        await asyncio.sleep(1)
+        cluster.set_date(wrong, error)
+        if restarts:
+            await cluster.restart()
+        await cluster.lead(wrong)
+        for host in cluster.all:
+            assert not await cluster.use(host, lambda cache: cache.add("kept", 2))
+        assert (await cluster.seen("kept"), await cluster.seen("gone")) == ({1}, {None})
+
+    simulate(scenario)
+
+
+def test_the_first_key_after_a_long_stop_lasts_its_ttl():
+    async def scenario(cluster):
+        await cluster.use(cluster.all[0], lambda cache: cache.set("first", 1))
+        for host in cluster.all:
+            cluster.set_date(host, 3600)
+        await cluster.restart()
+        await cluster.use(await cluster.leader(), lambda cache: cache.set("a", 1, 60))
+        assert await cluster.seen("a") == {1}
+        for host in cluster.all:
+            assert 59 < await cluster.use(host, lambda cache: cache.ttl("a")) <= 60
 
     simulate(scenario)

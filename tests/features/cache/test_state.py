@@ -4,64 +4,11 @@ import random
 
 import pytest
 
+from harness.cache_copies import Copies, contents
 from harness.cache_model import CacheModel, outcome_of, random_call, size_of
-from harness.servers.typed_nodes import Empty
-from harness.typed_members import Member
-from rafthttp import EntryTooLargeError, Log, OverloadedError
-from rafthttp.cache import Cache
-from rafthttp.features.cache import operations, state
-from rafthttp.features.cache.state import CacheState
-from rafthttp.raft.types import LogType
+from rafthttp import EntryTooLargeError, OverloadedError
+from rafthttp.features.cache import state
 from rafthttp.state.expiring import REMOVALS_MAX
-
-EPOCH_NS = 1_700_000_000 * 10**9
-
-
-class Copies:
-    """Two copies. `seconds` is the leader's time for the next entry."""
-
-    def __init__(self):
-        self.members = [Member(Empty), Member(Empty)]
-        self.seconds = 0.0
-        self._index = 0
-        self._apply(self.members[0].fsm.activation())
-        self.cache = Cache(self._send)
-
-    @property
-    def state(self):
-        return self.members[-1].fsm.cluster
-
-    @property
-    def now_ns(self):
-        return EPOCH_NS + round(self.seconds * 1e9)
-
-    def _apply(self, entry):
-        self._index += 1
-        log = Log(self._index, 1, LogType.COMMAND, entry, appended_at_ns=self.now_ns)
-        (answer,) = {member.fsm.apply(log) for member in self.members}
-        return answer
-
-    def _call(self, function, *args):
-        fsm = self.members[0].fsm
-        method, entry = fsm.encode(function, args, {})
-        return fsm.result(method, self._apply(entry))
-
-    def trim(self):
-        self._call(CacheState.trim_cache, 0)
-
-    def _send(self, request):
-        get = request.operation
-        if not isinstance(get, operations.Get):
-            return self._call(CacheState.change_cache, 0, request.data)
-        self.trim()
-        space, now_ns = self.state.namespaces.get(get.namespace), self.state.clock_ns
-        found = [space and space.find(key, now_ns) for key in get.keys]
-        return operations.encode_result((now_ns, found))
-
-
-def contents(member):
-    """`repr` also shows the order of each dictionary."""
-    return member.fsm.cluster.clock_ns, repr(member.fsm.cluster.namespaces)
 
 
 @pytest.mark.parametrize("seed", range(8))

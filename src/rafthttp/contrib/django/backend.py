@@ -14,13 +14,14 @@ from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 from django.core.exceptions import ImproperlyConfigured
 
 from rafthttp.contrib.clients import Caches, caches_for, caches_in_memory
-from rafthttp.contrib.django import plans
+from rafthttp.contrib.django import extras, plans
 from rafthttp.contrib.django.ignoring import ignoring
 from rafthttp.contrib.django.layout import Layout, Place
 from rafthttp.contrib.django.locks import CacheLock
 from rafthttp.contrib.django.plans import Plan
 from rafthttp.contrib.django.sessions import SessionReads
 from rafthttp.contrib.signing import storable
+from rafthttp.features.cache.scans import escaped
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.durations import Duration
 
@@ -307,6 +308,43 @@ class Cache(BaseCache):
     async def adelete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
         """Do the same as `delete_many`."""
         await self._run_on_loop(self._delete_many(keys, version))
+
+    def ttl(self, key: Any, version: int | None = None) -> int | None:
+        """Return the seconds that a key has left: None for ever, and 0 if it is missing."""
+        return self._run(extras.ttl(self._place(key, version)))
+
+    def expire(self, key: Any, timeout: Any, version: int | None = None) -> bool:
+        """Do the same as `touch`."""
+        return self.touch(key, timeout, version)
+
+    def persist(self, key: Any, version: int | None = None) -> bool:
+        """Let a key stay for ever, and return whether it had a timeout."""
+        return self._run(extras.persist(self._place(key, version)))
+
+    def keys(self, search: str, version: int | None = None) -> list[str]:
+        """Return the keys that match a pattern of Redis, except those beyond 1,024 characters."""
+        found = self._run(extras.keys(self._layout.spaces, self._pattern(search, version)))
+        start = str(self.make_key("\0", version)).partition("\0")[0]
+        return [key.removeprefix(start) for key in found]
+
+    def delete_pattern(
+        self,
+        pattern: str,
+        version: int | None = None,
+        prefix: str | None = None,
+        itersize: int | None = None,
+    ) -> int:
+        """Remove what `keys` finds, and return how many. After an error, some may be gone.
+
+        `prefix` replaces `KEY_PREFIX`, within this back end's namespaces. `itersize` is ignored.
+        """
+        del itersize
+        made = self._pattern(pattern, version, prefix)
+        return self._run(extras.delete_pattern(self._layout.spaces, made))
+
+    def _pattern(self, pattern: str, version: int | None, prefix: str | None = None) -> str:
+        prefix = escaped(str(self.key_prefix if prefix is None else prefix))
+        return str(self.key_func(pattern, prefix, self.version if version is None else version))
 
     def clear(self) -> None:
         """Remove all keys of this back end's four namespaces, also the sessions."""

@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
+import time
 from collections import Counter
 from collections.abc import Callable, Iterable
 from functools import partial
+from itertools import compress
 from typing import Final
 
 from rafthttp.features.cache import operations, report
+from rafthttp.features.cache.clock import CacheClock
 from rafthttp.features.cache.evictions import EvictionWatch
-from rafthttp.features.cache.operations import Change, Get
-from rafthttp.features.cache.records import NAMESPACES_MAX, deadline_of
+from rafthttp.features.cache.operations import Get, Operation, Scan
+from rafthttp.features.cache.records import BY_SIZE, NAMESPACES_MAX, deadline_of
+from rafthttp.features.cache.scans import Scans
 from rafthttp.features.cache.state import CacheState
 from rafthttp.features.feature import Counts, Family, Feature, Features
 from rafthttp.raft.errors import EntryTooLargeError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.support.supervisor import Supervisor
-from rafthttp.state.log_clock import LogClock
 from rafthttp.state.sessions.envelope import SessionRequest
 
 _ANSWER_SIZE_BYTES_MAX: Final = 32 << 20
@@ -39,26 +42,45 @@ class CacheFeature(Feature):
         self._cluster = cluster = features.cluster
         self._fsm, self._calls = cluster.fsm, cluster.calls
         self.state: CacheState = cluster.state
-        self.clock = LogClock(self.state, self._calls)
+        self.clock = CacheClock(cluster, features.owner.partition(" (worker ")[0])
+        self.clock.follows_wall = features.is_in_memory
         self.hits = Counter[str]()
         self.misses = Counter[str]()
+        self._scans = Scans()
+        self._answered_index = 0
+        """Of the last change that this process has answered. Its copy may not have that yet."""
+        self._has_leader: Callable[[], bool] = lambda: False
 
     def start(self, tasks: Supervisor, has_leader: Callable[[], bool], raft: Raft | None) -> None:
         """In a member, remove expired keys, and warn of evictions (`Feature.start`)."""
-        if raft is not None:
+        self._has_leader = has_leader
+        if raft is None:
+            tasks.keep("follows the time in the log", self.clock.follow)
+        else:
             tasks.keep("removes expired keys", partial(self.clock.remove_expired, raft))
+            tasks.keep("reports its clock", partial(self.clock.answer_polls, raft))
             self._evictions = EvictionWatch(self.state, raft)
             tasks.keep("warns of evictions", self._evictions.run, is_needed=False)
 
-    def answer_stale(self, operation: Get | Change) -> bytes | None:
-        """Answer a read at once, if possible. This process's clocks decide what has expired."""
+    def answer_stale(self, operation: Operation) -> bytes | None:
+        """Answer a read at once, unless this copy lacks an answered change or a key may be due.
+
+        Without a leader the log cannot decide. Its last time then counts on by a monotonic clock.
+        """
         if not (isinstance(operation, Get) and self._cluster.has_version(operation.since)):
             return None
-        now_ns = self.clock.estimate_ns()
-        return self._answer(operation, now_ns, self._find(operation, now_ns))
+        if self._cluster.applied_index < self._answered_index:
+            return None
+        now_ns, found = self.clock.estimate_ns(), self._find(operation, self.state.clock_ns)
+        if _has_due(found, now_ns):
+            if self._has_leader():
+                return None
+            now_ns = max(self.clock.least_ns(), self.state.clock_ns)
+            found = self._find(operation, now_ns)
+        return self._answer(operation, now_ns, found)
 
     async def answer(
-        self, operation: Get | Change, seconds: float, number: SessionRequest | None, client: str
+        self, operation: Operation, seconds: float, number: SessionRequest | None, client: str
     ) -> bytes:
         """Read linearizably, or apply a change once. A client gives its `number` in a session.
 
@@ -67,23 +89,45 @@ class CacheFeature(Feature):
         """
         if not self._cluster.has_version(operation.since):
             await self._cluster.wait_for_version(operation.since, "the cache", seconds)
+        if self.clock.follows_wall and self._is_ahead_of_wall():
+            await self._calls.call(CacheState.rewind_cache, (), {}, seconds)
         if isinstance(operation, Get):
             return await self._read(operation, seconds)
-        args = self.clock.least_ns(), operations.encode(operation)
+        if isinstance(operation, Scan):
+            return await self._scan(operation, seconds)
+        if self.clock.is_in_doubt(least_ns := self.clock.least_ns()):
+            ends = time.monotonic() + seconds
+            await self.clock.catch_up(seconds)
+            least_ns, seconds = self.clock.least_ns(), max(ends - time.monotonic(), seconds / 10)
+        args = least_ns, operations.encode(operation)
         method, entry = self._fsm.encode(CacheState.change_cache, args, {})
         applied = await self._calls.replicate(entry, seconds, number, None)
-        answer: bytes = self._fsm.result(method, applied)
+        answer, index = operations.split_index(self._fsm.result(method, applied))
+        self._answered_index = max(self._answered_index, index)
         return answer
+
+    def _is_ahead_of_wall(self) -> bool:
+        return self.state.clock_ns > self.clock.estimate_ns() and self._cluster.has_version(BY_SIZE)
+
+    async def _scan(self, scan: Scan, seconds: float) -> bytes:
+        await self._calls.read_index(timeout=seconds)
+        number, position, keys = self._scans.step(scan, self.state.namespaces.get(scan.namespace))
+        _, found = await self._alive(Get(scan.namespace, keys), seconds)
+        return operations.encode_result((number, position, list(compress(keys, found))))
 
     async def _read(self, get: Get, seconds: float) -> bytes:
         await self._calls.read_index(timeout=seconds)
+        return self._answer(get, *await self._alive(get, seconds))
+
+    async def _alive(self, get: Get, seconds: float) -> tuple[int, list[bytes | None]]:
+        """Return the time and the records. The log decides on keys that may be due."""
         now_ns, clock_ns = self.clock.estimate_ns(), self.state.clock_ns
         found = self._find(get, clock_ns)
-        if any(record is not None and deadline_of(record) <= now_ns for record in found):
+        if _has_due(found, now_ns):
             await self.clock.catch_up(seconds)
             now_ns = self.state.clock_ns
             found = self._find(get, now_ns)
-        return self._answer(get, now_ns, found)
+        return now_ns, found
 
     def _find(self, get: Get, now_ns: int) -> list[bytes | None]:
         space = self.state.namespaces.get(get.namespace)
@@ -128,6 +172,10 @@ class CacheFeature(Feature):
     def metrics(self) -> Iterable[Family]:
         """Return the figures of each namespace."""
         return report.cache_metrics(report.figures_of(self.state.namespaces, [self.counts()]))
+
+
+def _has_due(found: list[bytes | None], now_ns: int) -> bool:
+    return any(record is not None and deadline_of(record) <= now_ns for record in found)
 
 
 FEATURE: Final = CacheFeature

@@ -45,8 +45,9 @@ class Cache:
     def namespace(self, name: str, *, size_max: int | str | None = None) -> Cache:
         """Return the cache with the keys of another namespace. Nothing is sent.
 
-        Beyond its limit, a namespace evicts the keys that were written longest ago. It never evicts
-        those of another namespace.
+        Beyond its limit, a namespace evicts the keys that were written longest ago. Values of up to
+        512 bytes go only while they fill over half of it. Only Django's namespaces for each
+        `KEY_PREFIX` share a limit; no other evicts the keys of another.
 
         Args:
             name: text of up to 200 characters. Namespaces do not nest.
@@ -63,8 +64,8 @@ class Cache:
     def get(self, key: str, default: object = None, *, stale: bool = False) -> object:
         """Return the value of a key, or `default` if it is missing or has expired.
 
-        With `stale`, one member answers from its own copy, which may lack the latest changes. That
-        is faster, and needs no quorum.
+        With `stale`, one member answers from its own copy, which may lack the latest changes of
+        other processes. That is faster, and needs no quorum.
         """
         return self._run(self._requests.get(key, default, stale))
 

@@ -10,12 +10,14 @@ and set the class's `since` to it. Then add its request to `requests.py`, and it
 
 from __future__ import annotations
 
+from collections.abc import Container
 from typing import Annotated, Any, ClassVar, Final, TypeAlias
 
 from msgspec import Meta, Struct, msgpack
 
 from rafthttp.features.cache.namespace import Namespace
 from rafthttp.features.cache.records import (
+    BY_SIZE,
     INTEGER,
     INTEGER_MAX,
     INTEGER_MIN,
@@ -35,6 +37,10 @@ from rafthttp.raft.errors import EntryTooLargeError, OverloadedError
 from rafthttp.state.expiring import TTL_SECONDS_MAX
 
 _TTL_NS_MAX: Final = TTL_SECONDS_MAX * 10**9
+
+_INDEXED: Final = b"\xc1"
+"""No msgpack begins with it."""
+_ANSWER_AT: Final = 9
 
 _Name: TypeAlias = Annotated[str, Meta(min_length=1, max_length=NAME_LENGTH_MAX)]
 _Key: TypeAlias = Annotated[str, Meta(max_length=KEY_LENGTH_MAX)]
@@ -62,6 +68,20 @@ class Get(_Operation):
     keys: _Keys
 
     is_query: ClassVar[bool] = True
+
+
+class Scan(_Operation):
+    """List some keys with a prefix; it is never in the log. `scans.py` has the rules.
+
+    The result is the number of the scan, the next position or 0 at the end, and the keys.
+    """
+
+    prefix: _Key
+    number: _Count
+    position: _Count
+
+    is_query: ClassVar[bool] = True
+    since: ClassVar[int] = BY_SIZE
 
 
 class _Change(_Operation):
@@ -167,6 +187,7 @@ class Hit(_Change):
 
 
 Change: TypeAlias = Store | Increase | Touch | Delete | Clear | Hit
+Operation: TypeAlias = Get | Scan | Change
 
 
 class UseCache(Use, frozen=True):
@@ -175,7 +196,7 @@ class UseCache(Use, frozen=True):
     operation: Annotated[bytes, Meta(max_length=OPERATION_SIZE_BYTES_MAX)]
 
     subject: ClassVar[str] = "the cache"
-    decoder: ClassVar[msgpack.Decoder[Any]] = msgpack.Decoder(Get | Change)
+    decoder: ClassVar[msgpack.Decoder[Any]] = msgpack.Decoder(Operation)
 
 
 encode: Final = msgpack.Encoder().encode
@@ -185,6 +206,27 @@ _decode_answer: Final = msgpack.Decoder(tuple[int, Any]).decode
 
 def _deadline(ttl_ns: int | None, now_ns: int) -> int:
     return NEVER if ttl_ns is None else now_ns + ttl_ns
+
+
+def stored_keys(change: Change) -> Container[str]:
+    """Return the keys by which a change can let its namespace grow."""
+    if isinstance(change, Store):
+        return change.values
+    if isinstance(change, Increase):
+        return change.amounts
+    return (change.key,) if isinstance(change, Hit) else ()
+
+
+def with_index(answer: bytes, index: int) -> bytes:
+    """Return an answer with the log index of its change, which no client gets to see."""
+    return _INDEXED + index.to_bytes(_ANSWER_AT - 1) + answer
+
+
+def split_index(answer: bytes) -> tuple[bytes, int]:
+    """Undo `with_index`. Before `BY_SIZE`, the index is 0."""
+    if answer.startswith(_INDEXED):
+        return answer[_ANSWER_AT:], int.from_bytes(answer[1:_ANSWER_AT])
+    return answer, 0
 
 
 def encode_result(result: object) -> bytes:

@@ -35,6 +35,16 @@ SIZE_BYTES_DEFAULT: Final = 64 << 20
 KEY_COST_BYTES: Final = 200
 """About what Python needs for a key, beside its text and its content."""
 
+BY_SIZE: Final = 7
+"""From this version of `ClusterState` on, the cache evicts by size, has pools and scans, names
+the log index in the answer to a change, and trusts no single clock."""
+LEAP_NS: Final = 2 * 10**9
+"""How far the clock of one leader can move the time in the log ahead (`clock.py`)."""
+CLOCKS_MIN: Final = 3
+"""So many clocks outvote a wrong one."""
+SMALL_SIZE_BYTES_MAX: Final = 512
+"""A key whose value has more is *large*. Counters, lockouts and one-time codes have less."""
+
 INTEGER_MIN: Final = -(1 << 63)
 INTEGER_MAX: Final = (1 << 63) - 1
 

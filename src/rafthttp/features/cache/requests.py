@@ -19,7 +19,7 @@ from rafthttp.features.cache.arguments import (
     checked_keys,
     ttl_ns_of,
 )
-from rafthttp.features.cache.operations import Change, Get
+from rafthttp.features.cache.operations import Change, Get, Operation
 from rafthttp.features.cache.records import NEVER, deadline_of
 from rafthttp.features.cache.windows import MovingWindow, SlidingWindow
 from rafthttp.features.requests import Use
@@ -38,7 +38,7 @@ class Request(Generic[_T]):
     kind: ClassVar[type[Use]] = operations.UseCache
 
     def __init__(
-        self, operation: Get | Change, convert: Callable[[Any], _T], is_stale: bool = False
+        self, operation: Operation, convert: Callable[[Any], _T], is_stale: bool = False
     ) -> None:
         self.operation = operation
         self.data = operations.encode(operation)
@@ -94,6 +94,10 @@ class Requests:
     def ttl(self, key: str) -> Request[float | None]:
         """Return the request for the seconds that a key has left."""
         return self._read(key, _seconds_left)
+
+    def scan(self, prefix: str, number: int, position: int) -> Request[tuple[int, int, list[str]]]:
+        """Return the request for one step of a scan; `scans.Scanner` makes them."""
+        return Request(operations.Scan(self.name, checked_key(prefix), number, position), tuple)
 
     def store(self, key: str, value: Value, ttl: Duration | None, replaces: bool) -> Request[bool]:
         """Return the request that stores one value."""

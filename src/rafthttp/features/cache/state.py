@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from rafthttp.features.cache import operations
+from rafthttp.features.cache import operations, pools
 from rafthttp.features.cache.namespace import Namespace
-from rafthttp.features.cache.records import NAMESPACES_MAX
+from rafthttp.features.cache.records import BY_SIZE, CLOCKS_MIN, LEAP_NS, NAMESPACES_MAX
 from rafthttp.raft.errors import OverloadedError
 from rafthttp.state.builtin.feature_state import FeatureState
 from rafthttp.state.expiring import REMOVALS_MAX, Expiring, Removal
@@ -14,18 +14,53 @@ from rafthttp.state.machine import command
 class CacheState(Expiring, FeatureState):
     """The keys of the cache."""
 
-    quiet_commands = ("change_cache", "trim_cache")
+    quiet_commands = ("change_cache", "trim_cache", "rewind_cache")
 
     namespaces: dict[str, Namespace]
     """By their names. An empty one stays, with its limit, until there are too many."""
+    pool_bytes: dict[str, int]
+    """For each pool, the sum of `size_bytes` of its namespaces."""
+    clock_poll: int
+    """The log index of the open poll (`clock.py`), or 0."""
+    clocks: dict[str, int]
+    """The time of day that each host has reported in it."""
+
+    def advance_clock(self, least_ns: int) -> int:
+        """Ignore the time of an entry that leaps ahead (`Expiring.advance_clock`)."""
+        entry, now_ns = self.entry, max(self.clock_ns, least_ns)
+        if entry._time_ns <= now_ns + LEAP_NS or entry.version < BY_SIZE or not self.clock_ns:
+            now_ns = max(now_ns, entry._time_ns)
+        self.clock_ns = now_ns
+        return now_ns
+
+    @command
+    def poll_clocks(self, host: str, time_ns: int) -> None:
+        """Ask all members for their time of day, and give that of one host."""
+        self.clock_poll, self.clocks = self.entry.index, {host: time_ns}
+
+    @command
+    def report_clock(self, host: str, time_ns: int, least_ns: int, is_enough: bool) -> None:
+        """Move the clock to a time that two hosts have reached, or one if that `is_enough`."""
+        if self.clock_poll:
+            self.clocks[host] = time_ns
+        times = sorted(self.clocks.values())
+        agreed_ns = time_ns if is_enough else times[-2] if times[1:] else 0
+        now_ns = self.advance_clock(max(least_ns, agreed_ns))
+        if not 0 < len(times) < CLOCKS_MIN or times[-1] <= now_ns + LEAP_NS // 2:
+            self.clock_poll, self.clocks = 0, {}
 
     @command
     def change_cache(self, least_ns: int, operation: bytes) -> bytes:
-        """Apply one of `operations.Change`, and return its answer."""
+        """Apply one of `operations.Change`, and return its answer; see `operations.with_index`."""
         change = operations.decode_change(operation)
         now_ns = self.advance_clock(least_ns)
         known = self.namespaces.get(change.namespace)
-        space = known or Namespace()
+        space, entry = known or Namespace(), self.entry
+        is_by_size = entry.version >= BY_SIZE
+        if is_by_size and not space.is_by_size:
+            space.sort_by_size()
+            space.pool = "" if known else pools.pool_of(change.namespace)
+        size_bytes = space.size_bytes
         limit = space.size_bytes_max, space.asked_ns
         if change.size_bytes_max:
             space.ask_for_limit(change.size_bytes_max, now_ns)
@@ -35,15 +70,46 @@ class CacheState(Expiring, FeatureState):
                 self._add(change.namespace, space)
         except operations.REFUSALS as error:
             space.size_bytes_max, space.asked_ns = limit
-            return operations.encode_refusal(error)
-        return operations.encode_result(result)
+            answer = operations.encode_refusal(error)
+        else:
+            answer = operations.encode_result(result)
+            if is_by_size:
+                space.written_ns = now_ns
+            if space.pool and (growth := space.size_bytes - size_bytes):
+                self._count(space, growth)
+                if growth > 0 and self.pool_bytes[space.pool] > space.size_bytes_max:
+                    self._make_room(space, change, growth, now_ns)
+        return operations.with_index(answer, entry.index) if is_by_size else answer
+
+    def _count(self, space: Namespace, growth: int) -> None:
+        if space.pool and growth and (size := self.pool_bytes.pop(space.pool, 0) + growth):
+            self.pool_bytes[space.pool] = size
+
+    def _make_room(
+        self, space: Namespace, change: operations.Change, growth: int, now_ns: int
+    ) -> None:
+        spaces = [one for one in self.namespaces.values() if one.pool == space.pool and one.records]
+        written = operations.stored_keys(change)
+        self._count(space, -pools.make_room(spaces, space, written, growth, now_ns))
 
     @command
     def trim_cache(self, least_ns: int) -> None:
         """Remove some keys that have expired, or that exceed a lowered limit."""
         now_ns, left = self.advance_clock(least_ns), REMOVALS_MAX
         for space in self.namespaces.values():
+            size_bytes = space.size_bytes
             left -= space.trim(now_ns, left)
+            self._count(space, space.size_bytes - size_bytes)
+
+    @command
+    def rewind_cache(self) -> None:
+        """Set the clock back to this entry's time. Only a member in memory does so, for tests."""
+        for space in self.namespaces.values():
+            size_bytes = space.size_bytes
+            for key in [key for key in space.records if space.find(key, self.clock_ns) is None]:
+                space.remove(key)
+            self._count(space, space.size_bytes - size_bytes)
+        self.clock_ns = self.entry._time_ns
 
     def has_removal(self, now_ns: int) -> bool:
         """Return whether `trim_cache` would remove a key (`Expiring.has_removal`)."""
@@ -56,6 +122,8 @@ class CacheState(Expiring, FeatureState):
     def _add(self, name: str, space: Namespace) -> None:
         if len(self.namespaces) >= NAMESPACES_MAX:
             empty = next((one for one, other in self.namespaces.items() if not other.records), None)
+            if empty is None and self.entry.version >= BY_SIZE:
+                empty = self._clear_earliest_prefix()
             if empty is None:
                 raise OverloadedError(
                     f"the cache has {NAMESPACES_MAX} namespaces with keys, which is its limit, and"
@@ -63,3 +131,13 @@ class CacheState(Expiring, FeatureState):
                 )
             del self.namespaces[empty]
         self.namespaces[name] = space
+
+    def _clear_earliest_prefix(self) -> str | None:
+        """Empty the namespace of a `KEY_PREFIX` that was written longest ago, and name it."""
+        spaces = self.namespaces
+        names = filter(pools.pool_of, spaces)
+        name = min(names, key=lambda one: spaces[one].written_ns, default=None)
+        if name is not None:
+            self._count(spaces[name], -spaces[name].size_bytes)
+            spaces[name].clear()
+        return name

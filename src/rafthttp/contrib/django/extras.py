@@ -1,0 +1,48 @@
+"""The plans for the calls that django-redis adds to Django's cache."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+
+from rafthttp.contrib.django import plans
+from rafthttp.contrib.django.layout import Place
+from rafthttp.contrib.django.plans import Plan
+from rafthttp.features.cache.requests import Requests
+from rafthttp.features.cache.scans import Scanner
+
+
+def ttl(place: Place) -> Plan[int | None]:
+    """Return the seconds that a key has left: None for ever, and 0 if it is missing."""
+    if not (yield from plans.has_key(place._replace(is_stale=False))):
+        return 0
+    seconds = (yield place.space.ttl(place.key)) or 0
+    return None if math.isinf(seconds) else round(seconds)
+
+
+def persist(place: Place) -> Plan[bool]:
+    """Let a key stay for ever, and return whether it had a timeout."""
+    if (yield place.space.ttl(place.key)) in (None, math.inf):
+        return False
+    return (yield from plans.touch(place, None))
+
+
+def keys(spaces: Iterable[Requests], pattern: str) -> Plan[list[str]]:
+    """Return the stored names of the keys that match a pattern."""
+    found: dict[str, None] = {}
+    for space in spaces:
+        scanner = Scanner(space, pattern)
+        while not scanner.is_done:
+            found |= dict.fromkeys(scanner.take((yield scanner.request())))
+    return list(found)
+
+
+def delete_pattern(spaces: Iterable[Requests], pattern: str) -> Plan[int]:
+    """Remove the keys that match a pattern, in several steps, and return their number."""
+    count = 0
+    for space in spaces:
+        scanner = Scanner(space, pattern)
+        while not scanner.is_done:
+            if found := scanner.take((yield scanner.request())):
+                count += len((yield space.delete(found)))
+    return count

@@ -1,0 +1,77 @@
+"""`CacheClock`: lets the time in the log leap only if the clocks of two hosts agree.
+
+Under `BY_SIZE`, the cache ignores the time of an entry that is more than `LEAP_NS` ahead of what
+monotonic clocks have counted. Either the leader's clock is wrong, or nobody has counted: all
+members were down, or the sender has just started. To tell these apart:
+
+1. A process whose own clock is also ahead of the log opens a poll (`CacheState.poll_clocks`).
+2. Each other member adds its time of day (`CacheState.report_clock`).
+3. The log takes the second latest. With fewer than three voters, one clock is enough.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from rafthttp.features.cache.records import BY_SIZE, CLOCKS_MIN, LEAP_NS
+from rafthttp.features.cache.state import CacheState
+from rafthttp.raft.errors import CommandError, RaftError
+from rafthttp.raft.raft import Raft
+from rafthttp.state.builtin_client import ClusterClient
+from rafthttp.state.log_clock import LogClock
+
+_POLL_SECONDS: Final = 1.0
+"""How long a poll waits for members that may be down, and how long each tries to report."""
+
+
+def _new_poll(answered: int, state: CacheState) -> int:
+    return state.clock_poll if state.clock_poll != answered else 0
+
+
+class CacheClock(LogClock):
+    """The `LogClock` of the cache. `host` is the id of this host's member."""
+
+    def __init__(self, cluster: ClusterClient, host: str) -> None:
+        super().__init__(cluster.state, cluster.calls)
+        self._cluster, self._host = cluster, host
+
+    def is_in_doubt(self, least_ns: int) -> bool:
+        """Return whether a write must `catch_up` first, or a leap could end its key at once."""
+        return (
+            time.time_ns() - self._ahead_ns > least_ns + LEAP_NS // 2
+            and self._cluster.state.clock_ns > 0
+            and self._cluster.has_version(BY_SIZE)
+        )
+
+    async def _confirm(self, began_ns: int, seconds: float) -> None:
+        cluster, state = self._cluster, self._cluster.state
+
+        def is_behind() -> bool:
+            return state.clock_ns + LEAP_NS // 2 < min(began_ns, cluster.fsm.history.time_ns)
+
+        if not (is_behind() and cluster.has_version(BY_SIZE)):
+            return
+        await cluster.call_within(seconds, CacheState.poll_clocks, self._host, time.time_ns())
+        await cluster.read_index(timeout=seconds)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(min(seconds, _POLL_SECONDS)):
+                await cluster.wait_until(lambda _: not is_behind() or not state.clock_poll)
+
+    async def answer_polls(self, raft: Raft) -> None:
+        """In a member, report the time of day in each poll, until cancelled."""
+        cluster, answered = self._cluster, 0
+        while True:
+            try:
+                poll = await cluster.wait_until(partial(_new_poll, answered))
+                is_enough = len(raft.get_configuration().configuration.voters) < CLOCKS_MIN
+                await cluster.read_index(timeout=_POLL_SECONDS)  # a start replays old polls
+                if cluster.state.clock_poll == poll:
+                    report = self._host, time.time_ns(), self.least_ns(), is_enough
+                    await cluster.call_within(_POLL_SECONDS, CacheState.report_clock, *report)
+                answered = poll
+            except (RaftError, CommandError):
+                await asyncio.sleep(_POLL_SECONDS / 10)

@@ -1,0 +1,127 @@
+"""List the keys that match a pattern, in steps of bounded work.
+
+A dictionary has no position that survives writes. So a member copies the references to all keys at
+the first step, and keeps that list for the others. A scan finds each key that exists from its start
+to its end. The caller matches the pattern, so that no pattern can hold a member up.
+"""
+
+from __future__ import annotations
+
+import re
+import secrets
+import time
+from typing import Final
+
+from rafthttp.features.cache.namespace import Namespace
+from rafthttp.features.cache.operations import Scan
+from rafthttp.features.cache.records import KEY_LENGTH_MAX
+from rafthttp.features.cache.requests import Request, Requests
+from rafthttp.raft.errors import OverloadedError
+
+STEP_KEYS_MAX: Final = 2000
+"""That one step looks at: about a millisecond of work."""
+_SCANS_MAX: Final = 32
+_IDLE_SECONDS: Final = 60.0
+"""After so long without a step, the next scan drops the list."""
+_RESTARTS_MAX: Final = 5
+
+_TOKENS: Final = re.compile(r"\\.|\[(?:\\.|[^]\\])*\]|.", re.DOTALL)
+_RANGES: Final = re.compile(r"\\(.)|(.)-(.)|(.)", re.DOTALL)
+
+
+class Scans:
+    """The scans that are under way in one process."""
+
+    def __init__(self) -> None:
+        self._lists: dict[tuple[str, int], tuple[float, list[str]]] = {}
+        """With the time of the last step, and in that order."""
+
+    def step(self, scan: Scan, space: Namespace | None) -> tuple[int, int, list[str]]:
+        """Return the result of a `Scan`, with keys that may be gone. An unknown one begins anew."""
+        number, first, now = scan.number, scan.position, time.monotonic()
+        _, keys = self._lists.pop((scan.namespace, number), (now, None))
+        if keys is None:
+            number, first = 1 + secrets.randbits(62), 0
+            keys = [] if space is None else list(space.records)
+        end = first + STEP_KEYS_MAX
+        kept = [item for item in self._lists.items() if now < item[1][0] + _IDLE_SECONDS]
+        if end < len(keys):
+            kept.append(((scan.namespace, number), (now, keys)))
+        self._lists = dict(kept[-_SCANS_MAX:])
+        found = [key for key in keys[first:end] if key.startswith(scan.prefix)]
+        return number, end if end < len(keys) else 0, found
+
+
+class Scanner:
+    """The caller's side of a scan. Until it `is_done`, send `request` and `take` its result.
+
+    Args:
+        space: makes the requests for the namespace.
+        pattern: as in Redis, with `*`, `?`, `[a-c]`, `[^a]`, and a backslash for a plain character.
+    """
+
+    def __init__(self, space: Requests, pattern: str) -> None:
+        self._space, self.is_done = space, False
+        self._prefix, self._matches = _prefix_of(pattern), _compiled(pattern).fullmatch
+        self._number = self._position = self._restarts = 0
+
+    def request(self) -> Request[tuple[int, int, list[str]]]:
+        """Return the request for the next step."""
+        return self._space.scan(self._prefix, self._number, self._position)
+
+    def take(self, result: tuple[int, int, list[str]]) -> list[str]:
+        """Return the matching keys of a step. If another member takes over, keys come again.
+
+        Raises:
+            OverloadedError: the scan had to begin anew too often.
+        """
+        number, self._position, keys = result
+        self._restarts += self._number not in (0, number)
+        self._number, self.is_done = number, not self._position
+        if self._restarts > _RESTARTS_MAX and not self.is_done:
+            raise OverloadedError(
+                f"a scan of the cache began anew {self._restarts} times, and is incomplete. A"
+                f" member keeps {_SCANS_MAX} scans at a time; run fewer at once"
+            )
+        return list(filter(self._matches, keys))
+
+
+def escaped(text: str) -> str:
+    """Return the pattern that matches only this text."""
+    return re.sub(r"[\\*?\[\]]", r"\\\g<0>", text)
+
+
+def _is_plain(token: str) -> bool:
+    return token not in ("*", "?") and (len(token) == 1 or token[0] == "\\")
+
+
+def _prefix_of(pattern: str) -> str:
+    prefix = ""
+    for token in _TOKENS.findall(pattern)[:KEY_LENGTH_MAX]:
+        if not _is_plain(token):
+            break
+        prefix += token[-1]
+    return prefix
+
+
+def _compiled(pattern: str) -> re.Pattern[str]:
+    parts = [""]
+    for token in _TOKENS.findall(pattern):
+        if token == "*":  # noqa: S105 - no password
+            parts.append("")
+        else:
+            parts[-1] += re.escape(token[-1]) if _is_plain(token) else _one_of(token)
+    # The first place that fits is as good as any, so atomic groups spare all backtracking.
+    middle = "".join(f"(?>.*?{part})" for part in parts[1:-1])
+    return re.compile(parts[0] + middle + (f".*{parts[-1]}" if parts[1:] else ""), re.DOTALL)
+
+
+def _one_of(given: str) -> str:
+    if given == "?":
+        return "."
+    is_negated, inner = given.startswith("[^"), ""
+    for quoted, first, last, plain in _RANGES.findall(given[1 + is_negated : -1]):
+        inner += "-".join(map(re.escape, sorted((first, last)) if first else [quoted or plain]))
+    if not inner:
+        return "." if is_negated else "(?!)"
+    return f"[{'^' * is_negated}{inner}]"

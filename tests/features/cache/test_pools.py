@@ -1,0 +1,119 @@
+"""Eviction by size, and the limit that the namespaces of each KEY_PREFIX share."""
+
+import random
+
+import pytest
+
+from harness.cache_copies import Copies, contents
+from rafthttp import EntryTooLargeError, OverloadedError
+from rafthttp.features.cache import state
+from rafthttp.features.cache.records import BY_SIZE
+from rafthttp.state.builtin.state import ClusterState
+
+
+def release(copies, number, size_max=100_000, kind="other"):
+    return copies.cache.namespace(f"django:{number}/{kind}", size_max=size_max)
+
+
+@pytest.mark.parametrize("flooding", [0, 1])
+def test_large_values_do_not_evict_small_keys_of_any_prefix(flooding):
+    copies = Copies()
+    release(copies, 0).set("lockout", 3)
+    for number in range(40):
+        release(copies, flooding).set(str(number), bytes(9000))
+    assert release(copies, 0).get("lockout") == 3
+    keys = list(map(str, range(40)))
+    assert list(release(copies, flooding).get_many(keys)) == keys[-10:]
+
+
+def test_a_value_that_only_fits_without_the_small_keys_is_refused():
+    cache = Copies().cache.namespace("a", size_max=10_000)
+    cache.set("lockout", 3)
+    with pytest.raises(EntryTooLargeError, match="beside its small keys"):
+        cache.set("page", bytes(9700))
+    cache.set("lockout", bytes(9700))
+
+
+def test_a_flood_of_small_keys_leaves_half_to_large_ones():
+    cache = Copies().cache.namespace("a", size_max=10_000)
+    cache.set_many(dict.fromkeys("abcd", bytes(2000)))
+    for number in range(100):
+        cache.set(str(number), 1)
+    assert list(cache.get_many(list("abcd"))) == ["c", "d"]
+
+
+def test_releases_share_one_limit_and_an_idle_one_yields_first():
+    copies = Copies()
+    release(copies, 0).set("menu", bytes(10_000))
+    copies.seconds = 3600
+    release(copies, 1).set("menu", bytes(50_000))
+    release(copies, 2).set("menu", bytes(45_000))
+    assert [bool(release(copies, one).get("menu")) for one in range(3)] == [False, True, True]
+    release(copies, 3).set("menu", bytes(90_000))
+    assert [bool(release(copies, one).get("menu")) for one in range(4)] == [False] * 3 + [True]
+
+
+def test_an_alias_with_a_low_limit_does_not_evict_one_with_a_high_limit():
+    copies = Copies()
+    release(copies, "main").set("menu", bytes(50_000))
+    copies.seconds = 7200
+    release(copies, "tiny", 2000).set("menu", bytes(1000))
+    release(copies, "tiny", 2000).clear()
+    assert release(copies, "main").get("menu")
+
+
+def test_releases_do_not_use_up_the_namespaces(monkeypatch):
+    monkeypatch.setattr(state, "NAMESPACES_MAX", 3)
+    copies = Copies()
+    copies.cache.set("own", 1)
+    for copies.seconds in range(1, 6):
+        release(copies, copies.seconds).set("a", 1)
+        copies.seconds += 0.5
+        release(copies, "live").set("a", 1)
+    assert set(copies.state.namespaces) == {"default", "django:live/other", "django:5/other"}
+    assert copies.state.pool_bytes == {"other": 2 * 209}
+
+
+def test_earlier_entries_keep_their_rules_and_the_upgrade_evicts_nothing(monkeypatch):
+    with monkeypatch.context() as earlier:
+        earlier.setattr(ClusterState, "version", BY_SIZE - 1)
+        earlier.setattr(state, "NAMESPACES_MAX", 3)
+        copies = Copies()
+        for number in range(3):
+            release(copies, number).set("lockout", 3)
+            for key in "abc":
+                release(copies, number).set(key, bytes(45_000))
+            assert release(copies, number).get("lockout") is None
+        with pytest.raises(OverloadedError):
+            release(copies, 3).set("a", 1)
+    copies.upgrade()
+    release(copies, 0).set("lockout", 3)
+    release(copies, 3).set("a", bytes(90_000))
+    assert [list(release(copies, one).get_many(list("abc"))) for one in range(3)] == [
+        ["b", "c"]
+    ] * 3
+    for key in "def":
+        release(copies, 0).set(key, bytes(45_000))
+    assert list(copies.state.namespaces["django:0/other"].records) == ["lockout", "e", "f"]
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_the_sums_stay_exact_and_copies_stay_equal(seed):
+    rng, copies = random.Random(seed), Copies()
+    for _ in range(500):
+        copies.seconds += rng.choice((0, 0, 1, 500))
+        cache, key = release(copies, rng.randrange(4), 10_000), str(rng.randrange(30))
+        value = bytes(rng.choice((0, 512, 513, 3000)))
+        cache.set(key, value, rng.choice((None, None, 900)))
+        assert cache.get(key) == value
+        if rng.random() < 0.03:
+            rng.choice((cache.clear, copies.rewind))()
+            copies.members[1] = copies.members[1].restarted()
+        spaces = copies.state.namespaces.values()
+        assert sum(one.size_bytes for one in spaces) == copies.state.pool_bytes.get("other", 0)
+        assert copies.state.pool_bytes.get("other", 0) <= 10_000 + 712
+        for one in spaces:
+            large = {key: len(record) - 10 for key, record in one.records.items() if record[522:]}
+            assert list(one.large) == list(large)
+            assert one.large_bytes == sum(200 + len(key) + size for key, size in large.items())
+    assert contents(copies.members[0]) == contents(copies.members[1])

@@ -8,8 +8,9 @@ must leave neither tasks nor open sockets behind. It waits for conditions with
 of the directories in `CLUSTERS` start clusters of real processes, and are marked here.
 
 A busy machine can make a test of a duration fail. So a test marked `timing` is repeated after a
-failed assertion, and the summary names it in a line that begins with RERUN. No other test is
-repeated: a rare failure may be a real race.
+failed assertion, and the summary names it in a line that begins with RERUN. So is a test marked
+`forks` whose child has stalled, which ADR 19 allows. No other test is repeated: a rare failure may
+be a real race.
 
 Each worker of `pytest -n` gets whole files. Those that take longest come first, so that no worker
 is left alone with one at the end: the simulators, then the clusters.
@@ -41,6 +42,8 @@ ASYNC_TEST_SECONDS_MAX: Final = 120.0
 # What asyncio itself begins, such as taking in an accepted connection, ends within milliseconds.
 _TASKS_END_SECONDS: Final = 5.0
 _TIMING_REPEATS_MAX: Final = 3
+# A test that makes its child stall shortens this time.
+_STALL: Final = "did nothing for 5 s"
 
 CLUSTERS: Final = ("tests/process/", "tests/proxy/", "tests/interop/")
 
@@ -136,6 +139,18 @@ def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.Tes
     return report
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: Any) -> Generator[None]:
+    """Name the stall of a child in the failure that it has caused. A member only logs it."""
+    try:
+        return (yield)
+    except (Exception, pytest.fail.Exception) as error:
+        caplog = item.funcargs.get("caplog") if item.get_closest_marker("forks") else None
+        if caplog is not None and _STALL in caplog.text:
+            raise AssertionError(f"a child {_STALL}") from error
+        raise
+
+
 def _may_be_left_out(item: pytest.Item) -> bool:
     return item.get_closest_marker("slow") is not None and not item.nodeid.startswith(ALWAYS)
 
@@ -166,6 +181,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             item.add_marker(
                 pytest.mark.flaky(reruns=_TIMING_REPEATS_MAX, only_rerun="^AssertionError")
             )
+        if item.get_closest_marker("forks"):
+            item.add_marker(pytest.mark.flaky(reruns=_TIMING_REPEATS_MAX, only_rerun=_STALL))
     if hasattr(config, "workerinput"):
         items.sort(key=lambda item: not item.nodeid.startswith((*CLUSTERS, "tests/docs/")))
         items.sort(key=lambda item: not item.nodeid.startswith("tests/harness/"))

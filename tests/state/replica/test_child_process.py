@@ -20,7 +20,10 @@ from harness.waiting import wait_until
 from rafthttp.state.replica import child_process
 from rafthttp.state.replica.child_process import ChildError, ChildProcess
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks")
+pytestmark = [
+    pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks"),
+    pytest.mark.forks,
+]
 
 
 def run(function):

@@ -25,7 +25,10 @@ from rafthttp.raft.types import Configuration
 from rafthttp.state.replica import child_process, forking, memory
 from rafthttp.state.sessions.fsm import SessionFSM
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks")
+pytestmark = [
+    pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks"),
+    pytest.mark.forks,
+]
 
 COUNT = 2000
 
@@ -50,7 +53,7 @@ class Seats(StateMachine):
 
 
 @pytest.fixture(autouse=True)
-def children(monkeypatch):
+def children(monkeypatch, caplog):
     """The ids of the forked processes. `COUNT` bookings are a large state."""
     monkeypatch.setattr(object_graphs, "_LARGE_SIZE_BYTES", 50_000)
     # The snapshot after the first activation may come so late that it forks, too.

@@ -57,7 +57,7 @@ from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime.commands.proposals import check_command
 from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
 from rafthttp.raft.support.durations import Duration, seconds_of
-from rafthttp.raft.support.effects import counted
+from rafthttp.raft.support.effects import counted, current_effects
 from rafthttp.raft.support.refusals import refusable
 from rafthttp.raft.transport.protocols import ServerAddressProvider
 from rafthttp.raft.types import Index, Leader, ServerAddress, ServerID
@@ -664,6 +664,8 @@ class Node(Generic[M]):
         if running is None:
             self._runner.refuse_in_worker("raft")
             running = self._runner.parts()
+        if (effects := current_effects.get()) is not None:
+            effects.note()  # `Raft` does not count the commands of a view
         return running.raft
 
     @property

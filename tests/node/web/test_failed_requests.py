@@ -16,6 +16,7 @@ from harness.error_ids import details, fields
 from rafthttp import AsyncClient, Client, Node, Outcome, RaftError, StateMachine, command, query
 from rafthttp.admin import admin_app
 from rafthttp.contrib.clients import Caches
+from rafthttp.node.web.failed_requests import Visit, visiting
 from rafthttp.node.web.wsgi_errors import WsgiErrorAnswers
 
 SECRET = "postgres://shop:password@db"
@@ -63,6 +64,7 @@ STEPS = {
     "task": (lambda node: asyncio.create_task(node.call(Bank.pay)), 504),
     "cache write": (lambda node: node.cache.set("key", b""), 504),
     "client": (lambda node: AsyncClient(node).call(Bank.pay), 504),
+    "raft": (lambda node: node.raft.barrier(), 504),
     "query": (lambda node: node.call(Bank.total), 503),
     "cache read": (lambda node: node.cache.get("key"), 503),
     "client query": (lambda node: AsyncClient(node).call(Bank.total), 503),
@@ -87,6 +89,15 @@ async def test_an_answer_is_definite_only_if_the_request_has_changed_nothing(nam
     assert answer.status_code == status
     assert answer.json() == fields(answer.text, "definite" if status == 503 else "unknown")
     assert SECRET in details(answer.text, caplog.text)
+
+
+async def test_a_task_that_outlives_its_request_keeps_nothing_for_each_command():
+    async with Node(Bank) as node:
+        with visiting(visit := Visit()):
+            for _ in range(3):
+                await node.call(Bank.pay)
+    assert visit.are_possible
+    assert not visit._under_way
 
 
 async def test_a_command_of_middleware_after_the_error_counts():

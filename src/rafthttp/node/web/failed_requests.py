@@ -114,14 +114,14 @@ def visiting(visit: Visit) -> Iterator[None]:
         current_effects.reset(effects_token)
         _current.reset(token)
         if outer is not None and visit.are_possible:
-            outer.begin()
+            outer.note()
 
 
 def current_visit() -> Visit:
     """Return the current request. If nothing has counted its commands, it may have had some."""
     if (visit := _current.get()) is None:
         visit = Visit()
-        visit.begin()
+        visit.note()
     return visit
 
 

@@ -21,26 +21,32 @@ thread without its context, so it counts for all requests that are under way."""
 
 
 class Effects:
-    """The commands of one request. Any thread may add to them."""
+    """The commands of one request. Any thread may add to them, also long after the answer."""
 
     def __init__(self) -> None:
-        self._commands: set[object] = set()
+        self._under_way: set[object] = set()
+        self._has_any = False
         self._stray_before = _latest_stray
 
     @property
     def are_possible(self) -> bool:
         """Whether a command was applied, is under way, or has an unknown outcome."""
-        return bool(self._commands) or self._stray_before is not _latest_stray
+        return bool(self._under_way) or self._has_any or self._stray_before is not _latest_stray
+
+    def note(self) -> None:
+        """Count a command for good."""
+        self._has_any = True
 
     def begin(self) -> object:
-        """Count a command, and return the argument for `fail`."""
-        self._commands.add(command := object())
+        """Count a command while it is under way, and return the argument for `end`."""
+        self._under_way.add(command := object())
         return command
 
-    def fail(self, command: object, error: RaftError) -> None:
-        """Stop counting a command if its error is definite."""
-        if error.outcome is Outcome.DEFINITE:
-            self._commands.discard(command)
+    def end(self, command: object, error: BaseException | None = None) -> None:
+        """Count a command for good, unless its error is definite."""
+        if not isinstance(error, RaftError) or error.outcome is not Outcome.DEFINITE:
+            self._has_any = True
+        self._under_way.discard(command)
 
 
 current_effects: Final[ContextVar[Effects | None]] = ContextVar("rafthttp_effects", default=None)
@@ -52,7 +58,7 @@ def note_effect() -> None:
     if (effects := current_effects.get()) is None:
         _latest_stray = object()
     else:
-        effects.begin()
+        effects.note()
 
 
 def counted(call: Awaitable[_T], is_query: bool = False) -> Awaitable[_T]:
@@ -65,10 +71,12 @@ def counted(call: Awaitable[_T], is_query: bool = False) -> Awaitable[_T]:
 async def _count(effects: Effects, call: Awaitable[_T]) -> _T:
     command = effects.begin()
     try:
-        return await call
-    except RaftError as error:
-        effects.fail(command, error)
+        result = await call
+    except BaseException as error:
+        effects.end(command, error)
         raise
+    effects.end(command)
+    return result
 
 
 def call_counted(is_query: bool, send: Callable[..., _T], *args: object) -> _T:
@@ -80,7 +88,9 @@ def call_counted(is_query: bool, send: Callable[..., _T], *args: object) -> _T:
         return send(*args)
     command = effects.begin()
     try:
-        return send(*args)
-    except RaftError as error:
-        effects.fail(command, error)
+        result = send(*args)
+    except BaseException as error:
+        effects.end(command, error)
         raise
+    effects.end(command)
+    return result

@@ -78,7 +78,7 @@ class Guard:
         address: returns the node's own address, which may be unknown before the node starts.
         token: the token or tokens to accept. None accepts requests without a token.
         allow: the networks that may use the service. If empty, all may.
-        open_paths: paths that everybody may use. Only those who may use the others get details.
+        open_paths: paths that everybody may use. Details there need a token or a listed network.
     """
 
     def __init__(
@@ -100,7 +100,9 @@ class Guard:
         """Serve one ASGI connection."""
         if scope["type"] == "http":
             refusal = self.refusal(scope)
-            scope[MAY_SEE_DETAILS] = refusal is None
+            scope[MAY_SEE_DETAILS] = refusal is None and (
+                self._tokens is not None or bool(self._allow)
+            )
             if refusal is not None and route_path(scope) not in self._open_paths:
                 await refusal(scope, receive, send)
                 return

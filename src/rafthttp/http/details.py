@@ -23,30 +23,33 @@ MAY_SEE_DETAILS: Final = "rafthttp.may_see_details"
 """The key in an ASGI scope that is true if a token or a list of networks admits the request."""
 
 _REPEAT_SECONDS: Final = 60
-"""A lasting cause is logged this often. Probes and other members ask every few seconds."""
+"""A lasting cause is logged this often. In an outage, every request may have it."""
 
 _FIGURE: Final = re.compile(r"(?<![\w.:])[0-9][0-9,]*(?:\.[0-9]+)?(?![\w.:])")
 
 
-def new_error_id() -> str:
-    """Return an id that reveals nothing."""
-    return secrets.token_hex(6)
+def logged_id(details: str, status: int = 503) -> str:
+    """Log the details of a lasting cause now and then, and return their id.
+
+    Texts that differ only in figures share an id.
+    """
+    ids = _ids_of(status, _FIGURE.sub("", details), time.monotonic() // _REPEAT_SECONDS)
+    if not ids:
+        ids.append(secrets.token_hex(6))
+        line = "answered %d with error id %s: %s", (status, ids[0], one_line(details))
+        if not _log.disabled:
+            _log.warning(line[0], *line[1])
+        elif logging.lastResort is not None:  # `dictConfig` disables all loggers that it finds
+            record = _log.makeRecord(_log.name, logging.WARNING, __file__, 0, *line, None)
+            logging.lastResort.handle(record)
+    return ids[0]
 
 
 def without_details(reason: str, details: str) -> str:
-    """Log the details of a lasting cause now and then; return the reason and their id.
-
-    Args:
-        reason: a text that anybody may read.
-        details: what happened, and what to do. Texts that differ only in figures share an id.
-    """
-    ids = _ids_of(reason, _FIGURE.sub("", details), time.monotonic() // _REPEAT_SECONDS)
-    if not ids:
-        ids.append(new_error_id())
-        _log.warning("answered with error id %s: %s", ids[0], one_line(details))
-    return f"{reason} (error id {ids[0]} in the log)"
+    """Return a reason that anybody may read, and the id under which the log has the details."""
+    return f"{reason} (error id {logged_id(details)} in the log)"
 
 
 @lru_cache(maxsize=64)  # more causes than a process has at a time
-def _ids_of(reason: str, details: str, period: float) -> list[str]:
+def _ids_of(status: int, details: str, period: float) -> list[str]:
     return []

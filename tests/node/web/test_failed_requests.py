@@ -10,14 +10,18 @@ import pytest
 from fastapi import FastAPI
 from flask import Flask
 from starlette.applications import Starlette
+from starlette.exceptions import HTTPException
 from starlette.responses import HTMLResponse
 
 from harness.error_ids import details, fields
+from harness.servers.ports import free_ports
 from rafthttp import AsyncClient, Client, Node, Outcome, RaftError, StateMachine, command, query
 from rafthttp.admin import admin_app
 from rafthttp.contrib.clients import Caches
+from rafthttp.node.member_process.own_port import OwnPort
 from rafthttp.node.web.failed_requests import Visit, visiting
 from rafthttp.node.web.wsgi_errors import WsgiErrorAnswers
+from rafthttp.node.workers.messages import Supervision
 
 SECRET = "postgres://shop:password@db"
 BROWSER = {"Accept": "text/html,application/xhtml+xml,*/*;q=0.8"}
@@ -89,6 +93,51 @@ async def test_an_answer_is_definite_only_if_the_request_has_changed_nothing(nam
     assert answer.status_code == status
     assert answer.json() == fields(answer.text, "definite" if status == 503 else "unknown")
     assert SECRET in details(answer.text, caplog.text)
+
+
+@pytest.mark.parametrize("started_by", ["the lifespan", "an earlier request"])
+async def test_a_command_counts_that_another_task_makes_for_the_request(started_by):
+    node, orders, writers = Node(Bank), asyncio.Queue(), []
+    app = node.mount(FastAPI())
+
+    async def write():
+        await orders.get()
+        await node.call(Bank.pay)
+
+    @app.get("/start")
+    async def start():
+        writers.append(asyncio.create_task(write()))
+
+    @app.get("/")
+    async def view():
+        orders.put_nowait(1)
+        await writers[0]
+        fail()
+
+    async with node:
+        await (start() if started_by == "the lifespan" else get(app, "/start"))
+        assert (await get(app)).json()["outcome"] == "unknown"
+
+
+def test_an_outage_logs_each_cause_once_also_if_the_logger_is_disabled(monkeypatch, capsys):
+    monkeypatch.setattr("rafthttp.http.details._log.disabled", True)
+    monkeypatch.setattr("rafthttp.http.details._REPEAT_SECONDS", float("inf"))
+    client = flask_with(fail).test_client()
+    answers, log = [client.get("/").text for _ in range(3)], capsys.readouterr().err
+    assert log.count(SECRET) == 1
+    assert all(SECRET in details(answer, log) for answer in answers)
+
+
+async def test_a_handler_of_all_exceptions_gets_no_details_to_show():
+    node, flask = Node(Bank), flask_with(fail)
+    flask.register_error_handler(Exception, lambda error: (f"Sorry: {error}", 500))
+    app = node.mount(FastAPI())
+    app.add_route("/", fail)
+    app.add_exception_handler(Exception, lambda _, error: HTMLResponse(f"Sorry: {error}", 500))
+    async with node:
+        pages = await get(app, headers=BROWSER), flask.test_client().get("/", headers=BROWSER)
+    for page in pages:
+        assert page.text.startswith("Sorry: the service is unavailable; try again later (error id")
 
 
 async def test_a_task_that_outlives_its_request_keeps_nothing_for_each_command():
@@ -174,7 +223,7 @@ def test_the_error_of_an_adapter_is_never_definite(is_async, monkeypatch):
     assert (answer.status_code, answer.json) == (504, fields(answer.text, "unknown"))
 
 
-@pytest.mark.parametrize("handled", [503, 500, Exception, None])
+@pytest.mark.parametrize("handled", [503, 500, Exception, HTTPException, None])
 @pytest.mark.parametrize("make", [FastAPI, Starlette])
 async def test_a_browser_gets_the_page_of_a_starlette_site(make, handled, caplog):
     app, part, node = make(), make(), Node(Bank)
@@ -242,7 +291,23 @@ async def test_a_probe_has_details_only_with_a_token(caplog):
         app = admin_app(node, token="right")
         known = await get(app, "/readyz", {"Authorization": "Bearer right"})
         others = [await get(app, "/readyz", one) for one in ({}, {"Authorization": "Bearer no"})]
+        others.append(await get(admin_app(node), "/readyz"))
     assert known.text.startswith("private runs alone")
     for answer in others:
         assert answer.text.startswith("the node runs alone (error id ")
         assert known.text.strip() in details(answer.text, caplog.text)
+
+
+async def test_a_probe_at_the_members_own_port_has_details_with_a_token(tmp_path):
+    (tmp_path / "tokens").write_text(token := "t" * 32)
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    pages = {"pages": "rafthttp.admin.pages:open_pages", "token_file": str(tmp_path / "tokens")}
+    async with Node(Bank, id="private") as node, httpx.AsyncClient() as client:
+        await (port := OwnPort(node, Supervision("app:node", listen=address, **pages))).open()
+        known, other = [
+            await client.get(f"http://{address}/readyz", headers={"Authorization": f"Bearer {one}"})
+            for one in (token, "wrong")
+        ]
+        await port.close()
+    assert known.text.startswith("private runs alone")
+    assert other.text.startswith("the node runs alone (error id ")

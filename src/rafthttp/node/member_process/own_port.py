@@ -86,6 +86,10 @@ class OwnPort:
         self._connections.serve(stream, handle)
 
     async def _handle(self, request: Request) -> Response | None:
+        if request.path in probe_paths("") and request.headers.get("Authorization"):
+            answer = await self._pages(request)  # with the details, for a token
+            if answer is not None and answer.status in {200, 503}:
+                return answer
         if request.path in self._probes:
             return await self._node.probe(request)
         if request.path != self._node.path:

@@ -41,7 +41,7 @@ async def answer_error(apps: Sequence[Any], request: HTTPConnection, error: Exce
     response = None
     if is_page:
         with suppress(RaftError):  # the page needs the cluster, too
-            response = await _own_page(apps, request, error, answer.status)
+            response = await _own_page(apps, request, answer.error_for_page(error), answer.status)
     if response is None:
         body, media_type = answer.body(is_page)
         response = Response(body, media_type=media_type)
@@ -53,14 +53,18 @@ async def answer_error(apps: Sequence[Any], request: HTTPConnection, error: Exce
 async def _own_page(
     apps: Sequence[Any], request: HTTPConnection, error: RaftError, status: int
 ) -> Response | None:
-    """Return the response of the nearest handler for this status, or else for 500."""
+    """Return the response of the nearest handler for this status, or else a more general one."""
     from starlette.concurrency import run_in_threadpool
     from starlette.exceptions import HTTPException
 
     for app in apps:
-        for key in (status, 500, Exception):
-            if (handler := app.exception_handlers.get(key)) is not None:
-                given = HTTPException(status) if key == status else error
+        for key in (status, 500, Exception, HTTPException):
+            handler = app.exception_handlers.get(key)
+            # FastAPI has a handler of its own for `HTTPException`, which answers with JSON.
+            if handler is not None and not getattr(handler, "__module__", "").startswith(
+                "fastapi."
+            ):
+                given = HTTPException(status) if key in (status, HTTPException) else error
                 if inspect.iscoroutinefunction(handler):
                     page = handler(request, given)
                 else:

@@ -8,18 +8,15 @@ The answer has a fixed text and an id; the log has the error.
 from __future__ import annotations
 
 import json
-import logging
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Final, NamedTuple
 
-from rafthttp.http.details import ERROR_ID_HEADER, new_error_id
-from rafthttp.raft.errors import Outcome, RaftError, RequestReusedError, describe_error, one_line
+from rafthttp.http.details import ERROR_ID_HEADER, logged_id
+from rafthttp.raft.errors import Outcome, RaftError, RequestReusedError, describe_error
 from rafthttp.raft.support.effects import Effects, current_effects
-
-_log: Final = logging.getLogger("rafthttp.node")
 
 _DESCRIBE_BODY: Final = ("content-type", "content-length", "content-encoding", "etag")
 _TEXTS: Final = {
@@ -35,6 +32,12 @@ class Answer(NamedTuple):
     status: int
     outcome: Outcome
     error_id: str
+
+    def error_for_page(self, cause: RaftError) -> RaftError:
+        """Return the error for a site's handler of all exceptions, which may show its text."""
+        error = RaftError(f"{_TEXTS[self.status]} (error id {self.error_id})", outcome=self.outcome)
+        error.__cause__ = cause
+        return error
 
     def body(self, is_page: bool) -> tuple[bytes, str]:
         """Return the body and its type: JSON, or a page for a site that has none of its own."""
@@ -74,15 +77,11 @@ class Visit(Effects):
         self._answered: tuple[RaftError, Answer] | None = None
 
     def answer(self, error: RaftError) -> Answer:
-        """Return the answer as of now, and log the error. A request has one id."""
-        before, earlier = self._answered or (None, None)
+        """Return the answer as of now, and log the error."""
         is_definite = error.outcome is Outcome.DEFINITE and not self.are_possible
         status = 422 if isinstance(error, RequestReusedError) else 503 if is_definite else 504
         outcome = Outcome.DEFINITE if is_definite else Outcome.UNKNOWN
-        answer = Answer(status, outcome, new_error_id() if earlier is None else earlier.error_id)
-        if error is not before or answer != earlier:
-            text = one_line(describe_error(error))
-            _log.warning("answered %d with error id %s: %s", status, answer.error_id, text)
+        answer = Answer(status, outcome, logged_id(describe_error(error), status))
         self._answered = error, answer
         return answer
 
@@ -95,8 +94,8 @@ class Visit(Effects):
             return self.answer(self.errors[0])
         if self._answered is not None:
             error, earlier = self._answered
-            if status == earlier.status and (answer := self.answer(error)) != earlier:
-                return answer
+            if status == earlier.status and self.answer(error).outcome is not earlier.outcome:
+                return self.answer(error)
         return None
 
 
@@ -108,9 +107,11 @@ def visiting(visit: Visit) -> Iterator[None]:
     """Count the commands of a block for a request, and for one that it is a part of."""
     outer = current_effects.get()
     token, effects_token = _current.set(visit), current_effects.set(visit)
+    visit.is_served = True
     try:
         yield
     finally:
+        visit.is_served = False
         current_effects.reset(effects_token)
         _current.reset(token)
         if outer is not None and visit.are_possible:

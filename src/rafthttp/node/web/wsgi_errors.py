@@ -120,6 +120,8 @@ def _answer_in_flask(app: Any, error: RaftError) -> Any:
     elif response is None:
         visit.errors.append(error)
         raise error  # Flask makes its page for 500, whose status `WsgiErrorAnswers` corrects
+    else:  # its first answer may have the error's text
+        response = app.make_response(app.ensure_sync(general)(answer.error_for_page(error)))
     response.status_code = answer.status
     response.headers[ERROR_ID_HEADER] = answer.error_id
     return response

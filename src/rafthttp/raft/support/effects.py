@@ -16,14 +16,19 @@ from rafthttp.raft.errors import Outcome, RaftError
 _T = TypeVar("_T")
 
 _latest_stray = object()
-"""Replaced at each blocking command outside of a request. A view may have passed that command to a
-thread without its context, so it counts for all requests that are under way."""
+"""Replaced at each command outside of a request. A view may have passed that command to a thread or
+task without its context, so it counts for all requests that are under way."""
 
 
 class Effects:
-    """The commands of one request. Any thread may add to them, also long after the answer."""
+    """The commands of one request. Any thread may add to them.
+
+    Attributes:
+        is_served: whether the application works on the request. A task may outlive that.
+    """
 
     def __init__(self) -> None:
+        self.is_served = False
         self._under_way: set[object] = set()
         self._has_any = False
         self._stray_before = _latest_stray
@@ -55,7 +60,7 @@ current_effects: Final[ContextVar[Effects | None]] = ContextVar("rafthttp_effect
 def note_effect() -> None:
     """Keep the current request from being answered as definite."""
     global _latest_stray  # noqa: PLW0603 - one assignment needs no lock
-    if (effects := current_effects.get()) is None:
+    if (effects := current_effects.get()) is None or not effects.is_served:
         _latest_stray = object()
     else:
         effects.note()
@@ -63,7 +68,10 @@ def note_effect() -> None:
 
 def counted(call: Awaitable[_T], is_query: bool = False) -> Awaitable[_T]:
     """Return a call to await, which counts for the current request unless it is a query."""
-    if is_query or (effects := current_effects.get()) is None:
+    if is_query:
+        return call
+    if (effects := current_effects.get()) is None or not effects.is_served:
+        note_effect()
         return call
     return _count(effects, call)
 
@@ -83,7 +91,7 @@ def call_counted(is_query: bool, send: Callable[..., _T], *args: object) -> _T:
     """Make a blocking call, which counts for the current request unless it is a query."""
     if is_query:
         return send(*args)
-    if (effects := current_effects.get()) is None:
+    if (effects := current_effects.get()) is None or not effects.is_served:
         note_effect()
         return send(*args)
     command = effects.begin()

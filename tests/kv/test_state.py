@@ -13,11 +13,8 @@ from harness.kv_entries import activated, delete_entry, put_entry
 from rafthttp import (
     FSM,
     AsyncClient,
-    Config,
-    ConfigError,
     EntryTooLargeError,
     Log,
-    Node,
     ReplicaFailedError,
 )
 from rafthttp.kv.model import KEY_SIZE_BYTES_MAX, BadRequestError, KeyInfo, check_key
@@ -138,9 +135,10 @@ def test_snapshot_and_restore_need_no_copy_of_the_values(
     assert restored.application.values == fsm.application.values
 
 
-def test_an_entry_limit_that_would_block_every_command_is_refused() -> None:
-    with pytest.raises(ConfigError, match="entry_size_bytes_max is 500"):
-        Node(KeyValues, config=Config(entry_size_bytes_max=500))
+async def test_a_low_entry_limit_spares_the_entry_that_describes_the_commands(services, http):
+    async with services(config={"entry_size_bytes_max": 500}) as (member,), http(member) as client:
+        assert (await client.put("/kv/key", content=bytes(100))).status_code == 204
+        assert (await client.put("/kv/key", content=bytes(500))).status_code == 413
 
 
 async def test_a_typed_client_cannot_store_what_the_http_api_refuses(services: Any) -> None:

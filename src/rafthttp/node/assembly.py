@@ -177,7 +177,8 @@ class Assembly:
             await convert_first_log(self._state.fsm, stores.log, stores.snapshots)
             owner.settings = replace(settings, id=server_id, address=address)
             tasks.owner = server_id
-            config = replace(self._node.config, local_id=server_id)
+            limit = self._state.entry_size_bytes_max(self._node.config.entry_size_bytes_max)
+            config = replace(self._node.config, local_id=server_id, entry_size_bytes_max=limit)
             membership = await owner.admission.membership(config, address, settings, stores)
             identity = await owner.admission.identity(server_id, settings, tasks)
             if self._typed is not None:

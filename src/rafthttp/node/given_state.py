@@ -70,13 +70,9 @@ class GivenState(NamedTuple):
         """Return the size of the largest command that fits into a log entry."""
         return entry_size_bytes_max - (ENVELOPE_SIZE_BYTES if self.applies_once else 0)
 
-    def check_fits(self, entry_size_bytes_max: int) -> None:
-        """Raise `ConfigError` if the log cannot take the entry that every command waits for."""
-        if self.typed is not None and (size := len(self.typed.activation())) > entry_size_bytes_max:
-            raise ConfigError(
-                f"entry_size_bytes_max is {entry_size_bytes_max}; it must be at least {size}, for"
-                " the entry that describes the commands of this state machine"
-            )
+    def entry_size_bytes_max(self, configured: int) -> int:
+        """Return the limit of the log, which must take the entry that describes the commands."""
+        return max(configured, 0 if self.typed is None else len(self.typed.activation()))
 
 
 class Withheld(NamedTuple):

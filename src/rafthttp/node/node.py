@@ -182,7 +182,6 @@ class Node(Generic[M]):
         self.applies_once: Final = given.applies_once
         """Whether a command that is sent several times is applied once."""
         self.config = Config() if config is None else config
-        given.check_fits(self.config.entry_size_bytes_max)
         id = id or self.config.local_id  # noqa: A001 - as above
         settings = NodeSettings.parse(id, address, members, data_dir, secret_file, tls, trust)
         self.path = parse_path(path)

@@ -57,7 +57,7 @@ async def test_a_node_that_does_not_run_refuses_websockets() -> None:
         raw.send(HEAD)
         status, headers, body = await raw.response()
         assert status == 503
-        assert b"node n1 is not running" in body
+        assert b"the node is not running" in body
         assert headers["retry-after"] == "1"
 
 

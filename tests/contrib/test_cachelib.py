@@ -1,6 +1,7 @@
 """The class for cachelib, with a real member."""
 
 import pytest
+from cachelib.serializers import JSONSerializer
 
 from rafthttp import Client, ConfigError, Node
 from rafthttp.contrib import clients
@@ -36,3 +37,22 @@ def test_a_value_of_another_secret_or_key_is_not_unpickled(raw):
     assert (Cache("second").get("a"), Cache("first").get("b")) == (None, None)
     with pytest.raises(ConfigError, match="secret_key"):
         Cache(None)
+
+
+def test_a_prefix_keeps_keys_apart_also_in_clear(raw):
+    first, second = (Cache("secret", key_prefix=prefix) for prefix in ("a*", "ab"))
+    first.set("k", 1)
+    second.set("k", 2)
+    assert (first.get("k"), second.get("k")) == (1, 2)
+    assert first.clear()
+    assert raw.get_many(["a*k", "abk"]) == {"abk": 2}
+
+
+def test_a_serializer_replaces_pickle(raw):
+    cache = Cache("secret")
+    cache.serializer = JSONSerializer()
+    cache.set("k", ("a", 1))
+    assert raw.get("k").endswith(b'["a", 1]')
+    with pytest.raises(TypeError, match="nothing was stored"):
+        cache.set("k", b"no JSON")
+    assert (cache.get("k"), cache.inc("n"), cache.get("n")) == (["a", 1], 1, 1)

@@ -371,7 +371,7 @@ def test_the_sessions_of_an_engine_with_its_own_prefix_are_sessions(
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setattr(apps, "ready", True)
     settings.SESSION_ENGINE = f"shop_{engine}"  # as in a command, nothing has imported it
-    place = Cache("", {"OPTIONS": {"STALE": True}})._place("shop.login.k3y", None)
+    place = Cache("", {"OPTIONS": {"STALE": True}})._calls.place("shop.login.k3y", None)
     assert (place.space.name, place.is_stale) == ("django/sessions", False)
     assert place.is_only_copy is is_only_copy
 
@@ -409,3 +409,35 @@ async def test_the_calls_of_django_redis_for_timeouts_and_patterns():
         shared = {"OPTIONS": {"NAMESPACE": "shop"}}
         caches = [cache_of(node, KEY_PREFIX=prefix, **shared) for prefix in ("x*", "xy")]
         await asyncio.to_thread(check, *caches)
+
+
+async def test_the_calls_of_django_redis_have_async_forms_and_reach_another_prefix():
+    async with lone_node() as node:
+        cache, old = cache_of(node), cache_of(node, KEY_PREFIX="old")
+        await cache.aset_many({"a:1": 1, "a:2": 2}, 60)
+        await old.aset("a:1", 1)
+        assert (await cache.apersist("a:1"), await cache.attl("a:1")) == (True, None)
+        assert await cache.aexpire("a:2", 0)
+        assert await cache.adelete_pattern("a:*", prefix="old") == 1
+        assert (await cache.akeys("a:*"), await old.akeys("*")) == (["a:1"], [])
+
+
+@pytest.mark.parametrize(
+    "params",
+    [
+        {"KEY_FUNCTION": lambda key, prefix, version: f"{prefix}#{key}#{version}"},
+        {
+            "KEY_FUNCTION": lambda key, prefix, version: f"{version}{key.upper()}",
+            "REVERSE_KEY_FUNCTION": lambda key: key[1:].lower(),
+        },
+        {
+            "KEY_FUNCTION": lambda key, prefix, version: key.replace(":", "%3A"),
+            "REVERSE_KEY_FUNCTION": "urllib.parse.unquote",
+        },
+    ],
+)
+async def test_keys_undoes_a_key_function(params):
+    async with lone_node() as node:
+        cache = cache_of(node, **params)
+        await cache.aset_many({"a:1": 1, "b:1": 2})
+        assert await cache.akeys("a*") == ["a:1"]

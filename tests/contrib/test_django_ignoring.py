@@ -1,13 +1,19 @@
 """With `IGNORE_EXCEPTIONS`, a site goes on without its cache, and its sessions stay true."""
 
 import asyncio
+import subprocess
+import sys
+from contextlib import nullcontext
+from types import SimpleNamespace
 
 import pytest
 from django.conf import UserSettingsHolder, global_settings, settings
 from django.core.exceptions import ImproperlyConfigured
 from prometheus_client import CollectorRegistry
 
-from rafthttp import TimedOutError
+from harness.pages.markdown import ROOT
+from harness.waiting import until
+from rafthttp import Node, TimedOutError
 from rafthttp.contrib import clients
 from rafthttp.contrib.django import Cache, ignored_errors, ignoring
 from rafthttp.raft.transport.bounded_log import LINES_MAX, BoundedLog
@@ -53,6 +59,12 @@ def cache_with(**options):
         ("delete", ("k",), False),
         ("delete_many", (["k"],), None),
         ("clear", (), None),
+        ("ttl", ("k",), 0),
+        ("expire", ("k", 5), False),
+        ("persist", ("k",), False),
+        ("keys", ("*",), []),
+        ("delete_pattern", ("*",), 0),
+        ("delete", (DB_SESSION,), False),
     ],
 )
 def test_a_read_is_a_miss_and_a_write_is_dropped_only_with_the_option(name, args, result):
@@ -71,15 +83,42 @@ def test_a_read_is_a_miss_and_a_write_is_dropped_only_with_the_option(name, args
         lambda cache: cache.set(SESSION, {}),
         lambda cache: cache.add(SESSION, {}),
         lambda cache: cache.delete(SESSION),
-        lambda cache: cache.delete(DB_SESSION),
-        lambda cache: cache.delete_many(["k", DB_SESSION]),
+        lambda cache: cache.delete_many(["k", SESSION]),
         lambda cache: cache.clear(),
+        lambda cache: cache.expire(SESSION, 0),
+        lambda cache: cache.ttl(SESSION),
+        lambda cache: cache.persist(SESSION),
+        lambda cache: cache.keys("django.contrib.*"),
+        lambda cache: cache.delete_pattern("*k3y"),
+        lambda cache: cache.delete_pattern("[d]jango*"),
+        lambda cache: asyncio.run(cache.adelete_pattern(SESSION)),
     ],
 )
 def test_nobody_is_logged_out_and_no_logout_is_made_up(call):
-    settings.SESSION_ENGINE = "django.contrib.sessions.backends.cached_db"
+    settings.SESSION_ENGINE = "django.contrib.sessions.backends.cache"
     with pytest.raises(TimedOutError):
         call(cache_with())
+
+
+@pytest.mark.parametrize("has_table", [False, True])
+def test_a_pattern_fails_only_if_it_may_match_a_session_that_no_database_has(
+    has_table, monkeypatch
+):
+    store = SimpleNamespace(
+        cache_key_prefix="own:", **({"get_model_class": 1} if has_table else {})
+    )
+    monkeypatch.setitem(sys.modules, "own_engine", SimpleNamespace(SessionStore=store))
+    settings.SESSION_ENGINE = "own_engine"
+    assert cache_with().delete_pattern("product:*") == 0
+    with nullcontext() if has_table else pytest.raises(TimedOutError):
+        assert cache_with().delete_pattern("ow*") == 0
+
+
+@pytest.mark.slow
+def test_cached_db_keeps_every_login_and_logout_during_and_after_an_outage():
+    command = [sys.executable, "-m", "harness.session_orders"]
+    ended = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert ended.stdout == "64\n", ended.stderr
 
 
 def test_an_error_of_the_applications_function_is_raised():
@@ -94,11 +133,17 @@ def test_each_ignored_error_is_counted_and_few_are_logged(caplog):
     registry, cache = CollectorRegistry(), cache_with(NAMESPACE="counted")
     registry.register(ignored_errors)
     for _ in range(30):
-        cache.get(DB_SESSION)
+        cache.delete(DB_SESSION)
     labels = {"name": "counted/sessions"}
     assert registry.get_sample_value("raft_cache_ignored_errors_total", labels) == 30
     assert len(caplog.messages) == LINES_MAX
     assert "k3y" not in caplog.text
+
+
+@pytest.mark.slow
+def test_the_back_end_needs_no_prometheus_client():
+    code = "import sys; sys.modules['prometheus_client'] = None; import rafthttp.contrib.django"
+    subprocess.run([sys.executable, "-c", code], check=True)
 
 
 def test_call_timeout_is_the_new_name_of_timeout():
@@ -111,3 +156,13 @@ def test_call_timeout_is_the_new_name_of_timeout():
 def test_text_does_not_switch_the_option():
     with pytest.raises(ImproperlyConfigured, match="True or False"):
         cache_with(IGNORE_EXCEPTIONS="False")
+
+
+async def test_a_member_in_this_process_counts_the_ignored_errors():
+    cache = cache_with()
+    async with Node() as node:
+        cache._caches._clients.outage.node = node
+        await cache.aget("k")
+        registry = CollectorRegistry()
+        registry.register(node.collector)
+        await until(lambda: registry.get_sample_value("raft_adapter_ignored_errors_total") == 1)

@@ -83,7 +83,7 @@ async def test_adapters_without_options_have_the_defaults_of_the_page(monkeypatc
         **dict.fromkeys([*names, f"{prefix}:PREFIX/other"], size(DJANGO["SIZE_MAX"], "size")),
         LIMITS["namespace"]: size(LIMITS["size_max"], "size"),
     }
-    assert cache._layout.place("key", "key").is_stale is DJANGO["STALE"]
+    assert cache._calls._layout.place("key", "key").is_stale is DJANGO["STALE"]
     assert storage.wrap_exceptions is LIMITS["wrap_exceptions"]
     assert clients
     assert all(arguments == CONNECTION for arguments in clients.values())

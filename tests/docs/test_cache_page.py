@@ -8,14 +8,16 @@ import pytest
 from fastapi import FastAPI, Request
 
 from harness.pages import Terminal, block, run_python
-from rafthttp import Node
+from rafthttp import Node, Outcome, TimedOutError
+from rafthttp.contrib.outages import Outage
 
 PAGE = "docs/how-to/building/replace-redis.md"
 
 FASTAPI_APP = """
 import rafthttp.contrib.limits
 from fastapi import FastAPI, HTTPException, Request
-from rafthttp import Node
+from rafthttp import Node, Outcome, TimedOutError
+from rafthttp.contrib.outages import Outage
 
 node = Node()
 app = node.mount(FastAPI())
@@ -85,6 +87,10 @@ def test_the_flask_application_admits_three_requests(tmp_path):
     assert "429 Too Many Requests" in output
 
 
+def refuse(*_, **__):
+    raise TimedOutError("no leader", outcome=Outcome.DEFINITE)
+
+
 FLASK_START = """
 from flask import Flask, session
 import flask_caching, flask_session
@@ -125,26 +131,32 @@ async def test_flask_keeps_pages_and_sessions_apart_in_the_cache():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("lifetime", [0, 60])
-async def test_starsessions_keeps_and_removes_a_session(lifetime):
-    from starsessions import SessionMiddleware, load_session
+async def test_starsessions_keeps_and_removes_a_session(lifetime, monkeypatch):
+    from starsessions import SessionAutoloadMiddleware, SessionMiddleware
 
     app, node, stores = FastAPI(), Node(), []
 
     @app.get("/")
     async def visit(request: Request, leave: bool = False):
-        await load_session(request)
         request.session["visits"] = visits = request.session.get("visits", 0) + 1
         if leave:
             request.session.clear()
         return visits
 
     code = block(PAGE, "SessionStore") + "\nstores.append(Store())"
-    await run_python(code, node=node, stores=stores)
+    await run_python(code, SECRET_KEY="secret", stores=stores)
+    app.add_middleware(SessionAutoloadMiddleware)
     app.add_middleware(SessionMiddleware, store=stores[0], lifetime=lifetime)
-    transport = httpx.ASGITransport(app)
+    transport = httpx.ASGITransport(node.mount(app), raise_app_exceptions=False)
     async with node, httpx.AsyncClient(transport=transport, base_url="https://shop") as browser:
         assert [(await browser.get("/")).json() for _ in range(2)] == [1, 2]
         cookie = {"Cookie": f"session={browser.cookies['session']}"}
         assert (await browser.get("/?leave=1")).json() == 3
         assert (await browser.get("/", headers=cookie)).json() == 1
         assert (await browser.get("/", headers={"Cookie": "session=" + "a" * 2000})).json() == 1
+        monkeypatch.setattr(Outage, "admit", refuse)
+        unread = await browser.get("/")
+        browser.cookies.clear()
+        unsaved = await browser.get("/")
+        assert unread.json()["outcome"] == "unknown"
+        assert unsaved.status_code in (500, 504)  # Starlette takes the response for begun

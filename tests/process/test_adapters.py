@@ -1,6 +1,8 @@
 """Limits and sessions through `rafthttp.contrib`, in real web servers."""
 
 import itertools
+import re
+import signal
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
@@ -103,3 +105,43 @@ def test_a_site_that_loses_its_quorum_computes_its_cached_pages(tmp_path):
         for other in others:
             other.start()
         wait_until(lambda: host.request("GET", "/page").value() == cached)
+
+
+def test_the_member_counts_the_errors_that_all_workers_have_ignored(tmp_path):
+    server = gunicorn("--preload", app="cached_site:application", workers=2)
+    with Hosts(tmp_path, server, size=2, variables={"CALL_TIMEOUT": "1"}) as (host, other):
+
+        def ignored():
+            metrics = host.request("GET", "/metrics").text
+            return float(re.search(r"(?m)^raft_adapter_ignored_errors_total (.+)", metrics)[1])
+
+        assert ignored() == 0
+        other.crash()
+        wait_until(lambda: host.request("GET", "/raft/readyz").status != 200)
+        with ThreadPoolExecutor(2) as pool:
+            replies = pool.map(host.request, ["GET"] * 4, ["/read"] * 4)
+        assert len({reply.value() for reply in replies}) == 2
+        wait_until(lambda: ignored() >= 4)
+        assert ignored() == 4
+
+
+def test_a_call_waits_for_a_member_that_starts_again(tmp_path):
+    server = gunicorn("--preload", app="cached_site:application", workers=1)
+    with Hosts(tmp_path, server, size=1, variables={"CALL_TIMEOUT": "600"}) as (host,):
+        cached = host.request("GET", "/page").value()
+        (host.code / "slow").touch()
+        kill(host.member())
+        assert host.request("GET", "/page").value() == cached
+
+
+def test_a_new_worker_fails_at_once_in_an_outage_that_another_has_found(tmp_path):
+    server = gunicorn("--preload", app="cached_site:application", workers=1)
+    with Hosts(tmp_path, server, size=2, variables={"CALL_TIMEOUT": "600"}) as (host, other):
+        cached = host.request("GET", "/page").value()
+        other.crash()
+        wait_until(lambda: host.request("GET", "/page").value() != cached)
+        (first,) = host.workers()
+        host.send(signal.SIGTTIN)
+        wait_until(lambda: host.request("GET", "/read").value() != first)
+        other.start()
+        wait_until(lambda: all(host.request("GET", "/page").value() == cached for _ in range(20)))

@@ -5,16 +5,20 @@ from __future__ import annotations
 import logging
 from collections.abc import Sequence
 from datetime import timedelta
+from functools import partial
 from typing import Any, Final
 
 from rafthttp.contrib import signing
-from rafthttp.contrib.clients import caches_for
+from rafthttp.contrib.clients import caches_for, never_definite
 from rafthttp.features.cache.arguments import Value
+from rafthttp.features.cache.requests import Requests
+from rafthttp.features.cache.scans import Scanner, escaped
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.transport.bounded_log import BoundedLog
 
 try:
     from cachelib import BaseCache
+    from cachelib.serializers import BaseSerializer
 except ImportError as error:
     raise ImportError(
         "rafthttp.contrib.cachelib needs cachelib: pip install 'raft-http[cachelib]'"
@@ -33,13 +37,19 @@ class Cache(BaseCache):
         default_timeout: the lifetime of keys; 0 means for ever.
         namespace: `clear` empties it, so give sessions their own.
         size_max: its limit.
+        key_prefix: begins each key. `clear` spares others, and keys beyond 1,024 characters.
         members: their addresses. By default they are found as for Django's cache.
         ignore_delete_many_errors: that of `cachelib`.
         options: `key_file`, `tls`, `path`, `headers` and `timeout` of `Client`.
 
+    Attributes:
+        serializer: one of `cachelib`, in place of `pickle`. Its bytes are signed, too.
+
     Raises:
         ConfigError: an argument is not valid.
     """
+
+    serializer: BaseSerializer | None = None
 
     def __init__(
         self,
@@ -48,6 +58,7 @@ class Cache(BaseCache):
         *,
         namespace: str = "cachelib",
         size_max: int | str | None = None,
+        key_prefix: str | None = None,
         members: str | Sequence[str] | None = None,
         ignore_delete_many_errors: bool = True,
         **options: Any,
@@ -57,13 +68,18 @@ class Cache(BaseCache):
         super().__init__(default_timeout, ignore_delete_many_errors)
         self._secret = secret_key.encode() if isinstance(secret_key, str) else secret_key
         self._name = namespace
+        self.key_prefix = key_prefix or ""
         self._keys = caches_for(members, **options).blocking.namespace(namespace, size_max=size_max)
+
+    def _key(self, key: str) -> str:
+        return signing.storable(self.key_prefix + key)
 
     def _ttl(self, timeout: int | timedelta | None) -> int | None:
         return self._normalize_timeout(timeout) or None
 
     def _encoded(self, key: str, value: object) -> Value:
-        return signing.encode(self._secret, self._name, key, value)
+        dumps = None if self.serializer is None else partial(_serialized, self.serializer)
+        return signing.encode(self._secret, self._name, key, value, dumps)
 
     def _trusted(self, key: str) -> int | memoryview | None:
         if (stored := self._keys.get(key)) is None:
@@ -77,37 +93,56 @@ class Cache(BaseCache):
 
     def get(self, key: str) -> Any:
         """Return the value of a key, or None."""
-        found = self._trusted(signing.storable(key))
+        found = self._trusted(self._key(key))
+        if isinstance(found, memoryview) and self.serializer is not None:
+            return self.serializer.loads(bytes(found))
         return None if found is None else signing.decode(found)
 
     def has(self, key: str) -> bool:
         """Return whether `get` would find a value."""
-        return self._trusted(signing.storable(key)) is not None
+        return self._trusted(self._key(key)) is not None
 
+    @never_definite()
     def set(self, key: str, value: Any, timeout: int | timedelta | None = None) -> bool:
         """Store a value. One beyond 4 MiB raises `EntryTooLargeError`."""
-        key = signing.storable(key)
+        key = self._key(key)
         self._keys.set(key, self._encoded(key, value), self._ttl(timeout))
         return True
 
+    @never_definite()
     def add(self, key: str, value: Any, timeout: int | timedelta | None = None) -> bool:
         """Store a value if the key is missing, atomically, and return whether it was stored."""
-        key = signing.storable(key)
+        key = self._key(key)
         return self._keys.add(key, self._encoded(key, value), self._ttl(timeout))
 
     def delete(self, key: str) -> bool:
         """Remove a key, and return whether it existed."""
-        return self._keys.delete(signing.storable(key))
+        return self._keys.delete(self._key(key))
 
+    @never_definite()
     def clear(self) -> bool:
-        """Remove all keys of the namespace."""
-        self._keys.clear()
+        """Remove all keys of the namespace that have the prefix."""
+        if not self.key_prefix:
+            self._keys.clear()
+            return True
+        scanner = Scanner(Requests(self._name), f"{escaped(self.key_prefix)}*")
+        while not scanner.is_done:
+            if found := scanner.take(self._keys._run(scanner.request())):
+                self._keys.delete_many(found)
         return True
 
     def inc(self, key: str, delta: int = 1) -> int:
         """Add to an integer atomically. A missing key begins at 0, with the default timeout."""
-        return self._keys.incr(signing.storable(key), delta, ttl=self._ttl(None))
+        return self._keys.incr(self._key(key), delta, ttl=self._ttl(None))
 
     def dec(self, key: str, delta: int = 1) -> int:
         """Subtract from an integer, as `inc` adds."""
         return self.inc(key, -delta)
+
+
+def _serialized(serializer: BaseSerializer, value: object) -> bytes:
+    if (data := serializer.dumps(value)) is None:  # it has logged the reason
+        raise TypeError(
+            f"{type(serializer).__name__} cannot serialize the value; nothing was stored"
+        )
+    return data

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Generator, Sequence
+from contextlib import contextmanager
 from functools import cache, partial
 from typing import Any, Final, NamedTuple
 
@@ -11,6 +12,7 @@ from rafthttp.client.client import AsyncClient, Client
 from rafthttp.contrib.members import find_members, situation
 from rafthttp.contrib.memory import member_in_memory
 from rafthttp.contrib.outages import Outage
+from rafthttp.contrib.reports import report_ignored
 from rafthttp.features.cache.handles import AsyncCache, Cache
 from rafthttp.features.cache.requests import Request
 from rafthttp.http.address_lists import split_list
@@ -70,6 +72,11 @@ class Caches:
         outage.has_answered |= not request.is_stale
         return answer
 
+    def count_ignored(self) -> None:
+        """Count an ignored error in the metrics of this host's member, if it has one."""
+        if (node := self._clients.outage.node) is not None:
+            report_ignored(node)
+
     def _current(self) -> _Clients:
         """Return the clients. Those that it replaces close behind their last call."""
         clients, now = self._clients, situation()
@@ -81,7 +88,8 @@ class Caches:
                 clients = clients._replace(situation=now)
             else:
                 pair = Client(members, **options), AsyncClient(members, **options)
-                clients = _Clients(now, made_from, *pair, Outage())
+                node = None if isinstance(members, Sequence) else members
+                clients = _Clients(now, made_from, *pair, Outage(node))
             self._clients = clients
         return clients
 
@@ -123,6 +131,16 @@ def caches_for(members: str | Sequence[str] | None, **options: Any) -> Caches:
             return caches
     _shared.append(caches := Caches(listed, options))
     return caches
+
+
+@contextmanager
+def never_definite() -> Generator[None]:
+    """Keep the current request from being answered as definite if a block raises `RaftError`."""
+    try:
+        yield
+    except RaftError:
+        note_effect()
+        raise
 
 
 def expect_blocked_loop() -> None:

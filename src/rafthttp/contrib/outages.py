@@ -5,6 +5,7 @@
    that wait end, and new calls are not sent.
 3. The thread goes on asking, and the first answer ends the outage.
 
+A worker that made no call in step 1 learns of the outage from its host's member.
 Until the first answer, and while this host's member starts, step 2 takes the timeout of a call.
 Stale reads need no leader, so they go on until one of them has waited in vain, too.
 """
@@ -16,15 +17,19 @@ import logging
 import math
 import time
 from collections.abc import Awaitable, Callable
-from typing import Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from rafthttp.client.attempts import UnknownRequestError, is_caused_by
 from rafthttp.client.order import LOCAL, NoMemberError
 from rafthttp.client.sender import Sender
+from rafthttp.contrib.reports import host_outage
 from rafthttp.features.probes import CONFIRMED_READ
 from rafthttp.raft.errors import Outcome, OverloadedError, RaftError, ShutdownError, TimedOutError
 from rafthttp.raft.types import ServerAddress
 from rafthttp.state.sessions.attempts import NoAccessError
+
+if TYPE_CHECKING:
+    from rafthttp.node.node import Node
 
 _T = TypeVar("_T")
 
@@ -40,6 +45,8 @@ _HOLDS_SECONDS: Final = 4.0
 """An outage ends unless a probe renews it: its client may be closed, or the process forked."""
 _IDLE_SECONDS: Final = 60.0
 """The probes end after so long without a call."""
+_QUIET_SECONDS: Final = 1.0
+"""After so long without a call, a worker asks its member whether another has found an outage."""
 
 
 class Call(NamedTuple):
@@ -53,11 +60,13 @@ class Call(NamedTuple):
 class Outage:
     """What one process knows of the leader. Its blocking and its async client share it."""
 
-    def __init__(self) -> None:
+    def __init__(self, node: Node[Any] | None = None) -> None:
+        self.node = node
+        """That of the clients, if they have one."""
         self.has_answered = False
         """Whether a leader has answered since this process or its host's member started."""
         self._until = self._called_at = -math.inf
-        self._refuses_stale = False
+        self._refuses_stale = self._is_of_host = False
         self._cause = ""
         # Only the thread of a sender uses its entries.
         self._waiting: dict[Sender, dict[asyncio.Timeout, Call]] = {}
@@ -65,10 +74,19 @@ class Outage:
 
     def admit(self, *, is_query: bool, is_stale: bool = False) -> Call:
         """Begin a call, on any thread, or raise a definite `TimedOutError`."""
-        self._called_at = now = time.monotonic()
+        now = time.monotonic()
+        if (self._is_of_host or now > self._called_at + _QUIET_SECONDS) and now >= self._until:
+            self._ask_host()
+        self._called_at = now
         if now < self._until and (self._refuses_stale or not is_stale):
             raise self._error(Outcome.DEFINITE)
         return Call(now, is_query, is_stale)
+
+    def _ask_host(self) -> None:
+        self._is_of_host = host_outage(self.node) > 0
+        if self._is_of_host:
+            self._cause = "another worker of this host has logged the reason"
+            self._until, self.has_answered = time.monotonic() + _PAUSE_SECONDS, True
 
     async def guard(self, call: Call, sender: Sender, work: Callable[[], Awaitable[_T]]) -> _T:
         """Do the work of a call on the client's thread, and end it if an outage begins."""
@@ -110,6 +128,7 @@ class Outage:
             if errors is None:
                 if now < self._until:
                     _log.info("a leader answers again, so calls of the cache wait for it again")
+                    host_outage(self.node, 0)
                 self._until, self._refuses_stale, since = -math.inf, False, now
                 if all(now - call.began < _SUSPECT_SECONDS for call in waiting.values()):
                     return
@@ -135,6 +154,8 @@ class Outage:
             self._refuses_stale = False
             _log.warning("calls of the cache fail at once until a leader answers: %s", self._cause)
         self._until = now + _HOLDS_SECONDS
+        if self.has_answered:  # else another adapter may give a starting member more time
+            host_outage(self.node, _HOLDS_SECONDS)
         for limit, call in list(waiting.items()):
             if not call.is_stale or now - call.began >= _SUSPECT_SECONDS:
                 self._refuses_stale |= call.is_stale

@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import hmac
 import pickle
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import lru_cache
 from typing import Final
 
@@ -42,11 +42,17 @@ def storable(key: str) -> str:
         return hashed(key)
 
 
-def encode(secret: bytes, namespace: str, key: str, value: object) -> Value:
-    """Return what the cluster keeps for a value."""
+def encode(
+    secret: bytes,
+    namespace: str,
+    key: str,
+    value: object,
+    dumps: Callable[[object], bytes] | None = None,
+) -> Value:
+    """Return what the cluster keeps for a value. `dumps` replaces the function of `pickle`."""
     if type(value) is int and INTEGER_MIN <= value <= INTEGER_MAX:
         return value
-    pickled = pickle.dumps(value, _PROTOCOL)
+    pickled = pickle.dumps(value, _PROTOCOL) if dumps is None else dumps(value)
     return b"".join((_MARK, _signature(secret, namespace, key, pickled), pickled))
 
 

@@ -5,25 +5,22 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Iterable, Mapping
-from datetime import timedelta
 from functools import cache
 from typing import Any, Final, TypeVar
 
 from django.conf import settings
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 from django.core.exceptions import ImproperlyConfigured
+from django.utils.module_loading import import_string
 
 from rafthttp.contrib.clients import Caches, caches_for, caches_in_memory
-from rafthttp.contrib.django import extras, plans
-from rafthttp.contrib.django.ignoring import ignoring
-from rafthttp.contrib.django.layout import Layout, Place
+from rafthttp.contrib.django import plans
+from rafthttp.contrib.django.calls import Calls
+from rafthttp.contrib.django.layout import Layout
 from rafthttp.contrib.django.locks import CacheLock
 from rafthttp.contrib.django.plans import Plan
-from rafthttp.contrib.django.sessions import SessionReads
 from rafthttp.contrib.signing import storable
-from rafthttp.features.cache.scans import escaped
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.support.durations import Duration
 
 _T = TypeVar("_T")
 
@@ -31,9 +28,6 @@ _log: Final = logging.getLogger("rafthttp.contrib.django")
 
 _LAYOUT_OPTIONS: Final = ("NAMESPACE", "SIZE_MAX", "STALE")
 _CLIENT_OPTIONS: Final = ("KEY_FILE", "TLS", "PATH", "HEADERS", "TIMEOUT")
-_UNCACHED_SESSIONS: Final = [
-    f"django.contrib.sessions.backends.{name}" for name in ("db", "file", "signed_cookies")
-]
 
 
 class Cache(BaseCache):
@@ -60,8 +54,8 @@ class Cache(BaseCache):
     - `STALE`: if true, reads of pages and other keys are faster, and may lack the latest changes.
       Those of sessions and counters never do.
     - `IGNORE_EXCEPTIONS`: if true and the cluster fails, a read is a miss and a write is dropped.
-      `add` and `incr` then return None, and `set_many` all keys. Calls for a session that no
-      database has still raise the error, as do those that would remove any session.
+      `add` and `incr` then return None, and `set_many` all keys. Calls that may concern a session
+      which no database has still raise the error. `cached_db` always reads its database.
     - `CALL_TIMEOUT`: the seconds for one call. Its earlier name `TIMEOUT` works, too.
     - `KEY_FILE`, `TLS`, `PATH` and `HEADERS`: the arguments of `Client`.
 
@@ -89,17 +83,20 @@ class Cache(BaseCache):
                     " or put it beside OPTIONS if it is the lifetime of keys"
                 )
             options["TIMEOUT"] = options["CALL_TIMEOUT"]
-        self._ignores = options.get("IGNORE_EXCEPTIONS", False)
-        if not isinstance(self._ignores, bool):
+        ignores = options.get("IGNORE_EXCEPTIONS", False)
+        if not isinstance(ignores, bool):
             raise ImproperlyConfigured(
-                f"CACHES: IGNORE_EXCEPTIONS is {self._ignores!r}; it must be True or False"
+                f"CACHES: IGNORE_EXCEPTIONS is {ignores!r}; it must be True or False"
             )
         try:
-            self._layout = Layout(self.key_prefix, **_arguments(options, _LAYOUT_OPTIONS))
+            layout = Layout(self.key_prefix, **_arguments(options, _LAYOUT_OPTIONS))
             self._caches = self._open(location, _arguments(options, _CLIENT_OPTIONS))
         except (ConfigError, TypeError, OverflowError) as error:
             raise ImproperlyConfigured(f"CACHES: {error}") from error
-        self._sessions = SessionReads()
+        reverse_key = params.get("REVERSE_KEY_FUNCTION")
+        if isinstance(reverse_key, str):
+            reverse_key = import_string(reverse_key)
+        self._calls = Calls(self, layout, self._caches, ignores=ignores, reverse_key=reverse_key)
         _warn_of_shared_keys()
 
     def _open(self, location: str | list[str] | None, options: dict[str, Any]) -> Caches:
@@ -111,221 +108,154 @@ class Cache(BaseCache):
     async def _run_on_loop(self, plan: Plan[_T]) -> _T:
         return await plans.run_on_loop(self._caches.on_loop, plan)
 
-    def _place(self, key: Any, version: int | None) -> Place:
-        made = self.make_key(key, version)
-        self.validate_key(made)
-        return self._layout.place(str(key), str(made))
-
-    def _ttl(self, timeout: Any) -> Duration | None:
-        if timeout is DEFAULT_TIMEOUT:
-            return self.default_timeout
-        return timeout if timeout is None or isinstance(timeout, timedelta) else float(timeout)
-
-    def _or(self, result: object, plan: Plan[_T], *places: Place) -> Plan[_T]:
-        """Give a plan the result that it has if the cluster fails, and that may be ignored."""
-        if not self._ignores or any(place.is_only_copy for place in places):
-            return plan
-        return ignoring(plan, lambda: result)
-
-    def _get(self, key: Any, default: object, version: int | None) -> Plan[Any]:
-        place = self._place(key, version)
-        if place.is_only_copy:
-            return self._sessions.get(place, default)
-        return self._or(default, plans.get(place, default))
-
-    def _set(self, key: Any, value: object, timeout: Any, version: int | None) -> Plan[None]:
-        place = self._place(key, version)
-        self._sessions.check_write(place)
-        return self._or(None, plans.store(place, value, self._ttl(timeout)), place)
-
-    def _add(self, key: Any, value: object, timeout: Any, version: int | None) -> Plan[bool]:
-        place = self._place(key, version)
-        return self._or(None, plans.add(place, value, self._ttl(timeout)), place)
-
-    def _get_or_set(self, key: Any, default: Any, timeout: Any, version: int | None) -> Plan[Any]:
-        place, ttl = self._place(key, version), self._ttl(timeout)
-        if not self._ignores or place.is_only_copy:
-            return plans.get_or_set(place, default, ttl)
-        once = cache(lambda: default() if callable(default) else default)
-        return ignoring(plans.get_or_set(place, once, ttl), once)
-
-    def _has_key(self, key: Any, version: int | None) -> Plan[bool]:
-        place = self._place(key, version)
-        return self._or(False, plans.has_key(place), place)
-
-    def _touch(self, key: Any, timeout: Any, version: int | None) -> Plan[bool]:
-        place = self._place(key, version)
-        plan = plans.touch(place, self._ttl(timeout))
-        return plan if place.is_session else self._or(False, plan)
-
-    def _delete(self, key: Any, version: int | None) -> Plan[bool]:
-        place = self._place(key, version)
-        return plans.delete(place) if place.is_session else self._or(False, plans.delete(place))
-
-    def _incr(self, key: Any, delta: int, version: int | None) -> Plan[int]:
-        place = self._place(key, version)
-        return self._or(None, plans.incr(place, delta), place)
-
-    def _get_many(self, keys: Iterable[Any], version: int | None) -> Plan[dict[Any, Any]]:
-        places = {self._place(key, version): key for key in keys}
-        return self._or({}, plans.get_many(places), *places)
-
-    def _set_many(
-        self, data: Mapping[Any, Any], timeout: Any, version: int | None
-    ) -> Plan[list[Any]]:
-        items = {self._place(key, version): (key, value) for key, value in data.items()}
-        return self._or(list(data), plans.store_many(items, self._ttl(timeout)), *items)
-
-    def _delete_many(self, keys: Iterable[Any], version: int | None) -> Plan[None]:
-        places = [self._place(key, version) for key in keys]
-        plan = plans.delete_many(places)
-        return plan if any(place.is_session for place in places) else self._or(None, plan)
-
-    def _clear(self) -> Plan[None]:
-        plan = plans.clear(self._layout.spaces)
-        return self._or(None, plan) if settings.SESSION_ENGINE in _UNCACHED_SESSIONS else plan
-
-    def _incr_version(self, key: Any, delta: int, version: int | None) -> Plan[int]:
-        old = self.version if version is None else version
-        places = self._place(key, old), self._place(key, old + delta)
-
-        def move() -> Plan[int]:
-            yield from plans.move(*places, self.default_timeout)
-            return old + delta
-
-        return move() if places[0].is_session else self._or(None, move())
-
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
         """Return the value of a key, or `default`."""
-        return self._run(self._get(key, default, version))
+        return self._run(self._calls.get(key, default, version))
 
     async def aget(self, key: Any, default: Any = None, version: int | None = None) -> Any:
         """Do the same as `get`."""
-        return await self._run_on_loop(self._get(key, default, version))
+        return await self._run_on_loop(self._calls.get(key, default, version))
 
     def set(
         self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> None:
         """Store a value."""
-        self._run(self._set(key, value, timeout, version))
+        self._run(self._calls.set(key, value, timeout, version))
 
     async def aset(
         self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> None:
         """Do the same as `set`."""
-        await self._run_on_loop(self._set(key, value, timeout, version))
+        await self._run_on_loop(self._calls.set(key, value, timeout, version))
 
     def add(
         self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> bool:
         """Store a value if the key is missing, atomically, and return whether it was stored."""
-        return self._run(self._add(key, value, timeout, version))
+        return self._run(self._calls.add(key, value, timeout, version))
 
     async def aadd(
         self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> bool:
         """Do the same as `add`."""
-        return await self._run_on_loop(self._add(key, value, timeout, version))
+        return await self._run_on_loop(self._calls.add(key, value, timeout, version))
 
     def get_or_set(
         self, key: Any, default: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> Any:
         """Return the value of a key. If it is missing, add `default` or what that returns."""
-        return self._run(self._get_or_set(key, default, timeout, version))
+        return self._run(self._calls.get_or_set(key, default, timeout, version))
 
     async def aget_or_set(
         self, key: Any, default: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> Any:
         """Do the same as `get_or_set`."""
-        return await self._run_on_loop(self._get_or_set(key, default, timeout, version))
+        return await self._run_on_loop(self._calls.get_or_set(key, default, timeout, version))
 
     def has_key(self, key: Any, version: int | None = None) -> bool:
         """Return whether a key has a value."""
-        return self._run(self._has_key(key, version))
+        return self._run(self._calls.has_key(key, version))
 
     async def ahas_key(self, key: Any, version: int | None = None) -> bool:
         """Do the same as `has_key`."""
-        return await self._run_on_loop(self._has_key(key, version))
+        return await self._run_on_loop(self._calls.has_key(key, version))
 
     def touch(self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         """Give a key a new timeout, and return whether it exists."""
-        return self._run(self._touch(key, timeout, version))
+        return self._run(self._calls.touch(key, timeout, version))
 
     async def atouch(
         self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> bool:
         """Do the same as `touch`."""
-        return await self._run_on_loop(self._touch(key, timeout, version))
+        return await self._run_on_loop(self._calls.touch(key, timeout, version))
 
     def delete(self, key: Any, version: int | None = None) -> Any:
         """Remove a key, and return whether it existed."""
-        return self._run(self._delete(key, version))
+        return self._run(self._calls.delete(key, version))
 
     async def adelete(self, key: Any, version: int | None = None) -> bool:
         """Do the same as `delete`."""
-        return await self._run_on_loop(self._delete(key, version))
+        return await self._run_on_loop(self._calls.delete(key, version))
 
     def incr(self, key: Any, delta: int = 1, version: int | None = None) -> int:
         """Add to an integer atomically, and return the sum. A missing key raises `ValueError`."""
-        return self._run(self._incr(key, delta, version))
+        return self._run(self._calls.incr(key, delta, version))
 
     async def aincr(self, key: Any, delta: int = 1, version: int | None = None) -> int:
         """Do the same as `incr`."""
-        return await self._run_on_loop(self._incr(key, delta, version))
+        return await self._run_on_loop(self._calls.incr(key, delta, version))
 
     def incr_version(self, key: Any, delta: int = 1, version: int | None = None) -> int:
         """Move a value to another version, with the default timeout, and return that version."""
-        return self._run(self._incr_version(key, delta, version))
+        return self._run(self._calls.incr_version(key, delta, version))
 
     async def aincr_version(self, key: Any, delta: int = 1, version: int | None = None) -> int:
         """Do the same as `incr_version`."""
-        return await self._run_on_loop(self._incr_version(key, delta, version))
+        return await self._run_on_loop(self._calls.incr_version(key, delta, version))
 
     def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
         """Return the values of those keys that exist."""
-        return self._run(self._get_many(keys, version))
+        return self._run(self._calls.get_many(keys, version))
 
     async def aget_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
         """Do the same as `get_many`."""
-        return await self._run_on_loop(self._get_many(keys, version))
+        return await self._run_on_loop(self._calls.get_many(keys, version))
 
     def set_many(
         self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> list[Any]:
         """Store several values, and return the keys of those that are too large."""
-        return self._run(self._set_many(data, timeout, version))
+        return self._run(self._calls.set_many(data, timeout, version))
 
     async def aset_many(
         self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> list[Any]:
         """Do the same as `set_many`."""
-        return await self._run_on_loop(self._set_many(data, timeout, version))
+        return await self._run_on_loop(self._calls.set_many(data, timeout, version))
 
     def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
         """Remove several keys."""
-        self._run(self._delete_many(keys, version))
+        self._run(self._calls.delete_many(keys, version))
 
     async def adelete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
         """Do the same as `delete_many`."""
-        await self._run_on_loop(self._delete_many(keys, version))
+        await self._run_on_loop(self._calls.delete_many(keys, version))
 
     def ttl(self, key: Any, version: int | None = None) -> int | None:
         """Return the seconds that a key has left: None for ever, and 0 if it is missing."""
-        return self._run(extras.ttl(self._place(key, version)))
+        return self._run(self._calls.ttl(key, version))
+
+    async def attl(self, key: Any, version: int | None = None) -> int | None:
+        """Do the same as `ttl`."""
+        return await self._run_on_loop(self._calls.ttl(key, version))
 
     def expire(self, key: Any, timeout: Any, version: int | None = None) -> bool:
         """Do the same as `touch`."""
         return self.touch(key, timeout, version)
 
+    async def aexpire(self, key: Any, timeout: Any, version: int | None = None) -> bool:
+        """Do the same as `touch`."""
+        return await self.atouch(key, timeout, version)
+
     def persist(self, key: Any, version: int | None = None) -> bool:
         """Let a key stay for ever, and return whether it had a timeout."""
-        return self._run(extras.persist(self._place(key, version)))
+        return self._run(self._calls.persist(key, version))
+
+    async def apersist(self, key: Any, version: int | None = None) -> bool:
+        """Do the same as `persist`."""
+        return await self._run_on_loop(self._calls.persist(key, version))
 
     def keys(self, search: str, version: int | None = None) -> list[str]:
-        """Return the keys that match a pattern of Redis, except those beyond 1,024 characters."""
-        found = self._run(extras.keys(self._layout.spaces, self._pattern(search, version)))
-        start = str(self.make_key("\0", version)).partition("\0")[0]
-        return [key.removeprefix(start) for key in found]
+        """Return the keys that match a pattern of Redis, except those beyond 1,024 characters.
+
+        If `KEY_FUNCTION` does more than put text around a key, set `REVERSE_KEY_FUNCTION`, too.
+        """
+        return self._run(self._calls.keys(search, version))
+
+    async def akeys(self, search: str, version: int | None = None) -> list[str]:
+        """Do the same as `keys`."""
+        return await self._run_on_loop(self._calls.keys(search, version))
 
     def delete_pattern(
         self,
@@ -336,23 +266,29 @@ class Cache(BaseCache):
     ) -> int:
         """Remove what `keys` finds, and return how many. After an error, some may be gone.
 
-        `prefix` replaces `KEY_PREFIX`, within this back end's namespaces. `itersize` is ignored.
+        `prefix` replaces `KEY_PREFIX`. `itersize` has no effect.
         """
         del itersize
-        made = self._pattern(pattern, version, prefix)
-        return self._run(extras.delete_pattern(self._layout.spaces, made))
+        return self._run(self._calls.delete_pattern(pattern, version, prefix))
 
-    def _pattern(self, pattern: str, version: int | None, prefix: str | None = None) -> str:
-        prefix = escaped(str(self.key_prefix if prefix is None else prefix))
-        return str(self.key_func(pattern, prefix, self.version if version is None else version))
+    async def adelete_pattern(
+        self,
+        pattern: str,
+        version: int | None = None,
+        prefix: str | None = None,
+        itersize: int | None = None,
+    ) -> int:
+        """Do the same as `delete_pattern`."""
+        del itersize
+        return await self._run_on_loop(self._calls.delete_pattern(pattern, version, prefix))
 
     def clear(self) -> None:
         """Remove all keys of this back end's four namespaces, also the sessions."""
-        self._run(self._clear())
+        self._run(self._calls.clear())
 
     async def aclear(self) -> None:
         """Do the same as `clear`."""
-        await self._run_on_loop(self._clear())
+        await self._run_on_loop(self._calls.clear())
 
     def lock(
         self,
@@ -380,7 +316,7 @@ class Cache(BaseCache):
             thread_local: whether only the thread that has acquired it may release it.
         """
         del sleep
-        place = self._place(key, version)
+        place = self._calls.place(key, version)
         return CacheLock(
             self._caches,
             storable(f"{place.space.name}/{place.key}"),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from rafthttp.contrib.django import plans
 from rafthttp.contrib.django.layout import Place
@@ -27,14 +27,16 @@ def persist(place: Place) -> Plan[bool]:
     return (yield from plans.touch(place, None))
 
 
-def keys(spaces: Iterable[Requests], pattern: str) -> Plan[list[str]]:
-    """Return the stored names of the keys that match a pattern."""
+def keys(
+    spaces: Iterable[Requests], pattern: str, reverse: Callable[[str], str]
+) -> Plan[list[str]]:
+    """Return what `reverse` makes of each stored name that matches a pattern."""
     found: dict[str, None] = {}
     for space in spaces:
         scanner = Scanner(space, pattern)
         while not scanner.is_done:
             found |= dict.fromkeys(scanner.take((yield scanner.request())))
-    return list(found)
+    return list(map(reverse, found))
 
 
 def delete_pattern(spaces: Iterable[Requests], pattern: str) -> Plan[int]:

@@ -1,17 +1,17 @@
 """`IGNORE_EXCEPTIONS`: gives a call a result although the cluster has failed.
 
-A session that only the cache has is never ignored, because a miss would log its user out. Nor is
-the removal of any session, because the cached copy would log its user in again.
+A session that only the cache has is never ignored, because a miss would log its user out. A
+dropped removal would leave that user logged in. `sessions.py` deals with the copies of `cached_db`.
 """
 
 from __future__ import annotations
 
 import logging
+from collections import Counter
 from collections.abc import Callable
 from typing import Any, Final
 
-from prometheus_client import Counter
-
+from rafthttp.contrib.clients import Caches
 from rafthttp.contrib.django.plans import Plan
 from rafthttp.features.cache.requests import Request
 from rafthttp.raft.errors import EntryTooLargeError, RaftError
@@ -19,13 +19,31 @@ from rafthttp.raft.transport.bounded_log import BoundedLog
 
 _log: Final = BoundedLog(logging.getLogger("rafthttp.contrib.django"))
 
-ignored_errors: Final = Counter(
-    "raft_cache_ignored_errors", "Failed calls that IGNORE_EXCEPTIONS hid", ["name"], registry=None
-)
-"""The metric of this process, by namespace. It is in no registry until the application adds it."""
+
+class _IgnoredErrors:
+    """A collector for prometheus-client, which a site that does not register it need not have."""
+
+    def __init__(self) -> None:
+        self._counts = Counter[str]()
+
+    def add(self, namespace: str) -> None:
+        self._counts[namespace] += 1
+
+    def collect(self) -> list[Any]:
+        from prometheus_client.metrics_core import CounterMetricFamily
+
+        text = "Failed calls that IGNORE_EXCEPTIONS hid in this process."
+        metric = CounterMetricFamily("raft_cache_ignored_errors", text, labels=["name"])
+        for name, count in dict(self._counts).items():
+            metric.add_metric([name], count)
+        return [metric]
 
 
-def ignoring(plan: Plan[Any], fallback: Callable[[], object]) -> Plan[Any]:
+ignored_errors: Final = _IgnoredErrors()
+"""By namespace, for a process whose host has no member. The application must register it."""
+
+
+def ignoring(plan: Plan[Any], fallback: Callable[[], object], caches: Caches) -> Plan[Any]:
     """Return the result of a plan, or that of `fallback` if one of its requests fails.
 
     Errors of the application's own code, such as the function of `get_or_set`, are raised.
@@ -48,7 +66,8 @@ def ignoring(plan: Plan[Any], fallback: Callable[[], object]) -> Plan[Any]:
     except RaftError as error:
         if error is not failed or isinstance(error, EntryTooLargeError):
             raise
-        ignored_errors.labels(name).inc()
+        ignored_errors.add(name)
+        caches.count_ignored()
         _log.warning(
             "A call in the namespace %r failed, and IGNORE_EXCEPTIONS lets the site go on: %s",
             name,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Mapping
 from importlib import import_module
@@ -16,6 +17,7 @@ from rafthttp.raft.errors import ConfigError
 
 _KINDS: Final = ("sessions", "counters", "pages", "other")
 _PREFIX_LENGTH_MAX: Final = 100
+_CACHE_ENGINE: Final = "django.contrib.sessions.backends.cache"
 
 
 class Place(NamedTuple):
@@ -51,6 +53,7 @@ class Layout:
     def __init__(
         self, key_prefix: object, namespace: Any = None, size_max: Any = None, stale: Any = False
     ) -> None:
+        self._given_namespace = namespace
         if namespace is None:
             namespace = _default_namespace(key_prefix)
         if not isinstance(namespace, str) or not namespace:
@@ -66,6 +69,10 @@ class Layout:
         ratelimit = getattr(settings, "RATELIMIT_CACHE_PREFIX", "rl:")
         self._counters = ("throttle_", ratelimit or "rl:")
 
+    def of_prefix(self, key_prefix: str) -> Layout:
+        """Return the namespaces that another `KEY_PREFIX` has. Their limits stay as they are."""
+        return Layout(key_prefix, self._given_namespace)
+
     def place(self, given: str, made: str) -> Place:
         """Return the place of a key, from its text before and after `KEY_FUNCTION`."""
         sessions, counters, pages, other = self.spaces
@@ -73,10 +80,8 @@ class Layout:
         if given.startswith("django.contrib.sessions."):
             is_only_copy = not given.startswith("django.contrib.sessions.cached_db")
             return Place(sessions, key, is_session=True, is_only_copy=is_only_copy)
-        store = _own_session_store()
-        prefix = getattr(store, "cache_key_prefix", None)
-        if prefix and isinstance(prefix, str) and given.startswith(prefix):
-            has_table = hasattr(store, "get_model_class")
+        prefix, has_table = _own_sessions()
+        if prefix and given.startswith(prefix):
             return Place(sessions, key, is_session=True, is_only_copy=not has_table)
         if given.startswith(("views.decorators.cache.", "template.cache.")):
             return Place(pages, key, self._stale)
@@ -85,13 +90,29 @@ class Layout:
         return Place(other, key, self._stale)
 
 
-def _own_session_store() -> object:
-    """Return the `SessionStore` of a project's own engine, which may have another prefix."""
+def may_match_only_copy(pattern: str) -> bool:
+    """Return whether a pattern, before `KEY_FUNCTION`, may match a session that no database has."""
+    if settings.SESSION_ENGINE.startswith("django.contrib.sessions."):
+        if settings.SESSION_ENGINE != _CACHE_ENGINE:
+            return False
+        prefix, has_table = "django.contrib.sessions.", False
+    else:
+        prefix, has_table = _own_sessions()
+    start = re.split(r"[*?[\\]", pattern)[0]
+    if not prefix:  # the engine's keys are unknown
+        return not (has_table or start)
+    return not has_table and (prefix.startswith(start) or start.startswith(prefix))
+
+
+def _own_sessions() -> tuple[str, bool]:
+    """Return the prefix of a project's own engine, or "", and whether it has a database table."""
     engine = settings.SESSION_ENGINE
     if engine.startswith("django.contrib.sessions."):
-        return None
+        return "", False
     module = import_module(engine) if apps.ready else sys.modules.get(engine)  # it may need models
-    return getattr(module, "SessionStore", None)
+    store = getattr(module, "SessionStore", None)
+    prefix = getattr(store, "cache_key_prefix", None)
+    return prefix if isinstance(prefix, str) else "", hasattr(store, "get_model_class")
 
 
 def _default_namespace(key_prefix: object) -> str:

@@ -19,7 +19,7 @@ from typing import Any, Final, Self, TypeVar, cast
 
 from rafthttp.client.background import Background
 from rafthttp.client.sender import Sender
-from rafthttp.contrib.clients import Caches
+from rafthttp.contrib.clients import Caches, never_definite
 from rafthttp.features.locks.claims import TTL_SECONDS_MIN
 from rafthttp.features.locks.client import LocksOfClient, _leave
 from rafthttp.features.locks.hold import Hold
@@ -27,6 +27,7 @@ from rafthttp.features.locks.keeper import LockKeeper
 from rafthttp.features.locks.requests import Look
 from rafthttp.features.probes import CONFIRMED_READ
 from rafthttp.raft.errors import RaftHttpError, ShutdownError, TimedOutError
+from rafthttp.raft.support.effects import note_effect
 
 _T = TypeVar("_T")
 
@@ -126,9 +127,14 @@ class CacheLock:
         sleep: float | None = None,
         blocking: bool | None = None,
         blocking_timeout: float | None = None,
+        token: str | bytes | None = None,
     ) -> bool:
-        """Take the lock, and return whether it was free in time. `sleep` has no effect."""
-        del sleep
+        """Take the lock, and return whether it was free in time.
+
+        `sleep` and `token` have no effect: waiters do not poll, and only this object can release.
+        """
+        del sleep, token
+        note_effect()  # a claim is a command, and an error of an adapter is never definite
         wait = self.blocking_timeout if blocking_timeout is None else blocking_timeout
         if not (self.blocking if blocking is None else blocking):
             wait = 0
@@ -159,6 +165,7 @@ class CacheLock:
         if not was_owned:
             raise self._not_owned()
 
+    @never_definite()
     def extend(self, additional_time: float, replace_ttl: bool = False) -> bool:
         """Add seconds to the time that is left, or replace it. The errors are as for `release`."""
         held = self._held()
@@ -177,6 +184,7 @@ class CacheLock:
         held: _Held | None = getattr(self._local, "held", None)
         return held is not None and held.is_owned
 
+    @never_definite()
     def locked(self) -> bool:
         """Return whether any process holds the lock."""
 

@@ -22,8 +22,9 @@ from rafthttp.features.cache.arguments import Value, checked_integer
 from rafthttp.features.cache.handles import AsyncCache, Cache
 from rafthttp.features.cache.records import KEYS_MAX
 from rafthttp.features.cache.requests import Request, Requests
-from rafthttp.raft.errors import EntryTooLargeError
+from rafthttp.raft.errors import EntryTooLargeError, RaftError
 from rafthttp.raft.support.durations import Duration
+from rafthttp.raft.support.effects import note_effect
 from rafthttp.raft.transport.bounded_log import BoundedLog
 
 _T = TypeVar("_T")
@@ -51,6 +52,9 @@ def run(cache: Cache, plan: Plan[_T]) -> _T:
     except StopIteration as end:
         value: _T = end.value
         return value
+    except RaftError:
+        note_effect()  # also for an error that no request has raised, such as a size limit
+        raise
 
 
 async def run_on_loop(cache: AsyncCache, plan: Plan[_T]) -> _T:
@@ -69,6 +73,15 @@ async def run_on_loop(cache: AsyncCache, plan: Plan[_T]) -> _T:
     except StopIteration as end:
         value: _T = end.value
         return value
+    except RaftError:
+        note_effect()  # also for an error that no request has raised, such as a size limit
+        raise
+
+
+def just(result: _T) -> Plan[_T]:
+    """Return a result without a request."""
+    yield from ()
+    return result
 
 
 def get(place: Place, default: object) -> Plan[Any]:

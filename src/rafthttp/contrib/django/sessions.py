@@ -1,9 +1,4 @@
-"""`SessionReads`: keeps users logged in while the cluster does not answer.
-
-Django's cache sessions take any exception of `get` for a missing session, and the response then
-deletes the user's cookie. So a failed read of a session returns an object that raises the error at
-its first use, which is outside Django's `try`. The request fails, and the cookie stays.
-"""
+"""Keep logins and logouts true while the cluster does not answer."""
 
 from __future__ import annotations
 
@@ -27,7 +22,12 @@ class _Unread(MutableMapping[str, Any]):
 
 
 class SessionReads:
-    """Reads the sessions that only the cache has, for one back end."""
+    """Reads the sessions that only the cache has, for one back end.
+
+    Django takes any exception of `get` for a missing session, and the response then deletes the
+    user's cookie. So a failed read returns an object that raises the error at its first use, which
+    is outside Django's `try`. The request fails, and the cookie stays.
+    """
 
     def __init__(self) -> None:
         self._failed: _Unread | None = None
@@ -52,3 +52,29 @@ class SessionReads:
         if failed is not None and failed.place == place:
             self._failed = None
             raise failed.error
+
+
+class UnusedCopies:
+    """Lets `cached_db` read only its database, for a back end that may drop writes.
+
+    Django changes the database first. If the change of the cached copy is then dropped, that copy
+    would undo a login or a logout. No other process can learn of this through the cluster: the host
+    that dropped it may be the only one that is cut off, or may be gone. So no copy is trusted.
+    """
+
+    def __init__(self) -> None:
+        self._missed: Place | None = None
+
+    def get(self, place: Place, default: object) -> plans.Plan[Any]:
+        """Return `default`."""
+        self._missed = place
+        return plans.just(default)
+
+    def store(self, place: Place) -> plans.Plan[None]:
+        """Remove the copy of a changed session, because a host without the option may read it.
+
+        The first write after a miss is no change: Django stores what it has read in the database.
+        """
+        missed, self._missed = self._missed, None
+        if place != missed:
+            yield from plans.delete(place)

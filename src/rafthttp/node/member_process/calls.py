@@ -10,6 +10,7 @@ from typing import Final
 from rafthttp.features.feature import Feature
 from rafthttp.node.forwarding.format import Failure
 from rafthttp.node.member_process.status import member_status
+from rafthttp.node.monitoring.poll import IGNORED_ERRORS, OUTAGE
 from rafthttp.node.parts import NodeParts
 from rafthttp.node.served import ServedNode
 from rafthttp.node.workers import questions
@@ -39,6 +40,7 @@ async def serve_question(node: ServedNode, sock: socket.socket, _: list[int]) ->
 def _take_report(parts: NodeParts, question: Question) -> None:
     """Count a worker's calls as the member's own, so that every worker has the same metrics."""
     parts.requests.commands += question.commands
+    parts.monitor.ignored_errors += question.reports.get(IGNORED_ERRORS, 0)
     for outcome in Outcome:
         parts.requests.failures[outcome] += question.failures.get(outcome.value, 0)
     for feature in _features(parts):
@@ -73,4 +75,5 @@ _ANSWERS: Final[dict[str, Callable[[NodeParts, Question], Awaitable[object]]]] =
     questions.TRANSFER: lambda parts, asked: parts.transfer_leadership(asked.to, asked.seconds),
     questions.REPORT: lambda _, __: asyncio.sleep(0),
     questions.METRICS: _metrics,
+    OUTAGE: lambda parts, asked: parts.monitor.outage(asked.reports.get(OUTAGE)),
 }

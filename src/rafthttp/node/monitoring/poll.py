@@ -31,6 +31,12 @@ from rafthttp.raft.types import Leader, ServerAddress
 REPORT: Final = "report"
 """The operation that requests a member's `_ReportAnswer`."""
 
+IGNORED_ERRORS: Final = "ignored_errors"
+"""The field in which a process of this host adds to `Monitor.ignored_errors`."""
+
+OUTAGE: Final = "outage"
+"""The question of a worker for `Monitor.outage`, and the field with its argument."""
+
 # All who ask within this time get the same overview.
 _SHARED_SECONDS: Final = 0.5
 # How long an overview waits for members. For a slower member, it has the report before.
@@ -65,6 +71,9 @@ class Monitor:
         reporter: makes the reports of this node.
         tasks: owns the requests.
         features: of this node; None with an `FSM`.
+
+    Attributes:
+        ignored_errors: how many errors the adapters of this host have ignored.
     """
 
     def __init__(
@@ -79,6 +88,8 @@ class Monitor:
         self._features = features
         self._tasks = tasks
         self.reporter = reporter
+        self.ignored_errors = 0
+        self._outage_ends = 0.0
         self._raft = raft
         self._layer = layer
         self._address_of = address_of
@@ -88,6 +99,13 @@ class Monitor:
         self._making = asyncio.Lock()
         self._last: tuple[float, Overview | None] = (float("-inf"), None)
         self._closed = False
+
+    async def outage(self, seconds: float | None) -> float:
+        """Return for how long a worker's finding holds that no member has a leader, or set that."""
+        now = time.monotonic()
+        if seconds is not None:
+            self._outage_ends = now + seconds
+        return max(self._outage_ends - now, 0)
 
     async def run(self) -> None:
         """Measure the load, and copy each new leader's history, so that it outlives that leader."""

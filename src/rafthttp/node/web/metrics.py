@@ -144,10 +144,12 @@ def _leader_gauges(running: NodeParts) -> Iterator[Metric]:
 
 def _counters(running: NodeParts) -> Iterator[Metric]:
     metrics, requests = running.raft.metrics(), running.requests
+    ignored = running.monitor.ignored_errors
     for name, text, value in (
         ("apply", "Commands that were called on this node.", requests.commands),
         ("snapshot_failures", "Snapshots that failed or hung.", metrics.snapshot_failures),
         ("install_snapshot", "Snapshots that a leader sent here.", metrics.snapshots_received),
+        ("adapter_ignored_errors", "Failed calls that adapters on this host ignored.", ignored),
     ):
         yield CounterMetricFamily(f"raft_{name}", text, value)
     errors = [(outcome.value, requests.failures[outcome]) for outcome in Outcome]

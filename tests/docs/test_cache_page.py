@@ -159,4 +159,4 @@ async def test_starsessions_keeps_and_removes_a_session(lifetime, monkeypatch):
         browser.cookies.clear()
         unsaved = await browser.get("/")
         assert unread.json()["outcome"] == "unknown"
-        assert unsaved.status_code in (500, 504)  # Starlette takes the response for begun
+        assert unsaved.json()["outcome"] == "unknown"

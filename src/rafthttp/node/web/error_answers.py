@@ -114,8 +114,10 @@ class ErrorAnswers:
         try:
             with visiting(visit):
                 await self.app(scope, receive, send_or_replace)
-        except RaftError as error:
-            if has_begun:
+        except (RaftError, RuntimeError) as raised:
+            # Starlette wraps the error of middleware that saves a session as the response begins.
+            error = raised.__cause__ if type(raised) is RuntimeError else raised
+            if has_begun or not isinstance(error, RaftError):
                 raise
             if self._site is None or not _wants_page(scope):
                 await _begin(visit.answer(error), (), _wants_page(scope), False, send)

@@ -20,7 +20,7 @@ from rafthttp.node.member_process.local_server import LocalServer, Serve
 from rafthttp.node.member_process.passed import PassedSockets
 from rafthttp.node.role import Facts, Occasion, Role
 from rafthttp.node.workers import messages
-from rafthttp.node.workers.messages import Hello, Welcome, framed, receive_frame
+from rafthttp.node.workers.messages import Hello, Welcome, receive_frame
 from rafthttp.node.workers.place import Place
 
 _S = TypeVar("_S")
@@ -65,10 +65,8 @@ class WorkerNode(Node[Any], Generic[_S]):
         feeds, passed = Feeds(member), PassedSockets(member)
 
         async def serve_worker(sock: socket.socket, _: list[int]) -> None:
-            await receive_frame(sock, Hello)
-            welcome = framed(Welcome(os.getpid(), is_outdated=False))
-            await asyncio.get_running_loop().sock_sendall(sock, welcome)
-            await feeds.serve(sock)
+            hello = await receive_frame(sock, Hello)
+            await feeds.welcome(sock, hello, Welcome(os.getpid(), is_outdated=False))
 
         services: dict[bytes, Serve] = {
             messages.PASSED: passed.serve,

@@ -49,7 +49,7 @@ def used_state(activation=None):
 
 
 def test_the_schema_has_its_digest_and_its_commands():
-    assert TypedFSM(StateMachine).digest.hex() == "8683ac722db2061c7f8d51c490fa9f6b"
+    assert TypedFSM(StateMachine).digest.hex() == "b96aa2cf111c7d93e7fa34f8e1154958"
     names = """acquire activate begin begin_attempt change_cache compare declare end end_attempt
         expire expire_all find_holders poll_clocks release renew report_clock rewind_cache
         trim_cache withdraw"""
@@ -57,7 +57,7 @@ def test_the_schema_has_its_digest_and_its_commands():
 
 
 def test_a_snapshot_has_its_bytes():
-    assert crc32(snapshot_of(used_state())) == 0x356EE879
+    assert crc32(snapshot_of(used_state())) == 0x05D8E805
 
 
 def test_a_snapshot_of_version_6_is_restored():

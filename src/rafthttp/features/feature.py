@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, TypeAlias, TypeVar
 from zlib import crc32
 
 from rafthttp.features import load
+from rafthttp.features.answered import Answered
 from rafthttp.features.requests import Request
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.state.builtin_client import ClusterClient
@@ -122,13 +123,21 @@ class Features:
         cluster: this process's copy of the library's state.
         owner: the name under which people see this process.
         is_in_memory: whether it is a lone member without a disk, as in tests.
+        answered: what the processes of this host have answered.
         by_name: all features.
         by_request: the same, by each of their `requests`.
     """
 
     def __init__(
-        self, node: Any, cluster: ClusterClient, owner: str, *, is_in_memory: bool = False
+        self,
+        node: Any,
+        cluster: ClusterClient,
+        owner: str,
+        *,
+        is_in_memory: bool = False,
+        answered: Answered | None = None,
     ) -> None:
+        self.answered = answered or Answered()
         self.is_in_memory = is_in_memory
         self.node, self.cluster, self.owner = node, cluster, owner
         self.by_name = {name: kind(self) for name, kind in kinds().items()}

@@ -12,6 +12,7 @@ from contextlib import AsyncExitStack, ExitStack
 from dataclasses import replace
 from typing import Final
 
+from rafthttp.features.answered import Answered
 from rafthttp.features.feature import Features
 from rafthttp.features.jobs.jobs import Jobs
 from rafthttp.node.assembly import Arguments, Assembly, InMemory, MemberSetup
@@ -285,10 +286,11 @@ class Runner:
             settings = self._host.settings()
         self._state.fsm.begin(replayed_to=0)
         await self.initial_state.enter()
+        self._host.answered = answered = Answered()
         link = Link(self._host, self._state, typed, tasks, self.arguments.call_timeout, node.config)
         stack.push_async_callback(link.close)
         await link.open()
-        self.worker = worker = WorkerParts(link, typed, node, tasks, node.timeout)
+        self.worker = worker = WorkerParts(link, typed, node, tasks, node.timeout, answered)
         self.settings = replace(settings, id=worker.status.id, address=worker.status.address)
         self._serve(worker, stack)
         worker.start_tasks(stack, self.end_changes)

@@ -318,3 +318,23 @@ def test_the_first_key_after_a_long_stop_lasts_its_ttl():
             assert 59 < await cluster.use(host, lambda cache: cache.ttl("a")) <= 60
 
     simulate(scenario)
+
+
+def test_a_write_that_the_copy_never_gets_holds_up_only_stale_reads_of_its_key():
+    async def scenario(cluster):
+        leader, follower, third = cluster.all
+        await cluster.lead(leader)
+        await cluster.use(leader, lambda cache: cache.set_many({"a": 1, "b": 1}))
+        assert await cluster.seen("a") == {1}
+
+        async def work(node):
+            await node.cache.set("a", 2)
+            leader.crash()
+            third.crash()
+            assert await node.cache.get("b", stale=True) == 1
+            with pytest.raises(RaftError):
+                await node.cache.get("a", stale=True)
+
+        await cluster.on(follower, work)
+
+    simulate(scenario)

@@ -12,7 +12,7 @@ from typing import Final
 from rafthttp.features.cache import operations, report
 from rafthttp.features.cache.clock import CacheClock
 from rafthttp.features.cache.evictions import EvictionWatch
-from rafthttp.features.cache.operations import Get, Operation, Scan
+from rafthttp.features.cache.operations import Clear, Get, Operation, Scan
 from rafthttp.features.cache.records import BY_SIZE, NAMESPACES_MAX, deadline_of
 from rafthttp.features.cache.scans import Scans
 from rafthttp.features.cache.state import CacheState
@@ -47,8 +47,7 @@ class CacheFeature(Feature):
         self.hits = Counter[str]()
         self.misses = Counter[str]()
         self._scans = Scans()
-        self._answered_index = 0
-        """Of the last change that this process has answered. Its copy may not have that yet."""
+        self._answered = features.answered
         self._has_leader: Callable[[], bool] = lambda: False
 
     def start(self, tasks: Supervisor, has_leader: Callable[[], bool], raft: Raft | None) -> None:
@@ -63,13 +62,13 @@ class CacheFeature(Feature):
             tasks.keep("warns of evictions", self._evictions.run, is_needed=False)
 
     def answer_stale(self, operation: Operation) -> bytes | None:
-        """Answer a read at once, unless this copy lacks an answered change or a key may be due.
+        """Answer a read at once, unless this copy lacks an answer of its host, or a key may be due.
 
         Without a leader the log cannot decide. Its last time then counts on by a monotonic clock.
         """
         if not (isinstance(operation, Get) and self._cluster.has_version(operation.since)):
             return None
-        if self._cluster.applied_index < self._answered_index:
+        if not self._answered.allows(self._cluster.applied_index, operation.keys):
             return None
         now_ns, found = self.clock.estimate_ns(), self._find(operation, self.state.clock_ns)
         if _has_due(found, now_ns):
@@ -103,7 +102,8 @@ class CacheFeature(Feature):
         method, entry = self._fsm.encode(CacheState.change_cache, args, {})
         applied = await self._calls.replicate(entry, seconds, number, None)
         answer, index = operations.split_index(self._fsm.result(method, applied))
-        self._answered_index = max(self._answered_index, index)
+        keys = None if isinstance(operation, Clear) else operations.keys_of(operation)
+        self._answered.note(index, keys)
         return answer
 
     def _is_ahead_of_wall(self) -> bool:
@@ -113,6 +113,7 @@ class CacheFeature(Feature):
         await self._calls.read_index(timeout=seconds)
         number, position, keys = self._scans.step(scan, self.state.namespaces.get(scan.namespace))
         _, found = await self._alive(Get(scan.namespace, keys), seconds)
+        self._answered.note(self.state.cache_index)
         return operations.encode_result((number, position, list(compress(keys, found))))
 
     async def _read(self, get: Get, seconds: float) -> bytes:
@@ -142,6 +143,7 @@ class CacheFeature(Feature):
             )
         misses = found.count(None)
         self._count(get.namespace, len(found) - misses, misses)
+        self._answered.note(self.state.cache_index)
         return operations.encode_result((now_ns, found))
 
     def _count(self, name: str, hits: int, misses: int) -> None:

@@ -65,7 +65,7 @@ class Cache:
         """Return the value of a key, or `default` if it is missing or has expired.
 
         With `stale`, one member answers from its own copy, which may lack the latest changes of
-        other processes. That is faster, and needs no quorum.
+        other hosts. That is faster, and needs no quorum.
         """
         return self._run(self._requests.get(key, default, stale))
 

@@ -10,7 +10,7 @@ and set the class's `since` to it. Then add its request to `requests.py`, and it
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Collection
 from typing import Annotated, Any, ClassVar, Final, TypeAlias
 
 from msgspec import Meta, Struct, msgpack
@@ -208,12 +208,14 @@ def _deadline(ttl_ns: int | None, now_ns: int) -> int:
     return NEVER if ttl_ns is None else now_ns + ttl_ns
 
 
-def stored_keys(change: Change) -> Container[str]:
-    """Return the keys by which a change can let its namespace grow."""
+def keys_of(change: Change) -> Collection[str]:
+    """Return the keys that a change names."""
     if isinstance(change, Store):
         return change.values
     if isinstance(change, Increase):
         return change.amounts
+    if isinstance(change, Touch | Delete):
+        return change.keys
     return (change.key,) if isinstance(change, Hit) else ()
 
 

@@ -20,6 +20,8 @@ class CacheState(Expiring, FeatureState):
     """By their names. An empty one stays, with its limit, until there are too many."""
     pool_bytes: dict[str, int]
     """For each pool, the sum of `size_bytes` of its namespaces."""
+    cache_index: int
+    """Of the last entry that may have changed a key or the clock; 0 before `BY_SIZE`."""
     clock_poll: int
     """The log index of the open poll (`clock.py`), or 0."""
     clocks: dict[str, int]
@@ -28,7 +30,9 @@ class CacheState(Expiring, FeatureState):
     def advance_clock(self, least_ns: int) -> int:
         """Ignore the time of an entry that leaps ahead (`Expiring.advance_clock`)."""
         entry, now_ns = self.entry, max(self.clock_ns, least_ns)
-        if entry._time_ns <= now_ns + LEAP_NS or entry.version < BY_SIZE or not self.clock_ns:
+        if is_by_size := entry.version >= BY_SIZE:
+            self.cache_index = entry.index
+        if entry._time_ns <= now_ns + LEAP_NS or not is_by_size or not self.clock_ns:
             now_ns = max(now_ns, entry._time_ns)
         self.clock_ns = now_ns
         return now_ns
@@ -89,7 +93,7 @@ class CacheState(Expiring, FeatureState):
         self, space: Namespace, change: operations.Change, growth: int, now_ns: int
     ) -> None:
         spaces = [one for one in self.namespaces.values() if one.pool == space.pool and one.records]
-        written = operations.stored_keys(change)
+        written = operations.keys_of(change)
         self._count(space, -pools.make_room(spaces, space, written, growth, now_ns))
 
     @command

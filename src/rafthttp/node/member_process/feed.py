@@ -7,9 +7,11 @@ import logging
 import socket
 import time
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from typing import Any, Final
+
+from msgspec.structs import replace
 
 from rafthttp.node.forwarding.format import ANSWER_SIZE_BYTES_MAX, Failure
 from rafthttp.node.member_process.calls import answer_call
@@ -17,6 +19,7 @@ from rafthttp.node.member_process.feed_cursor import Cursor
 from rafthttp.node.member_process.status import status_of
 from rafthttp.node.served import ServedNode
 from rafthttp.node.workers.link_format import Answer, Begin, Channel, ToMember, ToWorker
+from rafthttp.node.workers.messages import Hello, Welcome, framed
 from rafthttp.raft.errors import (
     CommandError,
     ForwardError,
@@ -62,6 +65,18 @@ class Feeds:
         """Prepare the node, which is about to start."""
         self._is_successor = is_successor
         self._fsm.has_unlike_copies = self._has_unlike_copies
+
+    async def welcome(self, sock: socket.socket, hello: Hello, welcome: Welcome) -> None:
+        """Send a worker its welcome, with a column of `Answered`, and `serve` it."""
+        loop, running = asyncio.get_running_loop(), self._node._runner.running
+        with ExitStack() as stack:
+            if hello.takes_column and running is not None and running.features is not None:
+                descriptor, column = stack.enter_context(running.features.answered.lend_column())
+                await loop.sock_sendall(sock, framed(replace(welcome, column=column)))
+                socket.send_fds(sock, [b"\0"], [descriptor])
+            else:
+                await loop.sock_sendall(sock, framed(welcome))
+            await self.serve(sock)
 
     async def serve(self, sock: socket.socket) -> None:
         """Serve one worker until it is gone."""

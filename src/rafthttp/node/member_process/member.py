@@ -329,10 +329,10 @@ class Member(ABC):
             self._workers[sock] = hello
             self._on_worker(hello, is_attached=True)
         try:
-            await loop.sock_sendall(sock, framed(welcome))
             if hello.has_copy:
-                await self._feeds.serve(sock)
+                await self._feeds.welcome(sock, hello, welcome)
             else:
+                await loop.sock_sendall(sock, framed(welcome))
                 while await loop.sock_recv(sock, 64):
                     pass
         finally:

@@ -11,6 +11,9 @@ import time
 from contextlib import ExitStack, suppress
 from typing import Final
 
+from msgspec.structs import replace
+
+from rafthttp.features.answered import Answered
 from rafthttp.node.workers.launch import POLL_SECONDS
 from rafthttp.node.workers.messages import WORKER, Hello, Welcome, framed, read_frame
 from rafthttp.node.workers.place import Place
@@ -27,7 +30,11 @@ SILENT_SECONDS: Final = 10.0
 
 
 def greet(
-    place: Place, hello: Hello, stop: threading.Event, server: Process | None = None
+    place: Place,
+    hello: Hello,
+    stop: threading.Event,
+    server: Process | None = None,
+    answered: Answered | None = None,
 ) -> tuple[socket.socket | None, Welcome]:
     """Return no socket if nobody listens. A member that is slow or stopped is waited for.
 
@@ -36,8 +43,10 @@ def greet(
         hello: of this process.
         stop: ends the wait with `ShutdownError`.
         server: the web server of this process, if it may replace a member that is older than it.
+        answered: joins the member's table, if this process has a copy.
     """
     silence = _Silence(place, server)
+    hello = replace(hello, takes_column=hello.has_copy and answered is not None)
     while not stop.is_set():
         try:
             with ExitStack() as stack:
@@ -49,6 +58,8 @@ def greet(
                     silence.check()
                 sock.settimeout(None)
                 welcome = read_frame(sock, Welcome)
+                if welcome.column and answered is not None:
+                    _join(sock, answered, welcome.column)
                 stack.pop_all()
                 return sock, welcome
         except (FileNotFoundError, ConnectionRefusedError):
@@ -94,6 +105,16 @@ class _Silence:
             self._server, occupant = None, self._place.occupant()
             if occupant is not None and occupant.is_older_than(server):
                 kill_silent(occupant)
+
+
+def _join(sock: socket.socket, answered: Answered, column: int) -> None:
+    _, descriptors, _, _ = socket.recv_fds(sock, 1, 1)
+    if not descriptors:
+        raise ConnectionResetError("the member's table of answers has not arrived")
+    try:
+        answered.join(descriptors[0], column)
+    finally:
+        os.close(descriptors[0])
 
 
 def _is_readable(sock: socket.socket) -> bool:

@@ -19,6 +19,7 @@ from typing import ClassVar, Final
 
 import msgspec
 
+from rafthttp.features.answered import Answered
 from rafthttp.node.data_dirs import read_link, temporary_path
 from rafthttp.node.guesses.callers import guess
 from rafthttp.node.guesses.runners import has_reached_member
@@ -80,6 +81,7 @@ class Host:
         private_place: where the member listens, if it runs on a thread.
         run_on_thread: starts it there, unless it runs; see `MemberThread.keep_running`.
         failure: why the last member did not start; None once this process is attached.
+        answered: joins the table of each member to which a copy attaches.
     """
 
     is_member_process: ClassVar[bool] = False
@@ -116,6 +118,7 @@ class Host:
         self.private_place: Place | None = None
         self.run_on_thread: Callable[[str | None], None] = lambda _: None
         self.failure: str | None = None
+        self.answered: Answered | None = None
         self._created_in = generation()
         self._pinned: Path | None = None
         self._run_roles: dict[int, Role] = {}
@@ -409,7 +412,8 @@ class Host:
                     return self._attach_only(place, hello, stop)
                 place.prepare()
                 greeted = time.time()
-                sock, welcome = greet(place, hello, stop, hello.master or Process.of(hello.pid))
+                server = hello.master or Process.of(hello.pid)
+                sock, welcome = greet(place, hello, stop, server, self.answered)
                 held.close()
                 if sock is not None:
                     held.enter_context(sock)
@@ -437,14 +441,14 @@ class Host:
         """Wait for a member as long as another process is about to start one."""
         if not hello.is_guest:
             tell_supervisor()
-        sock, welcome = greet(place, hello, stop)
+        sock, welcome = greet(place, hello, stop, None, self.answered)
         while sock is None:
             if not place.expects_member():
                 remedy = self.why_away() or f"{START_IT}, or start the web server"
                 raise _AwayError(f"no member runs here. {remedy}")
             self.failure = None
             stop.wait(POLL_SECONDS)
-            sock, welcome = greet(place, hello, stop)
+            sock, welcome = greet(place, hello, stop, None, self.answered)
         self._refusal = welcome.refusal
         if welcome.refusal is not None:
             sock.close()

@@ -58,6 +58,7 @@ class Hello(msgspec.Struct, frozen=True):
         loaded: when its code created the node; before a fork, if the server preloads that code.
         file: the real path of the node's module, for people.
         is_supervised: whether it is a member process of `rafthttp member`.
+        takes_column: whether it knows `Welcome.column`, and has a use for one.
     """
 
     pid: int
@@ -72,6 +73,7 @@ class Hello(msgspec.Struct, frozen=True):
     loaded: float | None = None
     file: str = ""
     is_supervised: bool = False
+    takes_column: bool = False
 
     @property
     def is_guest(self) -> bool:
@@ -92,12 +94,14 @@ class Welcome(msgspec.Struct, frozen=True):
         is_outdated: whether the worker has newer code or settings.
         refusal: why this worker must not use this member, nor replace it.
         modules: those with jobs that a successor must import, too.
+        column: for `Answered.join`, or 0. A byte with the descriptor then follows.
     """
 
     pid: int
     is_outdated: bool
     refusal: str | None = None
     modules: tuple[str, ...] = ()
+    column: int = 0
 
 
 class Supervision(msgspec.Struct, frozen=True):

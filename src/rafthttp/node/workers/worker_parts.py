@@ -18,6 +18,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
+from rafthttp.features.answered import Answered
 from rafthttp.features.feature import Counts, Features
 from rafthttp.node.given_state import TypedState
 from rafthttp.node.membership.health import ClusterHealth
@@ -49,6 +50,7 @@ class WorkerParts:
         node: for `Features`.
         tasks: those of the node.
         timeout: that of the node.
+        answered: has joined the member's table.
 
     Attributes:
         status: the latest that the member has sent.
@@ -56,7 +58,13 @@ class WorkerParts:
     """
 
     def __init__(
-        self, link: Link, typed: TypedState, node: object, tasks: Supervisor, timeout: float
+        self,
+        link: Link,
+        typed: TypedState,
+        node: object,
+        tasks: Supervisor,
+        timeout: float,
+        answered: Answered,
     ) -> None:
         self._link = link
         self._timeout = timeout
@@ -66,7 +74,7 @@ class WorkerParts:
         self.status = decode(link.status, MemberStatus)
         link.on_status = lambda: self._note(decode(link.status, MemberStatus))
         self.name = tasks.owner = f"{self.status.id} (worker {os.getpid()})"
-        self.features = Features(node, typed.cluster, self.name)
+        self.features = Features(node, typed.cluster, self.name, answered=answered)
         self._typed = typed
         typed.withheld = lambda: self.status.standing.withheld
         self._note(self.status)
@@ -176,6 +184,13 @@ class WorkerParts:
             if self._link.is_attached:
                 with suppress(RaftError):  # a member that has ended has no counts either
                     await self._report()
+                    await self._end_doubt()
+
+    async def _end_doubt(self) -> None:
+        """Let stale reads use this copy again, once it has caught up with a new member."""
+        if (answered := self.features.answered).is_in_doubt:
+            await self.requests.read_index(_REPORT_SECONDS)
+            answered.is_in_doubt = False
 
     async def _report(self) -> None:
         reports, ask = {}, partial(self._ask, question=Question())

@@ -306,6 +306,34 @@ def test_one_wrong_clock_neither_ends_a_key_nor_brings_one_back(error, restarts)
     simulate(scenario)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("stop", [None, 0, 1800, 7200])
+@pytest.mark.parametrize("leads", [False, True])
+def test_keys_last_their_ttl_if_a_new_process_has_a_clock_that_is_behind(stop, leads):
+    async def scenario(cluster):
+        wrong, right, third = cluster.all
+        if stop is not None:  # else the cache has never had a time
+            await cluster.use(right, lambda cache: cache.set("first", 1))
+        for host in cluster.all:
+            cluster.set_date(host, (stop or 0) - 3600 * (host is wrong))
+        if stop:
+            await cluster.restart()
+        elif stop == 0:
+            await asyncio.sleep(10)
+            wrong.crash()
+            await cluster.start()
+        await cluster.lead(wrong if leads else right)
+        await cluster.use(wrong, lambda cache: cache.set("a", 1, 8))
+        await cluster.use(right, lambda cache: cache.set("b", 1, 8))
+        await cluster.lead(third)
+        await cluster.use(third, lambda cache: cache.set("c", 1, 8))
+        assert [await cluster.seen(key) for key in "abc"] == [{1}] * 3
+        await asyncio.sleep(9)
+        assert [await cluster.seen(key) for key in "abc"] == [{None}] * 3
+
+    simulate(scenario)
+
+
 def test_the_first_key_after_a_long_stop_lasts_its_ttl():
     async def scenario(cluster):
         await cluster.use(cluster.all[0], lambda cache: cache.set("first", 1))

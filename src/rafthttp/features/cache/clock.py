@@ -5,6 +5,7 @@ monotonic clocks have counted. Either the leader's clock is wrong, or nobody has
 members were down, or the sender has just started. To tell these apart:
 
 1. A process whose own clock is also ahead of the log opens a poll (`CacheState.poll_clocks`).
+   So does a new process whose clock is behind: it cannot know how long ago the last entry was.
 2. Each other member adds its time of day (`CacheState.report_clock`).
 3. The log takes the second latest. With fewer than three voters, one clock is enough.
 """
@@ -19,7 +20,7 @@ from typing import Final
 
 from rafthttp.features.cache.records import BY_SIZE, CLOCKS_MIN, LEAP_NS
 from rafthttp.features.cache.state import CacheState
-from rafthttp.raft.errors import CommandError, RaftError
+from rafthttp.raft.errors import CommandError, Outcome, RaftError
 from rafthttp.raft.raft import Raft
 from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.log_clock import LogClock
@@ -38,28 +39,37 @@ class CacheClock(LogClock):
     def __init__(self, cluster: ClusterClient, host: str) -> None:
         super().__init__(cluster.state, cluster.calls)
         self._cluster, self._host = cluster, host
+        self._has_polled = False
 
     def is_in_doubt(self, least_ns: int) -> bool:
-        """Return whether a write must `catch_up` first, or a leap could end its key at once."""
-        return (
-            time.time_ns() - self._ahead_ns > least_ns + LEAP_NS // 2
-            and self._cluster.state.clock_ns > 0
-            and self._cluster.has_version(BY_SIZE)
-        )
+        """Return whether a write must `poll` first, or a leap could end its key at once."""
+        ahead_ns = time.time_ns() - least_ns
+        error_ns = ahead_ns - self._ahead_ns if self._has_polled else abs(ahead_ns)
+        return error_ns > LEAP_NS // 2 and self._cluster.has_version(BY_SIZE)
+
+    async def poll(self, seconds: float) -> None:
+        """Let the members' clocks bring the time in the log up to date.
+
+        Raises:
+            RaftError: always definite, as no key that is alive has changed.
+        """
+        cluster, began_ns, ends = self._cluster, time.time_ns(), time.monotonic() + seconds
+        try:
+            await cluster.call_within(seconds, CacheState.poll_clocks, self._host, began_ns)
+            await cluster.read_index(timeout=max(ends - time.monotonic(), seconds / 10))
+            with suppress(TimeoutError):
+                async with asyncio.timeout(min(ends - time.monotonic(), _POLL_SECONDS)):
+                    await cluster.wait_until(lambda state: not state.clock_poll)
+        except RaftError as error:
+            error.outcome = Outcome.DEFINITE
+            raise
+        self._has_polled, self._ahead_ns = True, max(began_ns - self.least_ns(), 0)
 
     async def _confirm(self, began_ns: int, seconds: float) -> None:
-        cluster, state = self._cluster, self._cluster.state
-
-        def is_behind() -> bool:
-            return state.clock_ns + LEAP_NS // 2 < min(began_ns, cluster.fsm.history.time_ns)
-
-        if not (is_behind() and cluster.has_version(BY_SIZE)):
-            return
-        await cluster.call_within(seconds, CacheState.poll_clocks, self._host, time.time_ns())
-        await cluster.read_index(timeout=seconds)
-        with suppress(TimeoutError):
-            async with asyncio.timeout(min(seconds, _POLL_SECONDS)):
-                await cluster.wait_until(lambda _: not is_behind() or not state.clock_poll)
+        cluster = self._cluster
+        leap_ns = min(began_ns, cluster.fsm.history.time_ns) - cluster.state.clock_ns
+        if leap_ns > LEAP_NS // 2 and cluster.has_version(BY_SIZE):
+            await self.poll(seconds)
 
     async def answer_polls(self, raft: Raft) -> None:
         """In a member, report the time of day in each poll, until cancelled."""

@@ -96,7 +96,7 @@ class CacheFeature(Feature):
             return await self._scan(operation, seconds)
         if self.clock.is_in_doubt(least_ns := self.clock.least_ns()):
             ends = time.monotonic() + seconds
-            await self.clock.catch_up(seconds)
+            await self.clock.poll(seconds)
             least_ns, seconds = self.clock.least_ns(), max(ends - time.monotonic(), seconds / 10)
         args = least_ns, operations.encode(operation)
         method, entry = self._fsm.encode(CacheState.change_cache, args, {})

@@ -50,7 +50,8 @@ class CacheState(Expiring, FeatureState):
         times = sorted(self.clocks.values())
         agreed_ns = time_ns if is_enough else times[-2] if times[1:] else 0
         now_ns = self.advance_clock(max(least_ns, agreed_ns))
-        if not 0 < len(times) < CLOCKS_MIN or times[-1] <= now_ns + LEAP_NS // 2:
+        agree = (is_enough or len(times) > 1) and max(times, default=0) <= now_ns + LEAP_NS // 2
+        if agree or len(times) >= CLOCKS_MIN:
             self.clock_poll, self.clocks = 0, {}
 
     @command

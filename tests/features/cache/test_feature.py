@@ -220,7 +220,7 @@ def test_a_follower_whose_clock_is_ahead_expires_nothing_and_asks_the_log_once()
         for _ in range(3):
             assert await cluster.use(follower, lambda cache: cache.get("a")) == 1
         assert await cluster.seen("a") == {1}
-        assert leader.raft.commit_index <= written + 2  # it opens a session, too
+        assert leader.raft.commit_index <= written + 4  # a session, a poll, and two reports
 
     simulate(scenario)
 

@@ -49,7 +49,9 @@ class CacheState(Expiring, FeatureState):
             self.clocks[host] = time_ns
         times = sorted(self.clocks.values())
         agreed_ns = time_ns if is_enough else times[-2] if times[1:] else 0
-        now_ns = self.advance_clock(max(least_ns, agreed_ns))
+        # The first time in the log comes from the poll, too, and not from the leader alone.
+        self.clock_ns = max(self.clock_ns, agreed_ns)
+        now_ns = self.advance_clock(least_ns) if self.clock_ns else 0
         agree = (is_enough or len(times) > 1) and max(times, default=0) <= now_ns + LEAP_NS // 2
         if agree or len(times) >= CLOCKS_MIN:
             self.clock_poll, self.clocks = 0, {}

@@ -15,8 +15,6 @@ from typing import Any, Final, cast
 from harness.invariants import InvariantError
 from harness.server_simulator.loop import VirtualFuture, VirtualLoop
 from harness.server_simulator.member import NodeMember
-from rafthttp.http.probes import HEALTH
-from rafthttp.node.web.probes import answer_probe
 
 _OF_THE_SERVER: Final = ("Acceptor.run", "Snapshots._run")
 """The tasks of the consensus server that run as long as it does."""
@@ -82,8 +80,8 @@ class TaskFaults:
         for member in self._members:
             if member.node is None:
                 continue
-            answer = await answer_probe(HEALTH, member.node._runner.running, "it has stopped")
-            if answer.status != 200:
+            running = member.node._runner.running
+            if running is None or await running.obstacle(must_be_ready=False) is not None:
                 self._seen["failed_probe"] += 1
                 member.crash()
                 member.start()

@@ -25,8 +25,6 @@ from harness.server_simulator.releases.shop import (
     shop_class,
 )
 from rafthttp import Node, Outcome, RaftError
-from rafthttp.http.probes import READINESS
-from rafthttp.node.web.probes import answer_probe
 
 _T = TypeVar("_T")
 
@@ -137,10 +135,11 @@ class Shops(Hosts):
         return cast("_T", task.result())
 
     async def why_not_ready(self, host: ShopHost) -> str:
-        """Return the text of a failed readiness probe, or an empty one."""
+        """Return what a failed readiness probe tells an operator, or an empty text."""
         serving = None if host.node is None else host.node._runner.serving
-        answer = await self.run_in(host, answer_probe(READINESS, serving, "it does not run"))
-        return "" if answer.status == 200 else answer.body.decode()
+        if serving is None:
+            return "it does not run"
+        return await self.run_in(host, serving.obstacle(must_be_ready=True)) or ""
 
     async def end(self, host: ShopHost, way: str) -> None:
         """End the process of a server, in one of `steps.WAYS`."""

@@ -29,7 +29,9 @@ The faults are those of `harness.simulator`, translated to streams and files:
   `Raft` cannot be readmitted after it lost its disk (ADR 8).
 
 `locks`, `upgrades` and `releases` run applications with a `StateMachine` on the same simulated
-servers. `locks` also raises errors in the tasks of its nodes (`task_faults`).
+servers. `locks` also raises errors in the tasks of its nodes (`task_faults`). `overload` sends
+more than slow links or disks carry, `changing_leaders` lets a lock's holder die, and `cache` gives
+one server a wrong time of day.
 
 Not simulated here: `duplicate_chance`, because TCP delivers nothing twice, and `go_followers`,
 `go_crash_rate` and `go_campaigns`, because tests/interop runs real members in Go.

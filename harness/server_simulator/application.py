@@ -6,6 +6,8 @@ import asyncio
 import random
 from collections import Counter
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from operator import attrgetter
 from typing import Any, Final, TypeVar
 
 from harness.invariants import InvariantError
@@ -19,13 +21,16 @@ from harness.server_simulator.network import VirtualNetwork
 from harness.server_simulator.run import HEAL_SECONDS, TIMEOUT
 from harness.server_simulator.watch import Watch
 from harness.simulator.faults import Faults
-from rafthttp import Config, Log, Node
+from rafthttp import Config, Log, Node, RaftError, State
 from rafthttp.raft.errors import ReplicaFailedError
 
 _T = TypeVar("_T")
 
 RATE_ERROR_MAX: Final = 0.04
 """How much faster or slower a clock may run. Locks allow 10 % between two clocks."""
+CALL_SECONDS: Final = 10.0
+"""The default timeout of a node."""
+_TRANSFERS_MAX: Final = 20
 
 
 class Host(NodeMember):
@@ -134,7 +139,51 @@ class Hosts:
             await asyncio.sleep(0.01)
         raise InvariantError(f"healed: waited {HEAL_SECONDS:g} s in vain until {what}")
 
-    async def equal_state(self) -> Any:
+    async def run_in(self, host: Host, work: Coroutine[Any, Any, _T]) -> _T:
+        """Run a coroutine in a process that does not crash."""
+        task: asyncio.Task[_T] = host.spawn(work)
+        await self.until(task.done, f"{host.id} ends {work}")
+        return task.result()
+
+    def leading(self) -> Host | None:
+        """Return the server that leads in the highest term, if there is one."""
+        terms = {
+            host.raft.current_term: host
+            for host in self.all
+            if host.raft is not None and host.raft.state is State.LEADER
+        }
+        return terms[max(terms)] if terms else None
+
+    async def start(self) -> Host:
+        """Start the servers that are down, wait until all have joined, and return the leader."""
+        for host in self.all:
+            if host.process is None:
+                host.start()
+
+        def leader_of_all() -> Host | None:
+            nodes = [host.node for host in self.all]
+            have_joined = all(node and node.leader and not node.joining for node in nodes)
+            return self.leading() if have_joined else None
+
+        return await self.until(leader_of_all, "all servers have joined")
+
+    async def lead(self, host: Host) -> None:
+        """Make a server the leader."""
+
+        async def transfer(node: Node) -> None:
+            with suppress(RaftError):
+                await node.leadership_transfer(host.id)
+
+        for _ in range(_TRANSFERS_MAX):
+            leader = await self.until(self.leading, "a server leads")
+            if leader is host:
+                return
+            assert leader.node is not None
+            await self.run_in(leader, transfer(leader.node))
+            await asyncio.sleep(self.timeout / 10)
+        raise InvariantError(f"healed: {host.id} cannot be made the leader")
+
+    async def equal_state(self, state_of: Callable[[Node], Any] = attrgetter("state")) -> Any:
         """Wait until all servers have applied a new entry, and return the state that all have.
 
         Raises:
@@ -147,8 +196,21 @@ class Hosts:
             return len(applied) == 1 and applied.pop() > last
 
         await self.until(have_applied, "all servers have applied the same entries")
-        states = [host.node.state for host in self.all if host.node]
+        states = [state_of(host.node) for host in self.all if host.node]
         for state in states[1:]:
             if text := difference(portrait(vars(state)), portrait(vars(states[0]))):
                 raise InvariantError(f"states: they differ {text}")
         return states[0]
+
+
+class _DefaultHost(Host):
+    node_timeout = CALL_SECONDS
+
+
+class DefaultHosts(Hosts):
+    """Servers with the product's default timeouts, for rules whose times are not configurable."""
+
+    host_class = _DefaultHost
+    timeout = 1.0
+    commit_timeout = 0.05
+    rate_error_max = 0.0005

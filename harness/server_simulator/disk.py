@@ -7,6 +7,7 @@ completes. A crash before that either loses the write or keeps it unacknowledged
 from __future__ import annotations
 
 import copy
+import math
 import random
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
@@ -35,6 +36,7 @@ class Disk:
         store: the log, the term and the vote.
         snapshots: the newest snapshot.
         busy_max: the longest time that an ordinary job takes.
+        bytes_a_second: how fast it writes entries, in addition to that time.
         slow_chance: how likely a job takes up to thirty times as long.
         hung_until: no job ends before this time.
         fails_next: how the next write fails: `eio`, `enospc`, or None.
@@ -57,6 +59,7 @@ class Disk:
         self.store = DiskStore(self)
         self.snapshots = DiskSnapshots(self)
         self.busy_max = 0.001
+        self.bytes_a_second = math.inf
         self.slow_chance = self.torn_chance = self.snapshot_failure_chance = 0.0
         self.hung_until = 0.0
         self.fails_next: str | None = None
@@ -74,9 +77,16 @@ class Disk:
         if self.slow_chance and self.rng.random() < self.slow_chance:
             self.seen["slow_fsync"] += 1
             seconds *= 30 * self.rng.random()
+        if self.bytes_a_second < math.inf:
+            seconds += self._unwritten_bytes() / self.bytes_a_second
         seconds += max(self.hung_until - self._loop.now, 0.0)
         self.on_busy(seconds)
         return seconds
+
+    def _unwritten_bytes(self) -> int:
+        jobs = [job for thread in self._threads for job in thread.under_way()]
+        writes = [job.write for job in jobs if isinstance(job, _QueuedWrite)]
+        return sum(len(one) for write in writes for run in write.batches for one in run.records)
 
     def add(self, jobs: VirtualJobs[Any]) -> None:
         """Register a thread of the running process (`Device`)."""

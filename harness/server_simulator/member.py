@@ -261,6 +261,8 @@ class NodeMember(Member):
     """A `Node` behind its own HTTP listener."""
 
     carrier = "auto"
+    node_timeout = _TRANSPORT_SECONDS
+    """For the calls and the connections of its node."""
     members: tuple[ServerAddress, ...]
     """The addresses of all members, which every start gets."""
     node: Node | None = None
@@ -297,7 +299,7 @@ class NodeMember(Member):
             carrier=self.carrier,
             config=self.config,
             autopilot=AutopilotConfig(update_interval=0.1),
-            timeout=_TRANSPORT_SECONDS,
+            timeout=self.node_timeout,
         )
 
     async def _open(self) -> None:

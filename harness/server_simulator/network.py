@@ -10,6 +10,7 @@ This module implements asyncio's transports and servers, and knows nothing of Ra
 from __future__ import annotations
 
 import asyncio
+import math
 import random
 import zlib
 from collections import Counter, deque
@@ -238,8 +239,8 @@ class VirtualTransport(asyncio.Transport):
         if self._flight and self._flight[-1][1] in (None, _RESET):
             return
         network = self.network
-        latency = network.latency(self.local, self.remote)
-        arrival = max(self._last_arrival, network.loop.now_in_callback + latency)
+        sent = network.transmit(self.local, self.remote, len(chunk or b""))
+        arrival = max(self._last_arrival, sent + network.latency(self.local, self.remote))
         self._last_arrival = arrival
         self._flight.append((arrival, chunk))
         self._flight_bytes += len(chunk or b"")
@@ -333,6 +334,7 @@ class VirtualNetwork:
         clogged: pairs (from, to) of hosts between which nothing arrives until the given time.
         powered_off: hosts that answer nothing, not even with a reset.
         distances: the least time that a piece takes, by pair (from, to) of hosts.
+        bytes_a_second: what each link carries in one direction, for all its connections together.
         latency_max: a piece takes up to this time, in addition to the distance.
         delay_chance: how likely a piece takes up to fifty times `latency_max`.
         reset_chance: how likely a connection breaks when a piece arrives.
@@ -352,6 +354,7 @@ class VirtualNetwork:
         self.clogged: dict[tuple[str, str], float] = {}
         self.powered_off: set[str] = set()
         self.distances: dict[tuple[str, str], float] = {}
+        self.bytes_a_second = math.inf
         self.latency_max = 0.001
         self.delay_chance = self.reset_chance = self.refuse_chance = 0.0
         self.cuts = "whole"
@@ -360,8 +363,18 @@ class VirtualNetwork:
         self.health = Health(lambda: loop.now)
         self._rng = rng
         self._record = record
+        self._free_at: dict[tuple[str, str], float] = {}
         self._held: dict[VirtualTransport, None] = {}
         loop.use_network(self)
+
+    def transmit(self, source: str, target: str, size: int) -> float:
+        """Put a piece on a link, behind the earlier ones, and return when it has left."""
+        now = self.loop.now_in_callback
+        if self.bytes_a_second == math.inf:
+            return now
+        begins = max(now, self._free_at.get((source, target), now))
+        self._free_at[source, target] = ends = begins + size / self.bytes_a_second
+        return ends
 
     # -- chance
 

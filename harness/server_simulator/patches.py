@@ -45,7 +45,9 @@ _EPOCH_NS: Final = 1_700_000_000_000_000_000
 
 
 @contextlib.contextmanager
-def deterministic(loop: VirtualLoop, rng: random.Random) -> Generator[None]:
+def deterministic(
+    loop: VirtualLoop, rng: random.Random, *, has_small_limits: bool = True
+) -> Generator[None]:
     """Use virtual time for clocks, `rng` for randomness, and virtual jobs for threads.
 
     Inside the block these are replaced:
@@ -55,9 +57,9 @@ def deterministic(loop: VirtualLoop, rng: random.Random) -> Generator[None]:
        `secrets.token_bytes`.
     3. `threads.JobThread`. The event loop itself replaces `asyncio.to_thread`.
     4. `__hash__` of the objects that the product keeps in sets.
-    5. Limits of memory (`memory`) and the applier's batch size, which are small here; and the
-       applier's time slices and the pauses of nodes that look for their cluster, which are a tenth,
-       as all timeouts are in a simulation.
+    5. Limits of memory (`memory`), if it `has_small_limits`, and the applier's batch size, which is
+       small here; and the applier's time slices and the pauses of nodes that look for their
+       cluster, which are a tenth, as most timeouts are in a simulation.
     6. The connections that a web server counts in each process. Here one process has all servers,
        and those that crashed never end their connections.
     7. The members' secret, which is the same in every run; and the directory for temporary files,
@@ -78,7 +80,8 @@ def deterministic(loop: VirtualLoop, rng: random.Random) -> Generator[None]:
         write_secret(secret_file, SECRET)
         patch(mock.patch.dict(os.environ, RAFTHTTP_SECRET_FILE=str(secret_file)))
         patch(mock.patch.object(tempfile, "tempdir", str(secret_file.parent)))
-        patch(small_limits())
+        if has_small_limits:
+            patch(small_limits())
         patch(mock.patch.object(applier, "_SLICE_SECONDS", _SLICE_SECONDS))
         patch(mock.patch.object(applier, "_BATCH_ENTRIES", _BATCH_ENTRIES))
         patch(mock.patch.object(accepting, "_clients", set[object]()))

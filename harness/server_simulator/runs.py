@@ -63,7 +63,9 @@ def _run(report: Report, seed: int, faults: Faults | None, kind: str | None) -> 
 
 
 @contextmanager
-def simulated(rng: random.Random, call: str) -> Generator[VirtualLoop]:
+def simulated(
+    rng: random.Random, call: str, *, has_small_limits: bool = True
+) -> Generator[VirtualLoop]:
     """Make the event loop of one run. An error gets a note with the `call` that repeats it."""
     loop = virtual_loop()
     loop.executor_delay = lambda: DEVICE.get().busy()
@@ -72,7 +74,7 @@ def simulated(rng: random.Random, call: str) -> Generator[VirtualLoop]:
     if not log.isEnabledFor(logging.DEBUG):
         log.setLevel(logging.CRITICAL + 1)  # warnings about injected faults are expected
     try:
-        with deterministic(loop, rng):
+        with deterministic(loop, rng, has_small_limits=has_small_limits):
             yield loop
     except Exception as error:
         error.add_note(f"to repeat it: harness.server_simulator.{call}")

@@ -2,12 +2,15 @@
 
     python -m bench.figures.overload [--quick] [--directory DIR]
 
-Each case has three new members of `bench.peers.overload_app`. Every connection to a member passes a
-relay that carries 1 MiB a second, so the links are the limit, and not the processors. The writer is
-a follower's `Node`, or an `AsyncClient`. It first finds its best rate with a few tasks. Then it
-begins calls at ten times that rate, whether earlier ones have ended or not. Beside them it holds a
-lock with a ttl of 4 s, and writes a small value five times a second. The cluster is back to normal
-when all calls have ended, and one more has stored its value.
+Each case has three new members of `bench.peers.overload_app`. The writer is a follower's `Node`, or
+an `AsyncClient`. It first finds its best rate with a few tasks. Then it begins calls at ten times
+that rate, whether earlier ones have ended or not. A call's time counts from when it was due. Every
+connection to a member passes a slow relay, so the links are the limit. If the processors were, the
+writer could not even make so many calls. The last two cases call from threads, which wait for their
+answers: 300 share one `Client` and have no relay, and 200 have a `Client` each, as WSGI workers do.
+
+Beside the load, the writer holds a lock with a ttl of 4 s, and writes a small value five times a
+second. The cluster is back to normal when all calls have ended, and one more has stored its value.
 """
 
 from __future__ import annotations
@@ -20,31 +23,65 @@ import urllib.request
 from contextlib import AsyncExitStack, closing, suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from bench.figures.figure import Figure, Line, main, mib
 from bench.peers import services
 from bench.peers.base import free_ports, rss_bytes, wait_until
+from bench.peers.overload_load import KEYS
+from harness.hosts.processes import kill_all_in, working_in
 from harness.releases import ROOT, Library
 from rafthttp import form_cluster
 
-_LINK_BYTES_A_SECOND: Final = 1 << 20
-_VALUES: Final = {"1 KiB": (1 << 10, 128), "128 KiB": (128 << 10, 8)}
-"""The size, and the number of tasks that fill the links."""
+
+class Case(NamedTuple):
+    """One kind of overload.
+
+    Attributes:
+        through: "Node", "worker" (the `Node` in one of two ASGI workers) or "Client".
+        size: of a value.
+        tasks: so many reach the best rate.
+        link: bytes a second of each connection; 0 for no relay.
+        threads: that make the overload; 0 for tasks.
+        clients: which these threads share.
+    """
+
+    through: str
+    size: int
+    tasks: int
+    link: int
+    threads: int = 0
+    clients: int = 1
 
 
-async def _pump(source: asyncio.StreamReader, sink: asyncio.StreamWriter) -> None:
+CASES: Final = {
+    "1 KiB through `Node`": Case("Node", 1 << 10, 64, 128 << 10),
+    "1 KiB through `Client`": Case("Client", 1 << 10, 64, 128 << 10),
+    "128 KiB through `Node`": Case("Node", 128 << 10, 8, 1 << 20),
+    "128 KiB through `Client`": Case("Client", 128 << 10, 8, 1 << 20),
+    "128 KiB through an ASGI worker": Case("worker", 128 << 10, 8, 1 << 20),
+    "1 MiB from 300 threads": Case("Client", 1 << 20, 8, 0, threads=300),
+    "128 KiB from 200 clients": Case("Client", 128 << 10, 8, 1 << 20, threads=200, clients=200),
+}
+
+
+async def _pump(link: int, source: asyncio.StreamReader, sink: asyncio.StreamWriter) -> None:
+    loop, free_at = asyncio.get_running_loop(), 0.0
     with closing(sink), suppress(OSError):
-        while data := await source.read(1 << 16):
+        while data := await source.read(link // 16):
             sink.write(data)
             await sink.drain()
-            await asyncio.sleep(len(data) / _LINK_BYTES_A_SECOND)
+            # A busy machine wakes this task late, which must not slow down the link.
+            free_at = max(free_at, loop.time() - 0.05) + len(data) / link
+            await asyncio.sleep(free_at - loop.time())
 
 
-async def _relay(port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def _relay(
+    link: int, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+) -> None:
     with closing(writer), suppress(OSError, asyncio.CancelledError):
         answers, requests = await asyncio.open_connection("127.0.0.1", port)
-        await asyncio.gather(_pump(reader, requests), _pump(answers, writer))
+        await asyncio.gather(_pump(link, reader, requests), _pump(link, answers, writer))
 
 
 def _get(port: int, path: str, seconds: float = 10) -> dict[str, Any]:
@@ -57,47 +94,55 @@ def _json_of(command: list[str], environment: dict[str, str], seconds: float) ->
 
 def _has_leader(ports: list[int]) -> bool:
     try:
-        states = sorted(_get(port, "/role")["state"].lower() for port in ports)
+        states = [_get(port, "/role") for port in ports]
+        return all(one["leader"] for one in states) and sum(one["leads"] for one in states) == 1
     except (OSError, KeyError):
         return False
-    return states == ["follower", "follower", "leader"]
 
 
-async def run_case(root: Path, through: str, values: str, seconds: float) -> dict[str, Any]:
+async def run_case(root: Path, case: Case, seconds: float) -> dict[str, Any]:
     """Start a cluster, overload it, and return the numbers."""
-    library, (size, tasks), free = Library("today", ROOT / "src"), _VALUES[values], free_ports(6)
-    ports, addresses = free[:3], [f"127.0.0.1:{port}" for port in free[3:]]
-    members, pids = form_cluster(root, addresses), []
+    library, free = Library("today", ROOT / "src"), free_ports(6)
+    through, size, tasks, link, threads, clients = case
+    ports, public = free[:3], free[3:] if link else free[:3]
+    addresses = [f"127.0.0.1:{port}" for port in public]
+    members = form_cluster(root, addresses)
     async with AsyncExitStack() as stack:
-        for port, relayed, settings in zip(ports, free[3:], members, strict=True):
-            relay = await asyncio.start_server(partial(_relay, port), "127.0.0.1", relayed)
-            stack.callback(relay.close)
+        for port, relayed, settings in zip(ports, public, members, strict=True):
+            if link:
+                relay = partial(_relay, link, port)
+                stack.callback((await asyncio.start_server(relay, "127.0.0.1", relayed)).close)
             command = library.command("uvicorn", "bench.peers.overload_app:app", f"--port={port}")
-            process = services.quiet(command, library.environment(root) | settings)
-            stack.enter_context(process)
-            stack.callback(process.kill)
-            pids.append(process.pid)
+            if through == "worker":
+                command.append("--workers=2")
+                settings["RAFTHTTP_WORKERS"] = "1"
+            environment, nowhere = library.environment(root) | settings, subprocess.DEVNULL
+            start = partial(subprocess.Popen, cwd=root, stdout=nowhere, stderr=nowhere)
+            stack.enter_context(start(command, env=environment))
+        stack.callback(kill_all_in, root)
         await asyncio.to_thread(wait_until, partial(_has_leader, ports), "an election")
         roles = {port: await asyncio.to_thread(_get, port, "/role") for port in ports}
-        before = [rss_bytes(pid) for pid in pids]
-        if through == "Node":
-            follower = next(port for port in ports if roles[port]["state"].lower() == "follower")
+        before = {pid: rss_bytes(pid) for pid in working_in(root)}
+        if through != "Client":
+            follower = next(port for port in ports if not roles[port]["leads"])
             path = f"/load?size={size}&tasks={tasks}&seconds={seconds}"
             load = asyncio.ensure_future(asyncio.to_thread(_get, follower, path, seconds + 120))
         else:
             # In this process, a busy client would hold up the relays.
             key_file = members[0]["RAFTHTTP_SECRET_FILE"]
-            given = json.dumps([addresses, key_file, size, tasks, seconds])
+            given = json.dumps([addresses, key_file, threads, clients, size, tasks, seconds])
             command = library.command("bench.peers.overload_load", given)
             ask = partial(_json_of, command, library.environment(root), seconds + 120)
             load = asyncio.ensure_future(asyncio.to_thread(ask))
         growth = 0
         while not load.done():
             await asyncio.wait([load], timeout=0.25)
-            growth = max(growth, *(rss_bytes(p) - b for p, b in zip(pids, before, strict=True)))
+            for pid, size_before in before.items():
+                with suppress(OSError):  # all workers start a member process, and only one stays
+                    growth = max(growth, rss_bytes(pid) - size_before)
         terms = [(await asyncio.to_thread(_get, port, "/role"))["term"] for port in ports]
         new_terms = max(terms) - max(role["term"] for role in roles.values())
-        return load.result() | {"growth_bytes": growth, "new_terms": new_terms}
+        return load.result() | {"growth_bytes": growth - KEYS * size, "new_terms": new_terms}
 
 
 def lines_of(case: str, found: dict[str, Any]) -> list[Line]:
@@ -121,7 +166,12 @@ def lines_of(case: str, found: dict[str, Any]) -> list[Line]:
             "0 / 0 / 0",
             not any(harm),
         ),
-        Line(f"{case}: growth of a member's memory", mib(growth), "≤ 200 MiB", growth <= 200 << 20),
+        Line(
+            f"{case}: growth of a member beyond its state",
+            mib(growth),
+            "≤ 200 MiB",
+            growth <= 200 << 20,
+        ),
         Line(
             f"{case}: back to normal",
             "not within a minute" if normal is None else f"{normal:.1f} s",
@@ -134,11 +184,9 @@ def lines_of(case: str, found: dict[str, Any]) -> list[Line]:
 def measure(quick: bool, directory: Path | None) -> Figure:
     """Measure small and large values, through `Node` and through a client."""
     lines: list[Line] = []
-    for values in _VALUES:
-        for through in ("Node", "Client"):
-            with tempfile.TemporaryDirectory(prefix="bench-", dir=directory) as root:
-                found = asyncio.run(run_case(Path(root), through, values, 4 if quick else 30))
-            lines += lines_of(f"{values} through `{through}`", found)
+    for name, case in CASES.items():
+        with tempfile.TemporaryDirectory(prefix="bench-", dir=directory) as root:
+            lines += lines_of(name, asyncio.run(run_case(Path(root), case, 4 if quick else 30)))
     return Figure("Ten times the load that can be stored", lines)
 
 

@@ -24,8 +24,13 @@ async def load(size: int, tasks: int, seconds: float) -> dict[str, Any]:
 
 @api.get("/role")
 async def role() -> dict[str, Any]:
-    """Return this member's role and term."""
-    return {"state": node.raft.state.value, "term": node.raft.current_term}
+    """Return whether this member leads, and the term."""
+    overview = await node.overview()
+    return {
+        "leader": overview.leader,
+        "leads": overview.leader == node.id,
+        "term": overview.term,
+    }
 
 
 app = node.mount(api)

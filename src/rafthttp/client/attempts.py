@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Any, Final, Literal, NamedTuple, TypeAlias
 
 import msgspec
@@ -76,6 +78,26 @@ class FailedAttempt(NamedTuple):
     address: ServerAddress
     error: RaftError
     states_lost: int
+
+
+class BudgetPlace:
+    """The place of one call among those that may be repeated. End it with `leave`."""
+
+    def __init__(self, budget: asyncio.Semaphore) -> None:
+        self._budget = budget
+        self._is_taken = False
+
+    async def take(self, deadline: float) -> None:
+        """Wait until the call has its place, or until a time of the event loop's clock."""
+        if not self._is_taken:
+            with suppress(TimeoutError):
+                async with asyncio.timeout_at(deadline):
+                    self._is_taken = await self._budget.acquire()
+
+    def leave(self) -> None:
+        """Pass the place on, if the call has one."""
+        if self._is_taken:
+            self._budget.release()
 
 
 def body_of(request: ClientRequest, seconds: float) -> bytes:

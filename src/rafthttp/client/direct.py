@@ -3,7 +3,7 @@
 That saves two switches of threads. It needs an idle stream to the member that the client prefers.
 `Sender` gets every other call, and every call whose first attempt fails, with its number in the
 session, its deadline and that failure. So only `Sender` decides on repetitions. It also gets a
-large command while another is under way, because that needs admission.
+command while much is under way, because that needs admission.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from __future__ import annotations
 import time
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
-from typing import Any, Self, TypeAlias
+from typing import Any, Final, Self, TypeAlias
 
 from rafthttp.client.attempts import REFUSALS, FailedAttempt, answer_in, body_of
 from rafthttp.client.background import Background
@@ -20,9 +20,11 @@ from rafthttp.client.errand import closed_during_call
 from rafthttp.client.invocation import Sendable
 from rafthttp.client.pool import Pool
 from rafthttp.client.sender import Sender
-from rafthttp.node.forwarding.admission import ADMITTED_SIZE_BYTES
 from rafthttp.raft.errors import CommandError, EntryTooLargeError, Outcome, RaftError, ShutdownError
 from rafthttp.state.sessions.envelope import SessionRequest
+
+_DIRECT_BYTES_MAX: Final = 512 << 10
+"""Of the commands that callers send themselves. A link of 10 Mbit/s takes under half a second."""
 
 Guard: TypeAlias = Callable[[Sender, Callable[[], Awaitable[bytes]]], Coroutine[Any, Any, bytes]]
 """Runs the attempts that `Sender` makes for a call, and may end them early."""
@@ -68,8 +70,7 @@ class _Sending:
         return self
 
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
-        if self._background.sender.lone_call is self._call:
-            self._background.sender.lone_call = None
+        self._background.sender.direct_calls.discard(self._call)
         if self._number is not None:
             self._background.sender.numbering.end(self._number)
         if error is None:
@@ -83,10 +84,8 @@ class _Sending:
     def begin(self) -> tuple[Pool, Connection, bytes, float] | None:
         """Return the arguments of `Pool.call`, if the caller can make the first attempt."""
         sender, call = self._background.sender, self._call
-        if call.size_bytes >= ADMITTED_SIZE_BYTES and not call.is_query:
-            if sender.lone_call is not None or not sender.admission.is_idle:
-                return None
-            sender.lone_call = call  # if two threads get here at once, both may send
+        if not (call.is_query or self._fits(sender, call)):
+            return None
         if call.needs_number:
             self._number = sender.numbering.begin_for(call)
             if self._number is None:
@@ -97,6 +96,14 @@ class _Sending:
         self._states_lost = sender.states_lost
         seconds = sender.first_attempt_seconds
         return pool, connection, body_of(call.request(), seconds), seconds
+
+    @staticmethod
+    def _fits(sender: Sender, call: Sendable) -> bool:
+        """Count a command as sent by its caller, and return whether it needs no admission."""
+        sender.direct_calls.add(call)
+        size, queue = call.size_bytes, sender.admission.queue_for(call.size_bytes)
+        others = queue.under_way_bytes + (len(sender.direct_calls) - 1) * size
+        return not queue.waiting_bytes and (not others or others + size <= _DIRECT_BYTES_MAX)
 
     def accepts(self, frame: Frame) -> bool:
         """Return whether there is an `answer`. If not, the call needs another form."""
@@ -112,5 +119,6 @@ class _Sending:
 
     def hand_over(self, guard: Guard | None, sender: Sender) -> Coroutine[Any, Any, bytes]:
         """Return the coroutine that makes all further attempts."""
+        sender.direct_calls.discard(self._call)
         work = partial(sender.send_call, self._call, self._deadline, self._failed)
         return work() if guard is None else guard(sender, work)

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from rafthttp.client.attempts import (
     PACE,
+    BudgetPlace,
     FailedAttempt,
     Rounds,
     Route,
@@ -34,7 +35,7 @@ from rafthttp.client.settings import ClientSettings
 from rafthttp.client.starvation import Starvation
 from rafthttp.features.probes import CONFIRMED_READ, LOCAL_READ
 from rafthttp.features.requests import PlainRequest
-from rafthttp.node.forwarding.admission import ADMITTED_SIZE_BYTES, COMMAND_BYTES, Admission
+from rafthttp.node.forwarding.admission import Admission
 from rafthttp.node.guesses.runners import note_real_member
 from rafthttp.node.operations.client_format import SECONDS_MAX, ClientRequest, Open
 from rafthttp.raft.errors import Outcome, RaftError, SessionExpiredError, ShutdownError
@@ -51,6 +52,10 @@ _ATTEMPT_SECONDS: Final = 2.0
 """After this time without an answer the next member is tried; an election takes less. The time
 doubles whenever all members were tried, so that a slow request gets through."""
 
+_REPEATING_MAX: Final = 32
+"""The budget for repetitions: so many commands and queries go on after all members have failed
+them. The others wait for a place. More would find the end of an outage no sooner."""
+
 
 class Sender:
     """The connections and the session of one process.
@@ -62,8 +67,8 @@ class Sender:
         timeout: seconds for one call.
         first_attempt_seconds: the part of it for the first attempt of a command or query.
         numbering: numbers the commands.
-        admission: of the large commands. Other threads only ask whether it is idle.
-        lone_call: the large command that a caller sends itself, if there is one.
+        admission: of the commands. Other threads only look at its queues.
+        direct_calls: the commands that their callers send themselves, or are about to.
         tasks: owns the background tasks of the client.
         own_host: None for a client without a node.
 
@@ -105,8 +110,8 @@ class Sender:
             self.first_attempt_seconds = min(self.timeout, SECONDS_MAX)
         self.numbering = SharedNumbering()
         self.admission = Admission(self.timeout)
-        self._small = Admission(self.timeout, is_small=True)
-        self.lone_call: Sendable | None = None
+        self.direct_calls: set[Sendable] = set()
+        self._repeating = asyncio.Semaphore(_REPEATING_MAX)
         self._opening = asyncio.Lock()
 
     def start(self) -> None:
@@ -153,11 +158,8 @@ class Sender:
         # After an attempt of the caller, a refusal would no longer be definite.
         if call.is_query or failed or seconds <= 0:
             return await self._send_call(call, deadline, failed)
-        admission = self._small if call.size_bytes < ADMITTED_SIZE_BYTES else self.admission
-        return await admission.run(
-            call.size_bytes + COMMAND_BYTES,
-            seconds,
-            lambda _: self._send_call(call, deadline, None),
+        return await self.admission.run(
+            call.size_bytes, lambda *_: self._send_call(call, deadline, None), call, seconds
         )
 
     async def _send_call(
@@ -222,9 +224,13 @@ class Sender:
         effect = Effect.HARMLESS if call.is_query else Effect.ONCE
         rounds = Rounds(effect, asyncio.get_running_loop().time(), deadline - time.monotonic())
         attempt = partial(self._invoke, call, rounds)
-        return await self._repeat(
-            attempt, self.first_attempt_seconds, rounds, *self._rules_for(call), failed
-        )
+        place = BudgetPlace(self._repeating)
+        try:
+            return await self._repeat(
+                attempt, self.first_attempt_seconds, rounds, *self._rules_for(call), failed, place
+            )
+        finally:
+            place.leave()
 
     def _rules_for(self, call: Sendable) -> tuple[Order, Starvation | None]:
         """Return the order of the members, and what may refuse the call."""
@@ -240,8 +246,12 @@ class Sender:
         order: Order,
         starvation: Starvation | None,
         failed: FailedAttempt | None = None,
+        place: BudgetPlace | None = None,
     ) -> Any:
-        """Make attempts, at first each for `limit` seconds, and return the first answer."""
+        """Make attempts, at first each for `limit` seconds, and return the first answer.
+
+        Requests without a `place`, such as those of locks, are repeated outside the budget.
+        """
         loop, own = asyncio.get_running_loop(), self.own_host
         members = order.round(after=None if failed is None else failed.address)
 
@@ -269,6 +279,8 @@ class Sender:
                         raise rounds.final(ShutdownError("; ".join(rounds.reasons.values())))
                 rounds.end_round(needs_key=needs_key)
                 await asyncio.sleep(rounds.next_pause(loop.time()))
+                if place is not None:
+                    await place.take(rounds.deadline)
                 members = order.round()
                 continue
             try:

@@ -1,4 +1,4 @@
-"""Admission of large commands, in virtual time, in front of a link with a fixed rate."""
+"""Admission of commands, in virtual time, in front of a link with a fixed rate."""
 
 import asyncio
 from collections import defaultdict
@@ -19,10 +19,10 @@ def now():
 class Link:
     """Serves so many commands a second, also those whose callers have gone, as a log does."""
 
-    def __init__(self, rate, latency=0.002, admissions=None):
+    def __init__(self, rate, latency=0.002, admissions=None, size=SIZE):
         self.rate, self.latency, self.free_at = rate, latency, 0.0
         self.admissions = admissions or [Admission(10)]
-        self.sent, self.longest = 0, 0.0
+        self.size, self.sent, self.longest = size, 0, 0.0
         self.ends = defaultdict(list)
 
     async def send(self, seconds):
@@ -38,7 +38,7 @@ class Link:
         def through(admissions, seconds):
             if not admissions:
                 return self.send(seconds)
-            return admissions[0].run(SIZE, seconds, lambda left: through(admissions[1:], left))
+            return admissions[0].run(self.size, through, admissions[1:], seconds)
 
         began, end = now(), "stored"
         try:
@@ -52,9 +52,18 @@ class Link:
 
 
 @pytest.mark.parametrize("stages", [1, 3])
-@pytest.mark.parametrize(("rate", "latency"), [(8, 0.002), (8, 0.2), (20, 0.002)])
-def test_ten_times_the_load_is_stored_at_the_full_rate_or_refused_soon(rate, latency, stages):
-    link, seconds = Link(rate, latency, [Admission(10) for _ in range(stages)]), 12
+@pytest.mark.parametrize(
+    ("rate", "latency", "size"),
+    [
+        (8, 0.002, SIZE),
+        (8, 0.2, SIZE),
+        (20, 0.002, SIZE),
+        pytest.param(100, 0.002, 20, marks=pytest.mark.slow),
+        pytest.param(100, 0.1, 1024, marks=pytest.mark.slow),
+    ],
+)
+def test_ten_times_the_load_is_stored_at_the_full_rate_or_refused_soon(rate, latency, size, stages):
+    link, seconds = Link(rate, latency, [Admission(10) for _ in range(stages)], size), 12
 
     async def main():
         await link.burst(3 * rate)
@@ -83,6 +92,35 @@ def test_a_burst_that_fits_into_its_timeout_is_served(rate, latency, count, time
     link = Link(rate, latency)
     virtual_loop().run(link.burst(count, timeout))
     assert list(link.ends) == ["stored"]
+
+
+def test_of_a_burst_that_is_too_large_only_the_end_is_refused():
+    link = Link(8)
+    virtual_loop().run(link.burst(200))
+    assert len(link.ends.pop("stored")) >= 68
+    assert list(link.ends) == [(OverloadedError, Outcome.DEFINITE)]
+
+
+def test_a_refusal_further_on_ends_the_wait_of_the_others():
+    async def refuse(*_):
+        await asyncio.sleep(0.25)
+        raise OverloadedError("by the member")
+
+    async def main():
+        admission, began = Admission(10), now()
+        calls = (admission.run(SIZE, refuse, None, 10) for _ in range(100))
+        errors = await asyncio.gather(*calls, return_exceptions=True)
+        assert {type(error) for error in errors} == {OverloadedError}
+        assert now() - began < 1
+
+    virtual_loop().run(main())
+
+
+def test_an_attempt_is_sent_only_with_enough_time_for_its_answer():
+    link = Link(8)
+    virtual_loop().run(link.burst(40, timeout=1.6))
+    assert set(link.ends) == {"stored", (TimedOutError, Outcome.DEFINITE)}
+    assert link.sent == len(link.ends["stored"])
 
 
 def test_a_burst_is_served_again_after_an_overload():
@@ -114,8 +152,8 @@ def test_an_election_during_a_burst_is_no_overload():
 def test_in_an_outage_commands_that_were_not_sent_time_out_as_definite():
     link = Link(0.001)
     virtual_loop().run(link.burst(50))
-    assert link.sent == len(link.ends[TimedOutError, Outcome.UNKNOWN]) == 4
-    assert len(link.ends[TimedOutError, Outcome.DEFINITE]) == 46
+    assert link.sent == len(link.ends[TimedOutError, Outcome.UNKNOWN]) == 2
+    assert len(link.ends[TimedOutError, Outcome.DEFINITE]) == 48
 
 
 def test_a_cancelled_command_is_not_sent_and_keeps_no_place():
@@ -124,13 +162,13 @@ def test_a_cancelled_command_is_not_sent_and_keeps_no_place():
     async def main():
         calls = [asyncio.create_task(link.call()) for _ in range(20)]
         await asyncio.sleep(0.01)
-        for call in calls:  # the first four pass their turns to calls that are cancelled, too
+        for call in calls:  # the first two pass their turns to calls that are cancelled, too
             call.cancel()
         await asyncio.gather(*calls, return_exceptions=True)
 
     virtual_loop().run(main())
-    assert link.sent == 4
-    assert link.admissions[0].is_idle
+    assert link.sent == 2
+    assert link.admissions[0].queue_for(SIZE).under_way_bytes == 0
 
 
 def test_waiting_commands_count_for_the_limit_of_bytes():

@@ -117,11 +117,18 @@ async def test_each_leader_gets_its_own_commands() -> None:
 async def test_batches_are_limited_in_size_and_a_larger_command_is_sent_alone() -> None:
     async with forwarding(is_released=True) as (leader, forwarder):
         leader.answer = lambda commands: encode_answers([len(c) for c in commands])
-        half, large = bytes(BATCH_SIZE_BYTES_MAX // 2), bytes(BATCH_SIZE_BYTES_MAX + 1)
+        half, large = bytes(BATCH_SIZE_BYTES_MAX // 2), bytes(16 * BATCH_SIZE_BYTES_MAX)
         commands = [half, half, half, large, b"small"]
         answers = await gathered([forwarder.apply(LEADER, c, 1) for c in commands])
         assert answers == [len(c) for c in commands]
         assert leader.batch_sizes == [2, 1, 1, 1]
+
+
+async def test_a_few_large_commands_are_spread_over_several_requests() -> None:
+    async with forwarding(is_released=True) as (leader, forwarder):
+        leader.answer = lambda commands: encode_answers([len(c) for c in commands])
+        await gathered([forwarder.apply(LEADER, bytes(64 << 10), 1) for _ in range(6)])
+        assert leader.batch_sizes == [2, 2, 2]
 
 
 async def test_commands_that_wait_for_a_free_request_share_the_next() -> None:

@@ -19,6 +19,7 @@ from rafthttp import (
 )
 from rafthttp.node.forwarding import proposer
 from rafthttp.node.forwarding.proposer import Proposer
+from rafthttp.raft.types import State
 from rafthttp.state.sessions import answers, envelope
 
 LARGE = bytes(100_000)
@@ -160,3 +161,27 @@ async def test_call_once_repeats_results_and_exceptions_and_refuses_other_argume
         with pytest.raises(RequestReusedError):
             await node.call_once("good", Files.add, LARGE + b"other")
         assert node.state.count == 2
+
+
+async def test_no_large_command_follows_one_that_was_given_up_until_that_is_applied():
+    class SlowLog:
+        state, applied_index, last_index = State.LEADER, 0, 0
+
+        async def apply(self, data, timeout):
+            self.last_index += 1
+            raise TimedOutError("not committed")
+
+        async def barrier(self, timeout):
+            raise TimedOutError("not committed")
+
+    raft, leading = SlowLog(), Proposer(lambda _: None)
+
+    async def outcome(key):
+        with pytest.raises(TimedOutError) as caught:
+            await leading.apply(raft, envelope.once(key, None, LARGE), 1)
+        return caught.value.outcome, raft.last_index
+
+    assert await outcome("a") == (Outcome.UNKNOWN, 1)
+    assert await outcome("b") == (Outcome.DEFINITE, 1)
+    raft.applied_index = 1
+    assert await outcome("b") == (Outcome.UNKNOWN, 2)

@@ -6,8 +6,9 @@ from types import SimpleNamespace
 import pytest
 
 from harness.server_simulator.loop import virtual_loop
-from rafthttp.node.forwarding.requests import BaseRequests
+from rafthttp.node.forwarding.requests import BaseRequests, Requests
 from rafthttp.node.forwarding.retries import Retries
+from rafthttp.raft.errors import UnknownLeaderError
 from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.sessions.attempts import IS_URGENT
 
@@ -28,7 +29,7 @@ class Unanswered(BaseRequests):
         raise NotImplementedError
 
 
-@pytest.mark.parametrize(("size", "small_passes"), [(4 << 10, False), (128 << 10, True)])
+@pytest.mark.parametrize(("size", "small_passes"), [(9, False), (1 << 10, True), (128 << 10, True)])
 def test_a_renewal_passes_any_backlog_and_a_small_command_passes_large_ones(size, small_passes):
     async def main():
         requests, value = Unanswered(), bytes(size)
@@ -49,5 +50,41 @@ def test_a_renewal_passes_any_backlog_and_a_small_command_passes_large_ones(size
         requests.answer.set()
         await calls
         assert len(requests.sent) == 402
+
+    virtual_loop().run(main())
+
+
+def test_a_member_sends_only_a_window_of_its_workers_commands_and_all_small_ones():
+    async def main():
+        requests = Unanswered()
+        commands = [bytes(1 << 20)] * 20 + [b"renew"] * 100
+        calls = asyncio.gather(
+            *(Requests.attempt_for_worker(requests, one, 10) for one in commands)
+        )
+        await asyncio.sleep(1)
+        assert requests.sent == commands[:2] + commands[20:]
+        requests.answer.set()
+        await calls
+        assert len(requests.sent) == len(commands)
+
+    virtual_loop().run(main())
+
+
+def test_during_an_election_only_a_window_of_commands_is_repeated():
+    class Leaderless(Unanswered):
+        async def attempt(self, envelope, timeout):
+            self.sent.append(envelope)
+            if not self.answer.is_set():
+                raise UnknownLeaderError("no leader is known")
+
+    async def main():
+        requests = Leaderless()
+        commands = [b"%d" % number for number in range(500)]
+        calls = asyncio.gather(*(requests.apply(one, None, None, None) for one in commands))
+        await asyncio.sleep(2)
+        assert len(set(requests.sent)) == 64
+        requests.answer.set()
+        await calls
+        assert len(set(requests.sent)) == len(commands)
 
     virtual_loop().run(main())

@@ -207,11 +207,13 @@ class _ServedStream:
         """Whether a server that stops waits for its call and its receipt."""
         self.name = b""
         """Empty unless the member has asked for a receipt."""
+        self._task: asyncio.Task[Any] | None = None
         self._calls = 0
         self._last_answer: tuple[int, bytes] = _NOT_KEPT
 
     async def run(self) -> Receipt:
         """Answer calls until the stream or the server ends."""
+        self._task = asyncio.current_task()
         try:
             while (call := await self._call) is not None:
                 self._write(await call)
@@ -228,7 +230,7 @@ class _ServedStream:
         except Exception:
             log.exception("a call from %s failed: internal error", self._stream.peer)
         finally:
-            self._is_ending = True
+            self._is_ending, self._task = True, None
             self._release()
             self._stream.close()
             if self._idle_timer is not None:
@@ -290,6 +292,9 @@ class _ServedStream:
 
     def closed(self, error: Exception | None) -> None:
         del error  # the caller reports it
+        # Nobody waits for the answer, unless it goes into a receipt.
+        if self._task is not None and not self.name and self._reserved_bytes is not None:
+            self._task.cancel()
         self._end()
 
     def pause_writing(self) -> None:

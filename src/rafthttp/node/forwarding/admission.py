@@ -1,279 +1,292 @@
 """`Admission`: lets commands go on as fast as they are served, and refuses an overload.
 
-A client, a node and the leader each have one. It knows sizes and times, and no commands.
+A client, a worker, a member and the leader each have one. It knows sizes and times, no commands.
 
-Only a *window* of bytes is under way: what is served in a fraction of a second. The other commands
-wait here in order. Small commands have an `Admission` of their own, so that they pass large ones.
+Commands of similar size share a `Queue`, so small ones pass large ones. Only a *window* of each
+queue is under way: what is served in a fraction of a second. The other commands wait in order.
 Nothing of them was sent, so a refusal, a timeout or a cancellation is definite. A command keeps its
-part of the window while it is repeated, so the window is also the budget for repetitions.
+part of the window while it is repeated, so the window also bounds the repetitions.
 
-A burst waits if the measured rate serves it within its timeout. If not, that is an overload: until
-it ends, a command is refused unless its turn comes soon.
+A burst waits as far as the measured rate serves it within its timeout. If further commands arrive
+behind such a backlog, that is an overload: until it ends, only those wait whose turn comes soon.
 """
 
 from __future__ import annotations
 
 import asyncio
 import math
-from collections import OrderedDict, deque
+from bisect import bisect
+from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Final, NamedTuple, TypeAlias, TypeVar
+from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
-from rafthttp.raft.errors import Outcome, OverloadedError, TimedOutError
+from rafthttp.raft.errors import Outcome, OverloadedError, RaftError, TimedOutError
 from rafthttp.raft.support.timeouts import Timeouts
 
-ADMITTED_SIZE_BYTES: Final = 8 << 10
-"""A command is large from this size on, and always needs admission."""
+SMALL_SIZE_BYTES: Final = 512
+"""Smaller commands are admitted only where they begin, because they may renew a lock."""
 
-UNCHECKED_BYTES_MAX: Final = 512 << 10
-"""A node's small commands need admission only beyond this backlog, because it takes time."""
+_SIZES_BYTES: Final = (SMALL_SIZE_BYTES, 8 << 10, 128 << 10)
+"""The limits between the queues."""
 
-COMMAND_BYTES: Final = 64
-"""What a small command counts for beside its size: its envelope and the fields of its entry."""
+_FIRST_WINDOW_BYTES: Final = 64 << 10
+"""Until a rate is known. A link of 1 Mbit/s carries it in half a second."""
 
-_WINDOW_BYTES_MIN: Final = 512 << 10
-"""Also before a rate is known. A link of 10 Mbit/s carries it in less than half a second."""
-
-_SMALL_WINDOW_BYTES_MIN: Final = 64 << 10
-"""Small commands are limited by their number, too: this is some hundreds of them."""
-
-_UNDER_WAY_MIN: Final = 2
-"""Commands of any size, so that one is sent while the other is written."""
+SIZE_BYTES_MIN: Final = 1 << 10
+"""What a smaller command counts for, because its cost is not in its bytes."""
 
 _SAMPLE_SECONDS: Final = 0.25
 """The shortest time for which a rate is measured, and what the window adds to the latency."""
 
-_SAMPLES: Final = 4
-"""The best of so many samples counts, so that an election or a pause is no overload."""
+_DECAY: Final = 0.9
+"""What each sample leaves of the best rate so far, so that an election is no overload."""
 
 _GROWTH: Final = 1.5
 """The cluster is the limit if the latency has grown by this factor, and the rate has not."""
 
 _LATENCY_SECONDS_MAX: Final = 1.0
-"""No network or disk explains a longer latency, so the rest is a queue."""
-
-_WAITING_SHARE: Final = 0.9
-"""Of its timeout, a command may wait this part. If sent later, its outcome would be unknown."""
+"""No network or disk explains a longer latency. A command is sent with so much time left, or with
+half of a short timeout. So long without an answer is an outage, and without a refusal is calm."""
 
 _SOON_SECONDS: Final = 0.5
 """The expected wait during an overload. It bridges the gaps between callers."""
 
-_CALM_SECONDS: Final = 1.0
-"""An overload has ended after this time without a refusal."""
-
 _T = TypeVar("_T")
-_Turn: TypeAlias = asyncio.Future[bool | None]
-"""Gets True if a command may go on, False if it is refused, and None if its time is over."""
+_Turn: TypeAlias = asyncio.Future[RaftError | None]
+"""Gets None if a command may go on, or else its error."""
 
 
 class _Waiter(NamedTuple):
     size: int
+    since: float
     patience: float
-
-
-class _Rate:
-    """Measures how fast commands are served. Time without a command under way does not count.
-
-    Attributes:
-        bytes_a_second: 0 until it is known.
-        is_settled: whether a larger window would not raise it much.
-        window_bytes: how much should be under way.
-        served_at: when the last command was served.
-    """
-
-    def __init__(self, window_bytes_min: int) -> None:
-        self._window_bytes_min = window_bytes_min
-        self.bytes_a_second = 0.0
-        self.is_settled = False
-        self.window_bytes: float = window_bytes_min
-        self.served_at = -math.inf
-        self._samples = deque[float](maxlen=_SAMPLES)
-        self._bytes = 0
-        self._seconds = self._counted_at = 0.0
-        self._latency = math.inf
-        """The shortest since nothing was under way: that of the network and the disks alone."""
-
-    def resume(self, now: float) -> None:
-        """Note that a command begins while no other is under way."""
-        self._counted_at, self._latency = now, math.inf
-
-    def note_served(self, size: int, began: float, now: float) -> None:
-        """Note that a command has its answer."""
-        self._bytes += size
-        self._seconds += now - self._counted_at
-        self._counted_at = self.served_at = now
-        self._latency = min(self._latency, now - began)
-        if self._seconds < _SAMPLE_SECONDS:
-            # Until the sample is complete, its bytes are a lower bound of what the window can be.
-            self.window_bytes = max(self.window_bytes, self._bytes)
-            return
-        sample = self._bytes / self._seconds
-        self._bytes, self._seconds = 0, 0.0
-        self._samples.append(sample)
-        has_queued = now - began > min(_GROWTH * self._latency, _LATENCY_SECONDS_MAX)
-        self.is_settled = has_queued and sample < _GROWTH * self.bytes_a_second
-        self.bytes_a_second = max(self._samples)
-        seconds = _SAMPLE_SECONDS + 2 * min(self._latency, _LATENCY_SECONDS_MAX)
-        self.window_bytes = max(self._window_bytes_min, self.bytes_a_second * seconds)
-
-    def forget(self) -> None:
-        """Measure again before the next refusal: a few commands show nothing of the capacity."""
-        self.is_settled = False
+    """How long its caller can wait, perhaps in several attempts."""
 
 
 class Admission:
-    """The large or the small commands of one sender, on one event loop.
+    """The commands of one sender, on one event loop.
 
     Args:
         timeout: the usual seconds for a call. A command with less may be one attempt of a longer
             call, so it is no sign of an overload that it cannot be served in time.
-        bytes_max: of all commands here, beyond which new ones are refused. One is always accepted.
-        is_small: whether it is for commands below `ADMITTED_SIZE_BYTES`.
-
-    Attributes:
-        waiting_bytes: of the commands whose turn has not come.
+        bytes_max: of all commands here, beyond which none waits.
     """
 
-    def __init__(
-        self, timeout: float, bytes_max: float = math.inf, *, is_small: bool = False
-    ) -> None:
-        self._timeout = timeout
+    def __init__(self, timeout: float, bytes_max: float = math.inf) -> None:
         self._bytes_max = bytes_max
-        self._rate = _Rate(_SMALL_WINDOW_BYTES_MIN if is_small else _WINDOW_BYTES_MIN)
-        self._timeouts = Timeouts()
-        self._waiting = OrderedDict[_Turn, _Waiter]()
-        self.waiting_bytes = self._under_way = self._under_way_bytes = 0
-        self._overload_seconds = 0.0
-        """The wait that began the overload. Commands with more patience are not refused."""
-        self._refused_at = -math.inf
+        self._queues = [Queue(timeout) for _ in range(len(_SIZES_BYTES) + 1)]
 
-    @property
-    def is_idle(self) -> bool:
-        """Whether no command is under way. Any thread may ask."""
-        return not self._under_way
+    def queue_for(self, size: int) -> Queue:
+        """Return the queue for commands of a size. Any thread may ask."""
+        return self._queues[bisect(_SIZES_BYTES, size)]
 
-    async def run(self, size: int, timeout: float, send: Callable[[float], Awaitable[_T]]) -> _T:
-        """Wait for a command's turn, call `send` with the seconds left, and return its result.
+    async def run(
+        self,
+        size: int,
+        send: Callable[..., Awaitable[_T]],
+        command: object,
+        timeout: float,
+        *args: Any,
+    ) -> _T:
+        """Wait for a command's turn, and return `await send(command, seconds_left, *args)`.
 
         Raises:
             OverloadedError, TimedOutError: definite, unless `send` has raised it.
         """
-        loop = asyncio.get_running_loop()
-        began = loop.time()
-        if (held := self._under_way_bytes + self.waiting_bytes) and held + size > self._bytes_max:
-            raise OverloadedError(f"{held} bytes of commands are pending; try again later")
-        if not self._waiting and self._has_room(size):
-            if not self._under_way:
-                self._rate.resume(began)
-            self._enter(size)
-        else:
-            await self._wait(loop, size, timeout)
+        queue, clock = self.queue_for(size), asyncio.get_running_loop().time
+        size, began = max(size, SIZE_BYTES_MIN), clock()
+        if not queue.enter(size, began):
+            held = sum(one.under_way_bytes + one.waiting_bytes for one in self._queues)
+            await queue.wait(size, timeout, fits=held + size <= self._bytes_max)
             # The event loop may have been late, and a timeout must be above 0.
-            timeout = max(began + timeout - loop.time(), (1 - _WAITING_SHARE) * timeout)
-            began = loop.time()
+            timeout = max(began + timeout - clock(), (timeout - _patience(timeout)) / 2)
+            began = clock()
         try:
-            result = await send(timeout)
-            self._rate.note_served(size, began, loop.time())
-            return result
-        finally:
-            self._leave(size, loop.time())
+            result = await send(command, timeout, *args)
+        except BaseException as error:
+            queue.fail(size, clock(), error)
+            raise
+        queue.finish(size, began, clock())
+        return result
 
-    async def _wait(self, loop: asyncio.AbstractEventLoop, size: int, timeout: float) -> None:
-        """Return once the command counts as under way."""
-        now, waiter = loop.time(), _Waiter(size, _WAITING_SHARE * max(timeout, self._timeout))
-        if not self._waiting and not self._is_overloaded(now):
-            self._rate.forget()
-        if self._refuses(waiter, self.waiting_bytes, now):
-            await asyncio.sleep(0)  # a caller that repeats at once must not block the event loop
-            raise self._refusal()
+
+class Queue:
+    """The commands of similar size. Other threads may read the attributes.
+
+    Attributes:
+        under_way_bytes: of the commands that have had their turn, and have not ended.
+        waiting_bytes: of the commands whose turn has not come.
+    """
+
+    def __init__(self, timeout: float) -> None:
+        self.under_way_bytes = self.waiting_bytes = 0
+        self._patience = _patience(timeout)
+        self._timeouts = Timeouts()
+        self._waiting = OrderedDict[_Turn, _Waiter]()
+        self._served_at = self._refused_at = -math.inf
+        self._overload_patience = 0.0
+        """Of the command that began the overload. Those with more are not refused for it."""
+        self._forget(0.0)
+
+    def _forget(self, now: float) -> None:
+        self._window_bytes: float = _FIRST_WINDOW_BYTES
+        self._bytes_a_second = 0.0
+        self._latency = _LATENCY_SECONDS_MAX
+        """The shortest: that of the network and the disks alone."""
+        self._sample_bytes, self._sample_began = 0, now
+        self._was_full = False
+        """Whether commands have waited ever since the sample began."""
+        self._is_settled = False
+        """Whether the rate is all that the cluster can do. Until then, only a lower bound."""
+
+    def enter(self, size: int, now: float) -> bool:
+        """Count a command as under way, and return True, if it need not wait."""
+        under_way = self.under_way_bytes
+        if not under_way:
+            if now - self._served_at > _LATENCY_SECONDS_MAX:
+                self._forget(now)
+        elif self._waiting or (under_way + size > self._window_bytes and under_way >= 2 * size):
+            return False  # as `_has_room`, which would cost every command a call
+        self.under_way_bytes = under_way + size
+        return True
+
+    async def wait(self, size: int, timeout: float, *, fits: bool) -> None:
+        """Return once a command counts as under way, or raise its definite error."""
+        loop = asyncio.get_running_loop()
+        now, patience = loop.time(), _patience(timeout)
+        waiter = _Waiter(size, now, max(patience, self._patience))
+        if not self._waiting:
+            self._was_full = self._is_settled = False
+        is_too_late = self._is_too_late(waiter, self.waiting_bytes, now)
+        if is_too_late:
+            self._note_overload(waiter.patience, now)
+        if is_too_late or not fits:
+            # Callers that repeat at once would else take the processor from the other commands.
+            await asyncio.sleep(min(_SAMPLE_SECONDS, patience))
+            raise _refusal()
         turn: _Turn = loop.create_future()
         self._waiting[turn] = waiter
         self.waiting_bytes += size
-        self._timeouts.add(turn, now + _WAITING_SHARE * timeout, partial(self._decide, None))
+        self._timeouts.add(turn, now + patience, partial(self._expire, patience))
         try:
-            may_go = await turn
-        except asyncio.CancelledError:
+            if await turn is None:
+                return
+        except asyncio.CancelledError as error:
             if turn in self._waiting:
-                self._decide(False, turn)
-            elif not turn.cancelled() and turn.result():
-                self._leave(size, loop.time())
+                self._decide(turn, None)
+            elif not turn.cancelled() and turn.result() is None:
+                self.fail(size, loop.time(), error)
             raise
-        if may_go is None:
-            now = loop.time()
-            if (
-                timeout < _WAITING_SHARE * self._timeout
-                or now - self._rate.served_at > _CALM_SECONDS
-            ):
-                raise TimedOutError(
-                    f"the command was not sent within {timeout:.3g} s, because earlier"
-                    " commands have no answer yet",
-                    outcome=Outcome.DEFINITE,
-                )
-            self._overload_seconds, self._refused_at = timeout, now  # the rate promised too much
-            self._shed(now)
-        elif may_go:
-            return
-        raise self._refusal()
+        try:
+            raise turn.result() or _refusal()
+        finally:
+            del turn  # a reference cycle would keep the command in memory
+
+    def finish(self, size: int, began: float, now: float) -> None:
+        """Note that a command has its answer."""
+        self.under_way_bytes -= size
+        self._sample_bytes += size
+        self._served_at = now
+        if now - began < self._latency:
+            self._latency = now - began
+        if now - self._sample_began >= _SAMPLE_SECONDS:
+            self._end_sample(now - began, now)
+        if self._waiting:
+            # Until the sample is complete, its bytes are a lower bound of what the window can be.
+            self._window_bytes = max(self._window_bytes, self._sample_bytes)
+            self._give_turns()
+
+    def fail(self, size: int, now: float, error: BaseException) -> None:
+        """Note that a command has ended without an answer, or was refused further on."""
+        self.under_way_bytes -= size
+        if now - self._served_at > _LATENCY_SECONDS_MAX:
+            self._forget(now)
+        if isinstance(error, OverloadedError) and self._waiting:
+            self._note_overload(self._patience, now)
+        self._give_turns()
+
+    def _end_sample(self, latency: float, now: float) -> None:
+        rate = self._sample_bytes / (now - self._sample_began)
+        has_queued = latency > min(_GROWTH * self._latency, self._latency + _SAMPLE_SECONDS / 2)
+        self._is_settled = self._was_full and has_queued and rate < _GROWTH * self._bytes_a_second
+        self._bytes_a_second = max(rate, _DECAY * self._bytes_a_second)
+        window = rate * (_SAMPLE_SECONDS + self._latency * (1 if has_queued else 2))
+        self._window_bytes = window if self._was_full else max(window, _FIRST_WINDOW_BYTES)
+        self._sample_bytes, self._sample_began, self._was_full = 0, now, bool(self._waiting)
+        if self._waiting:
+            last = next(reversed(self._waiting.values()))
+            if self._is_too_late(last, self.waiting_bytes - last.size, now):
+                self._shed(now)
 
     def _has_room(self, size: int) -> bool:
-        fits = self._under_way_bytes + size <= self._rate.window_bytes
-        return fits or self._under_way < _UNDER_WAY_MIN
+        """Two commands of any size fit, so that one is sent while the other is written."""
+        under_way = self.under_way_bytes
+        return under_way + size <= self._window_bytes or under_way < 2 * size
 
-    def _enter(self, size: int) -> None:
-        self._under_way += 1
-        self._under_way_bytes += size
-
-    def _leave(self, size: int, now: float) -> None:
-        self._under_way -= 1
-        self._under_way_bytes -= size
+    def _give_turns(self) -> None:
         while self._waiting:
             turn, waiter = next(iter(self._waiting.items()))
             if not self._has_room(waiter.size):
-                last = next(reversed(self._waiting.values()))
-                if self._refuses(last, self.waiting_bytes - last.size, now):
-                    self._shed(now)
                 return
             if not turn.cancelled():
-                self._enter(waiter.size)
-            self._decide(True, turn)
+                self.under_way_bytes += waiter.size
+            self._decide(turn, None)
 
-    def _decide(self, may_go: bool | None, turn: _Turn) -> None:
+    def _decide(self, turn: _Turn, error: RaftError | None) -> None:
         self.waiting_bytes -= self._waiting.pop(turn).size
         if not turn.cancelled():
-            turn.set_result(may_go)
+            turn.set_result(error)
+
+    def _expire(self, patience: float, turn: _Turn) -> None:
+        now = turn.get_loop().time()
+        # A client's call has spent a little of its timeout before it gets here.
+        is_attempt = patience < self._patience - _SAMPLE_SECONDS
+        is_silent = now - self._served_at > _LATENCY_SECONDS_MAX
+        if (is_attempt or is_silent) and not self._is_overloaded(now):
+            text = f"the command was not sent in {patience:.3g} s: earlier ones have no answer yet"
+            self._decide(turn, TimedOutError(text, outcome=Outcome.DEFINITE))
+        else:  # the rate has promised too much
+            self._decide(turn, _refusal())
+            self._note_overload(max(patience, self._patience), now)
 
     def _is_overloaded(self, now: float) -> bool:
-        return now - self._refused_at < _CALM_SECONDS
+        return now - self._refused_at < _LATENCY_SECONDS_MAX
 
-    def _refuses(self, waiter: _Waiter, ahead_bytes: int, now: float) -> bool:
-        """Decide on a command behind so many waiting bytes, and note a refusal."""
-        rate = self._rate.bytes_a_second
-        if not rate or not ahead_bytes:
-            return False
-        wait = (ahead_bytes + waiter.size) / rate
-        if self._is_overloaded(now) and waiter.patience < self._overload_seconds:
-            if wait <= _SOON_SECONDS:
-                return False
-        elif self._rate.is_settled and wait > waiter.patience:
-            self._overload_seconds = wait
-        else:
-            return False
+    def _note_overload(self, patience: float, now: float) -> None:
+        is_new = not self._is_overloaded(now) or patience > self._overload_patience
         self._refused_at = now
-        return True
+        if is_new:
+            self._overload_patience = patience
+            self._shed(now)
+
+    def _is_too_late(self, waiter: _Waiter, ahead_bytes: int, now: float) -> bool:
+        """Return whether to refuse a command behind so many waiting bytes."""
+        age = now - waiter.since
+        # A refusal should come within a second. A command that has waited almost so long may stay.
+        is_young = age < _LATENCY_SECONDS_MAX - _SAMPLE_SECONDS
+        if is_young and self._is_overloaded(now) and waiter.patience <= self._overload_patience:
+            return ahead_bytes > self._bytes_a_second * _SOON_SECONDS
+        # It is too late to refuse an older one soon, so it gets the benefit of a doubtful rate.
+        seconds = (waiter.patience - age) * (1 if is_young else 2)
+        return self._is_settled and ahead_bytes > self._bytes_a_second * seconds
 
     def _shed(self, now: float) -> None:
-        """Refuse the waiting commands that would be refused if they came now."""
         ahead_bytes = 0
         for turn, waiter in list(self._waiting.items()):
-            if self._refuses(waiter, ahead_bytes, now):
-                self._decide(False, turn)
+            if self._is_too_late(waiter, ahead_bytes, now):
+                self._decide(turn, _refusal())
             else:
                 ahead_bytes += waiter.size
 
-    def _refusal(self) -> OverloadedError:
-        return OverloadedError(
-            "more commands arrive than the cluster stores, which is about"
-            f" {self._rate.bytes_a_second / 1024:,.0f} KiB a second from here. This command was not"
-            " sent; try again later"
-        )
+
+def _patience(timeout: float) -> float:
+    """Return how long a command may wait. If it were sent later, its outcome would be unknown."""
+    return max(timeout - _LATENCY_SECONDS_MAX, timeout / 2)
+
+
+def _refusal() -> OverloadedError:
+    return OverloadedError(
+        "more commands of this size arrive than the cluster can store in time. This one was not"
+        " sent; try again later"
+    )

@@ -42,6 +42,9 @@ _log = logging.getLogger("rafthttp.node")
 BATCH_COMMANDS_MAX: Final = 1024
 BATCH_SIZE_BYTES_MAX: Final = 1 << 20
 
+_SPLIT_SIZE_BYTES: Final = 128 << 10
+"""More is spread over several requests, so the leader replicates one while the next arrives."""
+
 RECENT_REQUESTS_MAX: Final = 8
 """Recent requests under way to one leader at a time. More would only make the batches smaller."""
 
@@ -103,13 +106,13 @@ class _LeaderQueue:
         """Whether nothing waits and nothing is under way."""
         return not (self.waiting or self.requests)
 
-    def take_batch(self) -> list[_WaitingCommand]:
+    def take_batch(self, size_bytes_max: int) -> list[_WaitingCommand]:
         """Remove and return the next batch."""
         batch: list[_WaitingCommand] = []
         size = 0
         for command in self.waiting:
             size += len(command.data)
-            if batch and (len(batch) == self.commands_max or size > BATCH_SIZE_BYTES_MAX):
+            if batch and (len(batch) == self.commands_max or size > size_bytes_max):
                 break
             batch.append(command)
         for command in batch:
@@ -234,8 +237,9 @@ class Forwarder:
 
     def _send_batches(self, queue: _LeaderQueue) -> None:
         loop = self._loop
+        share = max(self._pending_bytes // RECENT_REQUESTS_MAX, _SPLIT_SIZE_BYTES)
         while queue.waiting and queue.may_send:
-            batch = queue.take_batch()
+            batch = queue.take_batch(min(share, BATCH_SIZE_BYTES_MAX))
             request = _SentBatch(batch, len(batch), self._send_batch(queue.leader, batch))
             for command in batch:
                 command.request = request

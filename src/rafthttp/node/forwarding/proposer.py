@@ -17,7 +17,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final
 
-from rafthttp.node.forwarding.admission import ADMITTED_SIZE_BYTES, Admission
+from rafthttp.node.forwarding.admission import SMALL_SIZE_BYTES, Admission
 from rafthttp.raft.errors import Outcome, TimedOutError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.types import State
@@ -59,19 +59,22 @@ class Proposer:
         self.typed: TypedFSM[Any] | None = None
         self._proposed = OrderedDict[bytes, None]()
         """The latest envelopes, which may be in the log. To forget one only costs a copy."""
+        self._given_up_index = 0
+        """The end of the log when a caller last gave up a large command. No window counts that
+        command any more, so other large ones wait until the log is applied so far."""
         self._released: asyncio.Event | None = None
         """While commands are held back. They go on in the order in which they came."""
 
     def checked_size_bytes(self) -> int:
         """Return from which size on a command needs `apply_forwarded`, and not only `Raft`."""
         is_plain = self.typed is None or not (self.typed.rules.differ or self._released)
-        return ADMITTED_SIZE_BYTES if is_plain else 0
+        return SMALL_SIZE_BYTES if is_plain else 0
 
     def apply_forwarded(self, raft: Raft, data: bytes, timeout: float) -> Awaitable[Any]:
-        """Do the same as `apply` for another member. A large command needs admission first."""
-        if len(data) < ADMITTED_SIZE_BYTES:
+        """Do the same as `apply` for another member. Only a small one needs no admission."""
+        if len(data) < SMALL_SIZE_BYTES:
             return self.apply(raft, data, timeout)
-        return self._admission.run(len(data), timeout, partial(self.apply, raft, data))
+        return self._admission.run(len(data), partial(self.apply, raft), data, timeout)
 
     def apply(self, raft: Raft, data: bytes, timeout: float) -> Awaitable[Any]:
         """Do the same as `Raft.apply`."""
@@ -125,17 +128,28 @@ class Proposer:
         may_be_under_way = known is None and head in self._proposed
         # A key can expire and be used again, so only a current copy may answer for it.
         may_be_outdated = known is not None and not is_numbered(head)
-        if may_be_under_way or may_be_outdated:
+        is_behind = known is None and raft.applied_index < self._given_up_index
+        if may_be_under_way or may_be_outdated or is_behind:
             loop = asyncio.get_running_loop()
             deadline = loop.time() + timeout
-            await raft.barrier(timeout=timeout)
+            try:
+                await raft.barrier(timeout=timeout)
+            except TimedOutError as error:
+                if may_be_under_way or may_be_outdated:
+                    raise
+                text = f"earlier commands were not stored within {timeout:.3g} s"
+                raise TimedOutError(text, outcome=Outcome.DEFINITE) from error
             known, timeout = self._remembered(head), max(deadline - loop.time(), _SECONDS_MIN)
         if known is not None:
             return answers.repeat(known)
         self._proposed[head] = None
         if len(self._proposed) > _PROPOSED_MAX:
             self._proposed.popitem(last=False)
-        return await raft.apply(data, timeout=timeout)
+        try:
+            return await raft.apply(data, timeout=timeout)
+        except (TimedOutError, asyncio.CancelledError):
+            self._given_up_index = raft.last_index
+            raise
 
 
 def _must_wait(raft: Raft, typed: TypedFSM[Any]) -> bool:

@@ -18,12 +18,7 @@ from rafthttp.http.layer import Layer
 from rafthttp.http.messages import ForwardResponse
 from rafthttp.http.streams.call_frames import Receipt
 from rafthttp.node.forwarding import format as messages
-from rafthttp.node.forwarding.admission import (
-    ADMITTED_SIZE_BYTES,
-    COMMAND_BYTES,
-    UNCHECKED_BYTES_MAX,
-    Admission,
-)
+from rafthttp.node.forwarding.admission import SIZE_BYTES_MIN, SMALL_SIZE_BYTES, Admission
 from rafthttp.node.forwarding.batches import Forwarder
 from rafthttp.node.forwarding.once import OnceClient
 from rafthttp.node.forwarding.proposer import Proposer
@@ -85,9 +80,9 @@ class BaseRequests(ABC):
         ends_reads: Callable[[], bool],
         pending_bytes_max: float = math.inf,
     ) -> None:
-        self._large = Admission(timeout, pending_bytes_max)
-        self._small = Admission(timeout, pending_bytes_max, is_small=True)
-        self._unchecked_bytes = 0
+        self._admission = Admission(timeout, pending_bytes_max)
+        self._small = self._admission.queue_for(0)
+        self._clock = asyncio.get_running_loop().time
         self.commands = 0
         self.failures = Counter[Outcome]()
         self._command_size_bytes_max = command_size_bytes_max
@@ -126,20 +121,23 @@ class BaseRequests(ABC):
                     " in parts, or raise entry_size_bytes_max on all members"
                 )
             seconds = self._seconds(timeout)
-            admission = self._small if size < ADMITTED_SIZE_BYTES else self._large
-            size += COMMAND_BYTES
-            has_room = self._unchecked_bytes < UNCHECKED_BYTES_MAX and not admission.waiting_bytes
-            if (has_room and admission is self._small) or IS_URGENT.get():
-                self._unchecked_bytes += size
-                try:
+            small, began = self._small, self._clock()
+            if size >= SMALL_SIZE_BYTES or not small.enter(SIZE_BYTES_MIN, began):
+                if IS_URGENT.get():
                     return await self._send(command, seconds, request_id, request_payload)
-                finally:
-                    self._unchecked_bytes -= size
-            send = partial(self._send, command, request_id=request_id, payload=request_payload)
-            return await admission.run(size, seconds, send)
+                return await self._admission.run(
+                    size, self._send, command, seconds, request_id, request_payload
+                )
+            try:  # as `run`, which would cost every small command another coroutine
+                result = await self._send(command, seconds, request_id, request_payload)
+            except BaseException as error:
+                small.fail(SIZE_BYTES_MIN, self._clock(), error)
+                raise
+            small.finish(SIZE_BYTES_MIN, began, self._clock())
         except RaftError as error:
             self.failures[error.outcome] += 1
             raise
+        return result
 
     def _send_plain(
         self,
@@ -231,6 +229,12 @@ class Requests(BaseRequests):
             return self._leader_client.proposer.apply(self._raft, envelope, timeout)
         timeout = max(timeout / 2, min(timeout, _ATTEMPT_SECONDS_MIN))
         return self._leader_client.apply(self._raft, envelope, timeout)
+
+    def attempt_for_worker(self, envelope: bytes, timeout: float) -> Awaitable[Any]:
+        """Do the same as `attempt`, after admission: the windows of many workers add up."""
+        if len(envelope) < SMALL_SIZE_BYTES:
+            return self.attempt(envelope, timeout)
+        return self._admission.run(len(envelope), self.attempt, envelope, timeout)
 
     def _only_attempt(self, envelope: bytes, timeout: float) -> Awaitable[Any]:
         return self._leader_client.apply(self._raft, envelope, timeout)

@@ -281,7 +281,7 @@ class _Feed:
         fsm, raft = self._typed.fsm, self.raft
         if not fsm.rules.active or self.digest != fsm.digest:
             timeout = await self._admit(envelope[ENVELOPE_SIZE_BYTES:], timeout)
-        result: Any = await self._requests.attempt(envelope, timeout)
+        result: Any = await self._requests.attempt_for_worker(envelope, timeout)
         if isinstance(result, bytes) and len(result) > ANSWER_SIZE_BYTES_MAX:
             raise CommandError(
                 f"the command was applied, but its result has {len(result)} bytes, and at most"

@@ -1,0 +1,31 @@
+"""An application that makes bursts of commands, for `TestCluster`."""
+
+import asyncio
+from typing import Final
+
+from fastapi import FastAPI
+
+from rafthttp import Node, StateMachine, command
+
+
+class Sizes(StateMachine):
+    """Counts the bytes of its commands."""
+
+    total: int
+
+    @command
+    def add(self, value: bytes) -> None:
+        """Count a value."""
+        self.total += len(value)
+
+
+node: Final = Node(Sizes, timeout=90)
+app: Final = node.mount(FastAPI())
+
+
+@app.post("/burst")
+async def burst(count: int, size: int) -> int:
+    """Call so many commands at once, and return the total."""
+    value = bytes(size)
+    await asyncio.gather(*(node.call(Sizes.add, value) for _ in range(count)))
+    return (await node.read()).total

@@ -7,10 +7,13 @@ from typing import Any
 import pytest
 
 from harness.waiting import until
-from rafthttp import Node, ShutdownError, StateMachine, command
+from rafthttp import Log, Node, ShutdownError, StateMachine, command
+from rafthttp.raft.types import LogType
 from rafthttp.state.builtin.state import ClusterState
-from rafthttp.state.builtin_client import ClusterClient
+from rafthttp.state.builtin_client import ClusterClient, is_urgent
 from rafthttp.state.replica import fsm as typed_fsm
+from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES
 
 
 class Application(StateMachine):
@@ -91,3 +94,12 @@ async def test_a_wait_sees_a_state_that_was_restored_on_another_thread() -> None
         await asyncio.sleep(0)
         await asyncio.to_thread(node._given.fsm.inner.restore, file)
         await until(waiting.done, "the wait has ended")
+
+
+def test_only_the_librarys_rare_commands_are_urgent_whatever_their_size():
+    fsm, fences = TypedFSM(StateMachine), list(range(1000))
+    fsm.apply(Log(1, 1, LogType.COMMAND, fsm.activation()))
+    renewal = fsm.encode(ClusterState.renew, (fences,), {})[1]
+    change = fsm.encode(ClusterState.change_cache, (0, bytes(100) + renewal), {})[1]
+    assert is_urgent(bytes(ENVELOPE_SIZE_BYTES) + renewal)
+    assert not is_urgent(change)

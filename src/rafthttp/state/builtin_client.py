@@ -2,17 +2,29 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from typing import Any, Concatenate, Final, ParamSpec, TypeVar
 
 from rafthttp.raft.errors import VersionError
 from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.calls import Calls
+from rafthttp.state.encoding.methods import MAGIC
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions.attempts import IS_URGENT
+from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")
+
+_QUIET: Final = "|".join(sorted(ClusterState.all_quiet_commands())).encode()
+_URGENT: Final = re.compile(re.escape(MAGIC) + rb"\x92.(?!%b)raft\." % _QUIET, re.DOTALL)
+"""The beginning of a command of the library, except of the many that users' calls make."""
+
+
+def is_urgent(envelope: bytes) -> bool:
+    """Return whether a command from another process was sent under `IS_URGENT`."""
+    return _URGENT.search(envelope, 0, ENVELOPE_SIZE_BYTES + 64) is not None
 
 
 class ClusterClient:

@@ -21,6 +21,7 @@ from rafthttp.node.forwarding.admission import SMALL_SIZE_BYTES, Admission
 from rafthttp.raft.errors import Outcome, TimedOutError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.types import State
+from rafthttp.state.builtin_client import is_urgent
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions import answers
 from rafthttp.state.sessions.envelope import is_numbered, request_head
@@ -71,8 +72,8 @@ class Proposer:
         return SMALL_SIZE_BYTES if is_plain else 0
 
     def apply_forwarded(self, raft: Raft, data: bytes, timeout: float) -> Awaitable[Any]:
-        """Do the same as `apply` for another member. Only a small one needs no admission."""
-        if len(data) < SMALL_SIZE_BYTES:
+        """Do the same as `apply` for another member. Most need admission first."""
+        if len(data) < SMALL_SIZE_BYTES or is_urgent(data):
             return self.apply(raft, data, timeout)
         return self._admission.run(len(data), partial(self.apply, raft), data, timeout)
 

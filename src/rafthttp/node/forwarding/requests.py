@@ -37,6 +37,7 @@ from rafthttp.raft.errors import (
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.reading import Asker
 from rafthttp.raft.types import Index, Leader, ServerAddress, ServerID, State
+from rafthttp.state.builtin_client import is_urgent
 from rafthttp.state.sessions.attempts import IS_URGENT, Effect
 from rafthttp.state.sessions.client import ClientSession
 from rafthttp.state.sessions.envelope import Payload, SessionRequest, plain
@@ -232,7 +233,7 @@ class Requests(BaseRequests):
 
     def attempt_for_worker(self, envelope: bytes, timeout: float) -> Awaitable[Any]:
         """Do the same as `attempt`, after admission: the windows of many workers add up."""
-        if len(envelope) < SMALL_SIZE_BYTES:
+        if len(envelope) < SMALL_SIZE_BYTES or is_urgent(envelope):
             return self.attempt(envelope, timeout)
         return self._admission.run(len(envelope), self.attempt, envelope, timeout)
 

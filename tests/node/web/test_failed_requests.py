@@ -176,6 +176,19 @@ async def test_an_error_of_middleware_is_answered_like_that_of_a_route():
     assert (page.status_code, page.text) == (503, "Sorry")
 
 
+async def test_an_error_that_the_application_wraps_stays_its_own():
+    node = Node(Bank)
+    app = node.mount(FastAPI())
+
+    @app.get("/")
+    async def view():
+        raise RuntimeError("the card was charged") from RaftError(SECRET)
+
+    async with node:
+        with pytest.raises(RuntimeError, match="charged"):
+            await get(app)
+
+
 async def test_a_reused_key_invites_no_retry():
     node = Node(Bank)
     app = node.mount(FastAPI())

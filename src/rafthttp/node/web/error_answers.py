@@ -27,6 +27,9 @@ if TYPE_CHECKING:  # an application that serves aiohttp or Django does not have 
     from starlette.requests import HTTPConnection
     from starlette.responses import Response
 
+_WRAPPED: Final = "Caught handled exception, but response already started."
+"""Starlette's text around the error of middleware that saves a session as the response begins."""
+
 _VISIT: Final = "rafthttp.visit"
 """The key in a scope. A request passes several `ErrorAnswers` if applications are nested."""
 
@@ -115,8 +118,7 @@ class ErrorAnswers:
             with visiting(visit):
                 await self.app(scope, receive, send_or_replace)
         except (RaftError, RuntimeError) as raised:
-            # Starlette wraps the error of middleware that saves a session as the response begins.
-            error = raised.__cause__ if type(raised) is RuntimeError else raised
+            error = raised.__cause__ if raised.args == (_WRAPPED,) else raised
             if has_begun or not isinstance(error, RaftError):
                 raise
             if self._site is None or not _wants_page(scope):

@@ -6,6 +6,7 @@ from rafthttp import Log
 from rafthttp.cache import Cache
 from rafthttp.features.cache import operations
 from rafthttp.features.cache.state import CacheState
+from rafthttp.features.requests import split_index
 from rafthttp.raft.types import LogType
 
 EPOCH_NS = 1_700_000_000 * 10**9
@@ -58,9 +59,7 @@ class Copies:
     def _send(self, request):
         get = request.operation
         if not isinstance(get, operations.Get):
-            return operations.split_index(
-                self._call(CacheState.change_cache, self.now_ns, request.data)
-            )[0]
+            return split_index(self._call(CacheState.change_cache, self.now_ns, request.data))[0]
         self.trim()
         space, now_ns = self.state.namespaces.get(get.namespace), self.state.clock_ns
         found = [space and space.find(key, now_ns) for key in get.keys]

@@ -42,10 +42,16 @@ class CacheModel:
         alive = {key: item for key, item in items.items() if item[1] > self.now}
         if size_of(alive) > self._size_max:
             raise EntryTooLargeError("too large")
-        self.items = {key: item for key, item in self.items.items() if key not in items} | alive
-        while size_of(self.items) > self._size_max:
-            del self.items[next(iter(self.items))]
+        self.items = {key: item for key, item in self.items.items() if key not in items}
+        while size_of(self.items) + size_of(alive) > self._size_max:
+            groups: dict[int, dict[str, Any]] = {}
+            for key, item in self.items.items():  # all values here are small
+                size = size_of({"": item}) - 200
+                groups.setdefault((size > 128) + (size > 256), {})[key] = item
+            fullest = max(groups, key=lambda group: (size_of(groups[group]), group))
+            del self.items[next(iter(groups[fullest]))]
             self.evictions += 1
+        self.items |= alive
 
     def get(self, key: str) -> Any:
         """See `Cache`."""

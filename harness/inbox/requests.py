@@ -37,6 +37,7 @@ class InboxCall:
     """Implements `FeatureCall`."""
 
     kind: ClassVar[type[Use]] = UseInbox
+    after = None
 
     def __init__(self, operation: Any, *, is_stale: bool = False) -> None:
         self.operation, self.data, self.is_stale = operation, msgpack.encode(operation), is_stale

@@ -35,6 +35,8 @@ def test_a_value_of_another_secret_or_key_is_not_unpickled(raw):
     Cache("first").set("a", "value")
     raw.set("b", raw.get("a"))
     assert (Cache("second").get("a"), Cache("first").get("b")) == (None, None)
+    assert [Cache("second").add("a", one) for one in ("new", "newer")] == [True, False]
+    assert Cache("second").get("a") == "new"
     with pytest.raises(ConfigError, match="secret_key"):
         Cache(None)
 

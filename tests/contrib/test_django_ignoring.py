@@ -13,7 +13,7 @@ from prometheus_client import CollectorRegistry
 
 from harness.pages.markdown import ROOT
 from harness.waiting import until
-from rafthttp import Node, TimedOutError
+from rafthttp import Node, TimedOutError, VersionError
 from rafthttp.contrib import clients
 from rafthttp.contrib.django import Cache, ignored_errors, ignoring
 from rafthttp.raft.transport.bounded_log import LINES_MAX, BoundedLog
@@ -34,6 +34,27 @@ def _cluster_is_down(monkeypatch):
     monkeypatch.setattr(ignoring, "_log", BoundedLog(ignoring._log._logger))
     yield
     settings._wrapped = before
+
+
+def test_a_call_that_not_all_members_know_is_not_dropped(monkeypatch):
+    def refuse(*_):
+        raise VersionError("upgrade all members first")
+
+    monkeypatch.setattr(clients.Caches, "_current", refuse)
+    with pytest.raises(VersionError):
+        cache_with().delete_pattern("price:*")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fails_open", [False, True])
+def test_django_ratelimit_decides_whether_a_request_goes_on(fails_open, monkeypatch):
+    from django_ratelimit import core
+
+    settings.RATELIMIT_FAIL_OPEN = fails_open
+    monkeypatch.setattr(core, "caches", {"default": cache_with()})
+    request = SimpleNamespace(method="GET")
+    asked = {"group": "g", "key": lambda *_: "k", "rate": "1/m", "increment": True}
+    assert core.is_ratelimited(request, **asked) is not fails_open
 
 
 def cache_with(**options):

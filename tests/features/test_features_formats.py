@@ -49,7 +49,7 @@ def used_state(activation=None):
 
 
 def test_the_schema_has_its_digest_and_its_commands():
-    assert TypedFSM(StateMachine).digest.hex() == "b96aa2cf111c7d93e7fa34f8e1154958"
+    assert TypedFSM(StateMachine).digest.hex() == "363517cf513e95e9f05cc733f7f709e4"
     names = """acquire activate begin begin_attempt change_cache compare declare end end_attempt
         expire expire_all find_holders poll_clocks release renew report_clock rewind_cache
         trim_cache withdraw"""
@@ -57,7 +57,7 @@ def test_the_schema_has_its_digest_and_its_commands():
 
 
 def test_a_snapshot_has_its_bytes():
-    assert crc32(snapshot_of(used_state())) == 0x05D8E805
+    assert crc32(snapshot_of(used_state())) == 0x3DE3AEC1
 
 
 def test_a_snapshot_of_version_6_is_restored():
@@ -73,10 +73,10 @@ def test_a_snapshot_of_version_6_is_restored():
 @pytest.mark.parametrize(
     ("request_", "plain"),
     [
-        (UseCache(b"op", None, True), ["usecache", b"op", None, True]),
+        (UseCache(b"op", None, True, 7), ["usecache", b"op", None, True, 7]),
         (
             UseCache(b"op", SessionRequest(b"s", 2, 1), False),
-            ["usecache", b"op", [b"s", 2, 1], False],
+            ["usecache", b"op", [b"s", 2, 1], False, None],
         ),
         (locks.Acquire("a", "r", 1.0, 0.5), ["acquire", "a", "r", 1.0, 0.5]),
         (locks.Renew(7), ["renew", 7]),

@@ -8,7 +8,7 @@ import pytest
 from harness.invariants import InvariantError
 from harness.server_simulator.cache import CLOCKS, simulate_cache
 from harness.server_simulator.cache_ledger import Key, Read
-from rafthttp.features.cache import operations, pools, state
+from rafthttp.features.cache import feature, pools, state
 from rafthttp.features.cache.namespace import Namespace
 from rafthttp.features.cache.state import CacheState
 
@@ -59,8 +59,8 @@ def give_each_prefix_its_own_limit(patch):
 
 
 def forget_the_index_of_a_write(patch):
-    split_index = operations.split_index
-    patch.setattr(operations, "split_index", lambda answer: (split_index(answer)[0], 0))
+    split_index = feature.split_index
+    patch.setattr(feature, "split_index", lambda answer: (split_index(answer)[0], 0))
 
 
 def remove_no_expired_key(patch):

@@ -14,6 +14,7 @@ from contextlib import (
     _AsyncGeneratorContextManager,
     _GeneratorContextManager,
 )
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, Self, TypeVar
 
@@ -23,6 +24,7 @@ from rafthttp.client.feature_call import SendableUse
 from rafthttp.client.invocation import Invocation, Sendable
 from rafthttp.client.settings import ClientSettings
 from rafthttp.features.cache.handles import AsyncCache, Cache
+from rafthttp.features.cache.own_writes import OwnWrites
 from rafthttp.features.locks import client as locks
 from rafthttp.features.locks.hold import current_task
 from rafthttp.features.locks.lock import Lock
@@ -62,6 +64,7 @@ class _BaseClient:
         if not timeout > 0:
             raise ConfigError(f"timeout is {timeout}; it must be above 0")
         self._settings = ClientSettings.of(members, key_file, tls, path, headers, timeout)
+        self._own_writes = OwnWrites()
         self._backgrounds: dict[int, Background] = {}
         """By generation. A forked child must use neither the session nor the connections of its
         parent: its commands would be taken for repetitions of the parent's."""
@@ -115,7 +118,7 @@ class Client(_BaseClient):
     @property
     def cache(self) -> Cache:
         """Keys that expire, which all members share."""
-        return Cache(self._use)
+        return Cache(partial(self._own_writes.send, self._use))
 
     def _use(self, call: FeatureCall, guard: direct.Guard | None = None) -> bytes:
         return self._send(SendableUse(call), guard)
@@ -213,7 +216,7 @@ class AsyncClient(_BaseClient):
     @property
     def cache(self) -> AsyncCache:
         """Keys that expire, which all members share."""
-        return AsyncCache(self._use)
+        return AsyncCache(partial(self._own_writes.send_on_loop, self._use))
 
     async def _use(self, call: FeatureCall, guard: direct.Guard | None = None) -> bytes:
         return await self._send(SendableUse(call), guard)

@@ -74,8 +74,8 @@ class Cache(BaseCache):
     def _key(self, key: str) -> str:
         return signing.storable(self.key_prefix + key)
 
-    def _ttl(self, timeout: int | timedelta | None) -> int | None:
-        return self._normalize_timeout(timeout) or None
+    def _ttl(self, timeout: int | timedelta | None) -> int | timedelta | None:
+        return (self.default_timeout if timeout is None else timeout) or None
 
     def _encoded(self, key: str, value: object) -> Value:
         dumps = None if self.serializer is None else partial(_serialized, self.serializer)
@@ -113,7 +113,19 @@ class Cache(BaseCache):
     def add(self, key: str, value: Any, timeout: int | timedelta | None = None) -> bool:
         """Store a value if the key is missing, atomically, and return whether it was stored."""
         key = self._key(key)
-        return self._keys.add(key, self._encoded(key, value), self._ttl(timeout))
+        add = partial(self._keys.add, key, self._encoded(key, value), self._ttl(timeout))
+        if add():
+            return True
+        # A value with another signature counts as missing. Only one caller may remove it.
+        if self._trusted(key) is not None:
+            return False
+        claim = f"{signing.hashed(key)}/removal"
+        if not self._keys.add(claim, 1, signing.REMOVAL_SECONDS):
+            return False
+        if self._keys.get(key) is not None and self._trusted(key) is None:
+            self._keys.delete(key)
+        self._keys.delete(claim)
+        return add()
 
     def delete(self, key: str) -> bool:
         """Remove a key, and return whether it existed."""

@@ -54,7 +54,7 @@ class Caches:
         try:
             _, _, client, _, outage = self._current()
             call = outage.admit(is_query=request.operation.is_query, is_stale=request.is_stale)
-            answer = client._use(request, partial(outage.guard, call))
+            answer = client._own_writes.send(client._use, request, partial(outage.guard, call))
         except RaftError:
             note_effect()  # the view may have written to its database, and expects no such error
             raise
@@ -63,9 +63,11 @@ class Caches:
 
     async def _send_on_loop(self, request: Request[Any]) -> bytes:
         try:
-            _, _, _, client, outage = self._current()
+            _, _, blocking, client, outage = self._current()
             call = outage.admit(is_query=request.operation.is_query, is_stale=request.is_stale)
-            answer = await client._use(request, partial(outage.guard, call))
+            answer = await blocking._own_writes.send_on_loop(
+                client._use, request, partial(outage.guard, call)
+            )
         except RaftError:
             note_effect()
             raise

@@ -72,6 +72,11 @@ class Outage:
         self._waiting: dict[Sender, dict[asyncio.Timeout, Call]] = {}
         self._watches: dict[Sender, asyncio.Task[None]] = {}
 
+    @property
+    def is_known(self) -> bool:
+        """Whether calls fail at once."""
+        return time.monotonic() < self._until
+
     def admit(self, *, is_query: bool, is_stale: bool = False) -> Call:
         """Begin a call, on any thread, or raise a definite `TimedOutError`."""
         now = time.monotonic()

@@ -18,6 +18,9 @@ from rafthttp.features.cache.records import INTEGER_MAX, INTEGER_MIN
 from rafthttp.raft.errors import ConfigError
 
 _HASHED: Final = "sha256:"
+REMOVAL_SECONDS: Final = 10.0
+"""How long a caller that dies while it removes an untrusted value keeps others from doing so."""
+
 _MARK: Final = b"dj1:"
 _PICKLE_AT: Final = len(_MARK) + 32
 _PROTOCOL: Final = 5

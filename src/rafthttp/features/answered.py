@@ -59,8 +59,14 @@ class Answered:
         own = self._own
         if own[_ALL_KEYS] < index:
             for row in (_ALL_KEYS,) if keys is None else map(_row_of, keys):
-                own[row] = max(own[row], index)
+                if own[row] < index:
+                    own[row] = index
             own[_HIGHEST] = max(own[_HIGHEST], index)
+
+    def noted(self, keys: Iterable[str]) -> int:
+        """Return the highest index that this process has noted for some keys."""
+        own = self._own
+        return max([own[row] for row in (_ALL_KEYS, *map(_row_of, keys))])
 
     def allows(self, index: int, keys: Iterable[str]) -> bool:
         """Return whether a copy that has the entry at `index` may answer for these keys."""

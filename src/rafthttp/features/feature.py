@@ -73,7 +73,8 @@ class Feature:
             operation: that of a `Use`, whose answer is bytes; or a `PlainRequest`.
             seconds: for all of it. A wait must end earlier, and its caller then asks again.
             number: of a client's change. Pass it on with the command, which is then applied once.
-            client: the name of the client; empty for a call of this process.
+            client: the name of the client; empty for a call of this process. Only the answer to
+                a client may be `with_index`.
         """
         raise NotImplementedError
 

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Any, ClassVar, Protocol
+from typing import Any, ClassVar, Final, Protocol
 
 from msgspec import Struct, msgpack
 
 from rafthttp.state.sessions.envelope import SessionRequest
+
+_INDEXED: Final = b"\xc1"
+"""No msgpack begins with it."""
+_ANSWER_AT: Final = 9
 
 
 class Request(Struct, array_like=True, tag=str.lower, frozen=True):
@@ -23,6 +27,8 @@ class Use(Request, frozen=True):
         operation: encoded. Decoded, it has an attribute `is_query`: whether it only reads.
         request_id: lets a change be applied once; None for a read.
         is_stale: whether a read may be answered from a copy that is behind.
+        after: the log index that such a copy must have. With None, the client knows no indexes,
+            and gets none with an answer. Earlier releases ignore this field.
         subject: the feature in a sentence, such as "the cache".
         decoder: checks and decodes `operation`.
     """
@@ -30,6 +36,7 @@ class Use(Request, frozen=True):
     operation: bytes
     request_id: SessionRequest | None
     is_stale: bool
+    after: int | None = None
 
     subject: ClassVar[str]
     decoder: ClassVar[msgpack.Decoder[Any]]
@@ -50,9 +57,23 @@ class FeatureCall(Protocol):
         operation: see `Use`.
         data: the same, encoded.
         is_stale: see `Use`.
+        after: see `Use`.
     """
 
     kind: ClassVar[type[Use]]
     operation: Any
     data: bytes
     is_stale: bool
+    after: int | None
+
+
+def with_index(answer: bytes, index: int) -> bytes:
+    """Return an answer with the log index of its change."""
+    return _INDEXED + index.to_bytes(_ANSWER_AT - 1) + answer
+
+
+def split_index(answer: bytes) -> tuple[bytes, int]:
+    """Undo `with_index`. For any other answer, the index is 0."""
+    if answer.startswith(_INDEXED):
+        return answer[_ANSWER_AT:], int.from_bytes(answer[1:_ANSWER_AT])
+    return answer, 0

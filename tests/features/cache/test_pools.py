@@ -8,6 +8,7 @@ from harness.cache_copies import Copies, contents
 from rafthttp import EntryTooLargeError, OverloadedError
 from rafthttp.features.cache import state
 from rafthttp.features.cache.records import BY_SIZE
+from rafthttp.features.cache.sizes import SizeClass
 from rafthttp.state.builtin.state import ClusterState
 
 
@@ -34,23 +35,54 @@ def test_a_value_that_only_fits_without_the_small_keys_is_refused():
     cache.set("lockout", bytes(9700))
 
 
-def test_a_flood_of_small_keys_leaves_half_to_large_ones():
+def test_a_flood_of_small_keys_leaves_a_quarter_to_large_ones():
     cache = Copies().cache.namespace("a", size_max=10_000)
     cache.set_many(dict.fromkeys("abcd", bytes(2000)))
     for number in range(100):
         cache.set(str(number), 1)
-    assert list(cache.get_many(list("abcd"))) == ["c", "d"]
+    assert list(cache.get_many(list("abcd"))) == ["d"]
 
 
-def test_releases_share_one_limit_and_an_idle_one_yields_first():
+@pytest.mark.parametrize("flooding", [0, 1])
+@pytest.mark.parametrize(
+    ("kept", "flood"), [(8, 200), (8, 400), (200, 8), (600, 8), (600, 1100), (600, 9000)]
+)
+def test_a_flood_displaces_only_values_of_its_own_size(kept, flood, flooding):
     copies = Copies()
-    release(copies, 0).set("menu", bytes(10_000))
-    copies.seconds = 3600
-    release(copies, 1).set("menu", bytes(50_000))
-    release(copies, 2).set("menu", bytes(45_000))
-    assert [bool(release(copies, one).get("menu")) for one in range(3)] == [False, True, True]
-    release(copies, 3).set("menu", bytes(90_000))
-    assert [bool(release(copies, one).get("menu")) for one in range(4)] == [False] * 3 + [True]
+    release(copies, 0, 20_000).set("lockout", bytes(kept))
+    for number in range(40_000 // (flood + 200)):
+        release(copies, flooding, 20_000).set(str(number), bytes(flood))
+    assert release(copies, flooding, 20_000).get("0") is None
+    assert release(copies, 0, 20_000).get("lockout") == bytes(kept)
+
+
+def test_a_new_release_takes_the_room_of_earlier_ones_but_for_a_quarter():
+    copies, keys = Copies(), list(map(str, range(25)))
+    for number in range(5):
+        for key in keys:
+            release(copies, number).set(key, bytes(4790))
+        copies.seconds += 7200
+    kept = [len(release(copies, number).get_many(keys)) for number in range(5)]
+    assert (sum(kept), kept[-1]) == (20, 15)
+    release(copies, 5).set("menu", bytes(99_000))
+    assert not any(release(copies, number).get_many(keys) for number in range(5))
+
+
+def test_a_quiet_prefix_with_a_modest_share_keeps_all_its_keys():
+    copies, keys = Copies(), list(map(str, range(20)))
+    release(copies, "shop").set_many(dict.fromkeys(keys, bytes(800)))
+    copies.seconds = 7200
+    for number in range(150):
+        release(copies, "blog").set(str(number), bytes(800))
+    assert len(release(copies, "shop").get_many(keys)) == 20
+
+
+def test_an_earlier_release_with_a_higher_limit_does_not_raise_that_of_later_ones():
+    copies = Copies()
+    release(copies, 0, 10**9).set("version", 1)
+    for number in range(1, 5):
+        release(copies, number).set("menu", bytes(90_000))
+    assert copies.state.pool_bytes["other"] < 100_000
 
 
 def test_an_alias_with_a_low_limit_does_not_evict_one_with_a_high_limit():
@@ -72,6 +104,7 @@ def test_releases_do_not_use_up_the_namespaces(monkeypatch):
         release(copies, "live").set("a", 1)
     assert set(copies.state.namespaces) == {"default", "django:live/other", "django:5/other"}
     assert copies.state.pool_bytes == {"other": 2 * 209}
+    assert copies.state.namespaces["django:5/other"].evictions == 1
 
 
 def test_earlier_entries_keep_their_rules_and_the_upgrade_evicts_nothing(monkeypatch):
@@ -103,7 +136,7 @@ def test_the_sums_stay_exact_and_copies_stay_equal(seed):
     for _ in range(500):
         copies.seconds += rng.choice((0, 0, 1, 500))
         cache, key = release(copies, rng.randrange(4), 10_000), str(rng.randrange(30))
-        value = bytes(rng.choice((0, 512, 513, 3000)))
+        value = bytes(rng.choice((0, 128, 129, 512, 513, 3000)))
         cache.set(key, value, rng.choice((None, None, 900)))
         assert cache.get(key) == value
         if rng.random() < 0.03:
@@ -113,7 +146,9 @@ def test_the_sums_stay_exact_and_copies_stay_equal(seed):
         assert sum(one.size_bytes for one in spaces) == copies.state.pool_bytes.get("other", 0)
         assert copies.state.pool_bytes.get("other", 0) <= 10_000 + 712
         for one in spaces:
-            large = {key: len(record) - 10 for key, record in one.records.items() if record[522:]}
-            assert list(one.large) == list(large)
-            assert one.large_bytes == sum(200 + len(key) + size for key, size in large.items())
+            for size, number in ((129, 1), (512, 2), (513, 3), (3000, 5)):
+                keys = [key for key, record in one.records.items() if len(record) == size + 10]
+                found = one.classes.get(number, SizeClass())
+                assert list(found.keys) == keys
+                assert found.size_bytes == sum(200 + len(key) + size for key in keys)
     assert contents(copies.members[0]) == contents(copies.members[1])

@@ -3,6 +3,7 @@
 import pytest
 
 from harness.servers.typed_nodes import Empty
+from harness.waiting import until
 from rafthttp import Node, OverloadedError
 from rafthttp.features.cache import scans
 from rafthttp.features.cache.requests import Requests
@@ -24,7 +25,10 @@ KEYS = ["", "a", "ab", "abab", "b", "c", "a*", "a\nb", "[", "^", "-"]
         ("[^a-c]", ["[", "^", "-"]),
         (r"[a\-c]", ["a", "c", "-"]),
         ("[]", []),
-        ("[", ["["]),
+        ("[", []),
+        ("[a-b", ["a", "b"]),
+        ("[a-]", ["a", "-"]),
+        pytest.param("[" * 50_000, ["["], id="many brackets"),
         *((escaped(key), [key]) for key in KEYS),
     ],
 )
@@ -55,10 +59,28 @@ async def test_a_scan_that_a_member_has_dropped_begins_anew_but_not_for_ever(mon
         await node.cache.set_many({"a": 1, "b": 1})
 
         async def step(scanner):
-            await node.cache._run(Scanner(Requests(), "*").request())
+            await until(
+                lambda: not node._runner.running.features.by_name["cache"]._scans._lists, "idle"
+            )
             return scanner.take(await node.cache._run(scanner.request()))
 
         scanner = Scanner(Requests(), "*")
         assert [await step(scanner) for _ in range(6)] == [["a"]] * 6
         with pytest.raises(OverloadedError, match="is incomplete"):
             await step(scanner)
+
+
+async def test_one_scan_too_many_is_refused_and_the_others_go_on(monkeypatch):
+    monkeypatch.setattr(scans, "STEP_KEYS_MAX", 1)
+    monkeypatch.setattr(scans, "_KEPT_KEYS_MAX", 4)
+    async with Node(Empty) as node:
+        await node.cache.set_many({"a": 1, "b": 1})
+        *others, last = (Scanner(Requests(), "*") for _ in range(3))
+
+        async def step(scanner):
+            return scanner.take(await node.cache._run(scanner.request()))
+
+        assert [await step(one) for one in others] == [["a"], ["a"]]
+        with pytest.raises(OverloadedError, match="too many scans"):
+            await step(last)
+        assert [await step(one) for one in (*others, last)] == [["b"], ["b"], ["a"]]

@@ -357,7 +357,7 @@ def _warn_of_shared_keys() -> None:
             if other != alias:
                 _log.warning(
                     "CACHES: %r and %r share their keys and limits, and clear() on one empties"
-                    " both. Give each its own KEY_PREFIX",
+                    " both. Give each its own NAMESPACE in OPTIONS",
                     other,
                     alias,
                 )

@@ -179,5 +179,6 @@ class Calls:
     def _pattern(self, pattern: str, version: int | None, prefix: str | None) -> str:
         backend = self._backend
         prefix = escaped(str(backend.key_prefix if prefix is None else prefix))
-        version = backend.version if version is None else version
-        return str(backend.key_func(pattern, prefix, version))
+        given: Any = backend.version if version is None else version
+        plain: Any = escaped(given) if isinstance(given, str) else given
+        return str(backend.key_func(pattern, prefix, plain))

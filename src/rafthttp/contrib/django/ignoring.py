@@ -14,7 +14,7 @@ from typing import Any, Final
 from rafthttp.contrib.clients import Caches
 from rafthttp.contrib.django.plans import Plan
 from rafthttp.features.cache.requests import Request
-from rafthttp.raft.errors import EntryTooLargeError, RaftError
+from rafthttp.raft.errors import EntryTooLargeError, RaftError, VersionError
 from rafthttp.raft.transport.bounded_log import BoundedLog
 
 _log: Final = BoundedLog(logging.getLogger("rafthttp.contrib.django"))
@@ -64,7 +64,7 @@ def ignoring(plan: Plan[Any], fallback: Callable[[], object], caches: Caches) ->
     except StopIteration as end:
         return end.value
     except RaftError as error:
-        if error is not failed or isinstance(error, EntryTooLargeError):
+        if error is not failed or isinstance(error, EntryTooLargeError | VersionError):
             raise
         ignored_errors.add(name)
         caches.count_ignored()

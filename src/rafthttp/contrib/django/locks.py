@@ -79,9 +79,11 @@ class _Held:
             self._end_at((time.monotonic() if replaces else self.ends) + seconds)
         return is_owned
 
-    async def stop_timer(self) -> None:
+    async def end(self) -> None:
+        """Give the lock back in the background, unless that is done."""
         if self.timer is not None:
             self.timer.cancel()
+        self._end()
 
     def _end_at(self, ends: float) -> None:
         if self.timer is not None:
@@ -138,6 +140,7 @@ class CacheLock:
         wait = self.blocking_timeout if blocking_timeout is None else blocking_timeout
         if not (self.blocking if blocking is None else blocking):
             wait = 0
+        wait = None if wait is None else max(wait, 0)
         hold = Hold(self.name, max(self.timeout or _TTL_SECONDS, TTL_SECONDS_MIN), wait)
         hold.client = client = self._caches._current().blocking
         held = _Held(client._background(), hold)
@@ -159,9 +162,10 @@ class CacheLock:
         """
         held = self._held()
         self._local.held, was_owned = None, held.is_owned
-        _leave(held.background, held.keeper, held.hold)
+        if not self._caches._current().outage.is_known:
+            _leave(held.background, held.keeper, held.hold)
         with suppress(ShutdownError):
-            held.background.run(lambda _: held.stop_timer())
+            held.background.run(lambda _: held.end())
         if not was_owned:
             raise self._not_owned()
 

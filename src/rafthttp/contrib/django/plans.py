@@ -17,7 +17,7 @@ from django.core.exceptions import SynchronousOnlyOperation
 
 from rafthttp.contrib.django import signing
 from rafthttp.contrib.django.layout import Place
-from rafthttp.contrib.signing import UntrustedValueError, decode, hashed
+from rafthttp.contrib.signing import REMOVAL_SECONDS, UntrustedValueError, decode, hashed
 from rafthttp.features.cache.arguments import Value, checked_integer
 from rafthttp.features.cache.handles import AsyncCache, Cache
 from rafthttp.features.cache.records import KEYS_MAX
@@ -32,8 +32,6 @@ Plan: TypeAlias = Generator[Request[Any] | Callable[[], Any], Any, _T]
 _Ttl: TypeAlias = Duration | None
 
 _MISSING: Final = object()
-_REMOVAL_SECONDS: Final = 10.0
-"""How long a caller that dies while it removes an untrusted value keeps others from doing so."""
 
 _log: Final = BoundedLog(logging.getLogger("rafthttp.contrib.django"))
 
@@ -127,7 +125,7 @@ def _remove_untrusted(place: Place, stored: Value) -> Plan[bool]:
     return True to both.
     """
     space, claim = place.space, f"{hashed(place.key)}/removal"
-    if not (yield space.store(claim, 1, _REMOVAL_SECONDS, False)):
+    if not (yield space.store(claim, 1, REMOVAL_SECONDS, False)):
         return False
     if (yield space.get(place.key, None, False)) == stored:
         yield space.delete([place.key])

@@ -25,6 +25,10 @@ _REMINDER_SECONDS: Final = 600.0
 _LINES_MAX: Final = 5
 _LINES_SECONDS: Final = 60.0
 """For all namespaces together. Those that must wait keep their counts."""
+_SHARED: Final = (
+    ". Each KEY_PREFIX shares that limit with the others, and evicts the oldest of 1,000"
+    " namespaces. Give each alias, project or tenant its own NAMESPACE instead"
+)
 
 
 @dataclass(slots=True)
@@ -54,14 +58,15 @@ class EvictionLog:
             elif now >= max(noted.logged_at + _REMINDER_SECONDS, self._lines[0] + _LINES_SECONDS):
                 noted.evictions, noted.logged_at = space.evictions, now
                 self._lines.append(now)
-                self._warn(name, count, space.size_bytes_max)
+                self._warn(name, count, space)
 
-    def _warn(self, name: str, count: int, limit: int) -> None:
+    def _warn(self, name: str, count: int, space: Namespace) -> None:
+        limit = space.size_bytes_max
         _log.warning(
             "%s: the cache's namespace %r is full, and evicts keys before their time (%d more)."
             " If they must stay, as sessions must, raise its size_max, which is %d bytes"
-            " (SIZE_MAX in Django's OPTIONS)",
-            *(self._node_id, name, count, limit),
+            " (SIZE_MAX in Django's OPTIONS)%s",
+            *(self._node_id, name, count, limit, _SHARED if space.pool else ""),
             extra=event("cache_evicts", namespace=name, evictions=count, size_bytes_max=limit),
         )
 

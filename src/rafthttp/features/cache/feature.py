@@ -17,6 +17,7 @@ from rafthttp.features.cache.records import BY_SIZE, NAMESPACES_MAX, deadline_of
 from rafthttp.features.cache.scans import Scans
 from rafthttp.features.cache.state import CacheState
 from rafthttp.features.feature import Counts, Family, Feature, Features
+from rafthttp.features.requests import split_index
 from rafthttp.raft.errors import EntryTooLargeError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.support.supervisor import Supervisor
@@ -101,10 +102,10 @@ class CacheFeature(Feature):
         args = least_ns, operations.encode(operation)
         method, entry = self._fsm.encode(CacheState.change_cache, args, {})
         applied = await self._calls.replicate(entry, seconds, number, None)
-        answer, index = operations.split_index(self._fsm.result(method, applied))
+        answer, index = split_index(indexed := self._fsm.result(method, applied))
         keys = None if isinstance(operation, Clear) else operations.keys_of(operation)
         self._answered.note(index, keys)
-        return answer
+        return bytes(indexed) if client else answer
 
     def _is_ahead_of_wall(self) -> bool:
         return self.state.clock_ns > self.clock.estimate_ns() and self._cluster.has_version(BY_SIZE)

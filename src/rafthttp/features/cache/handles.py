@@ -45,8 +45,8 @@ class Cache:
     def namespace(self, name: str, *, size_max: int | str | None = None) -> Cache:
         """Return the cache with the keys of another namespace. Nothing is sent.
 
-        Beyond its limit, a namespace evicts the keys that were written longest ago. Values of up to
-        512 bytes go only while they fill over half of it. Only Django's namespaces for each
+        Beyond its limit, a namespace evicts the oldest keys of its fullest size class. Values of up
+        to 512 bytes keep three quarters of it. Only Django's namespaces for each
         `KEY_PREFIX` share a limit; no other evicts the keys of another.
 
         Args:
@@ -65,7 +65,7 @@ class Cache:
         """Return the value of a key, or `default` if it is missing or has expired.
 
         With `stale`, one member answers from its own copy, which may lack the latest changes of
-        other hosts. That is faster, and needs no quorum.
+        other hosts. That is faster, and needs a quorum only if the copy lacks a change made here.
         """
         return self._run(self._requests.get(key, default, stale))
 

@@ -3,18 +3,26 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from itertools import filterfalse, islice
+from itertools import islice
 from typing import Final
 
 from rafthttp.features.cache.records import (
     NEVER,
     SIZE_BYTES_DEFAULT,
-    SMALL_SIZE_BYTES_MAX,
     VALUE_AT,
     cost_of,
     deadline_of,
     record_of,
     removal_time_of,
+)
+from rafthttp.features.cache.sizes import (
+    FIRST_LARGE,
+    TINY_RECORD_MAX,
+    SizeClass,
+    class_of,
+    fullest_first,
+    small_bytes,
+    small_share,
 )
 from rafthttp.raft.errors import EntryTooLargeError
 from rafthttp.raft.support.object_graphs import discard
@@ -23,8 +31,6 @@ from rafthttp.state.expiring import Deadlines
 _LOWERING_NS: Final = 3600 * 10**9
 """A limit falls only after no write has named it for so long. During a release that raises it, a
 write of the earlier release would otherwise evict keys."""
-
-_SMALL_RECORD_MAX: Final = VALUE_AT + 1 + SMALL_SIZE_BYTES_MAX
 
 _OLDEST_SHARE: Final = 64
 """`oldest` is filled with this part of all keys, and at least so many."""
@@ -37,8 +43,7 @@ class Namespace:
     Beyond its limit it drops expired keys of the earliest slot, and then the keys that were written
     longest ago. Reads are not in the log, so they cannot count.
 
-    Under `BY_SIZE`, it evicts a small key only while small keys take more than half of the limit,
-    and otherwise a large one. So no flood of one kind displaces the other.
+    Under `BY_SIZE`, it first chooses a size class (`sizes.py`).
 
     Attributes:
         size_bytes_max: the limit.
@@ -49,11 +54,9 @@ class Namespace:
         deadlines: of the keys that have one.
         oldest: the next keys to evict, in reverse order. To find the first key of `records`, Python
             skips all keys that were deleted before it. So many are looked up at once.
-            Under `BY_SIZE`, it has only small keys.
+            Under `BY_SIZE`, it has only those of class 0.
         is_by_size: whether `sort_by_size` was called. Until then, all below have their defaults.
-        large: the large keys, in the order of the last write.
-        large_bytes: their part of `size_bytes`.
-        oldest_large: the same as `oldest`, for them.
+        classes: those above 0 that have keys.
         written_ns: the time of the last change.
         pool: see `pools.py`; empty for none.
     """
@@ -66,9 +69,7 @@ class Namespace:
     deadlines: Deadlines = field(default_factory=Deadlines)
     oldest: dict[str, None] = field(default_factory=dict)
     is_by_size: bool = False
-    large: dict[str, None] = field(default_factory=dict)
-    large_bytes: int = 0
-    oldest_large: dict[str, None] = field(default_factory=dict)
+    classes: dict[int, SizeClass] = field(default_factory=dict)
     written_ns: int = 0
     pool: str = ""
 
@@ -76,8 +77,8 @@ class Namespace:
         """Go on with the rules of `BY_SIZE`. This looks at each key once, and removes none."""
         self.is_by_size, self.oldest = True, {}
         for key, record in self.records.items():
-            if len(record) > _SMALL_RECORD_MAX:
-                self._add_large(key, record)
+            if len(record) > TINY_RECORD_MAX:
+                self._add_to_class(key, record)
 
     def ask_for_limit(self, size_bytes_max: int, now_ns: int) -> None:
         """Take the limit that a write names, unless other writes still name a higher one."""
@@ -102,7 +103,9 @@ class Namespace:
                 f"the keys and values count as {size} bytes, and their namespace has room for"
                 f" {self.size_bytes_max}; nothing was changed. Raise its size_max"
             )
-        large_size = self._large_size(items, now_ns) if size > SMALL_SIZE_BYTES_MAX else 0
+        large_size = (
+            self._large_size(items, now_ns) if self.size_bytes > self.size_bytes_max - size else 0
+        )
         # After a limit was lowered, one command does not remove the whole excess: see `trim`.
         room = max(self.size_bytes_max, self.size_bytes) - size
         records = self.records
@@ -114,8 +117,8 @@ class Namespace:
         for key, value, deadline_ns in items:
             if deadline_ns > now_ns:
                 records[key] = record = record_of(value, deadline_ns, now_ns)
-                if large_size and len(record) > _SMALL_RECORD_MAX:
-                    self._add_large(key, record)
+                if len(record) > TINY_RECORD_MAX and self.is_by_size:
+                    self._add_to_class(key, record)
                 if deadline_ns != NEVER:
                     self.deadlines.add(key, removal_time_of(record))
         self.size_bytes += size
@@ -124,28 +127,28 @@ class Namespace:
         """Return what the large keys of a write count, unless small ones would have to yield."""
         if not self.is_by_size:
             return 0
-        size, small = 0, self.bytes_of(False)
+        size, small = 0, small_bytes(self.sizes())
         for key, value, until in items:
             if until > now_ns:
                 cost = cost_of(key, len(value))
-                if VALUE_AT + len(value) > _SMALL_RECORD_MAX:
+                if class_of(VALUE_AT + len(value)) >= FIRST_LARGE:
                     size += cost
                 else:
                     small += cost
-        if size > (limit := self.size_bytes_max) // 2:
-            for key, _, _ in items:
-                if key in self.records and key not in self.large:
-                    small -= cost_of(key, len(self.records[key]) - VALUE_AT)
-            if size > (room := limit - min(small, limit // 2)):
-                raise EntryTooLargeError(
-                    f"the large values count as {size} bytes, and beside its small keys their"
-                    f" namespace has room for {room}; nothing was changed. Raise its size_max"
-                )
+            if (record := self.records.get(key)) and class_of(len(record)) < FIRST_LARGE:
+                small -= cost_of(key, len(record) - VALUE_AT)
+        if size > (room := self.size_bytes_max - min(small, small_share(self.size_bytes_max))):
+            raise EntryTooLargeError(
+                f"the large values count as {size} bytes, and beside its small keys their"
+                f" namespace has room for {room}; nothing was changed. Raise its size_max"
+            )
         return size
 
-    def _add_large(self, key: str, record: bytes) -> None:
-        self.large[key] = None
-        self.large_bytes += cost_of(key, len(record) - VALUE_AT)
+    def _add_to_class(self, key: str, record: bytes) -> None:
+        if (size_class := self.classes.get(number := class_of(len(record)))) is None:
+            size_class = self.classes[number] = SizeClass()
+        size_class.keys[key] = None
+        size_class.size_bytes += cost_of(key, len(record) - VALUE_AT)
 
     def remove(self, key: str) -> int:
         """Remove a key that has a record, and return its deadline."""
@@ -156,8 +159,8 @@ class Namespace:
 
     def clear(self) -> None:
         """Remove all keys. This is quick, however many there are."""
-        garbage = [self.records, self.deadlines, self.oldest, self.large]
-        self.large, self.oldest_large, self.large_bytes = {}, {}, 0
+        garbage = [self.records, self.deadlines, self.oldest, self.classes]
+        self.classes = {}
         self.records, self.deadlines, self.oldest, self.size_bytes = {}, Deadlines(), {}, 0
         self.asked_ns = 0  # no key can be lost to a lower limit
         discard(garbage)
@@ -174,7 +177,6 @@ class Namespace:
             count += 1
         if count and not self.records:
             self.records, self.oldest = {}, {}  # an emptied dictionary keeps its memory
-            self.large, self.oldest_large = {}, {}
         return count
 
     def _drop_one(self, now_ns: int, coming_small_bytes: int = 0) -> None:
@@ -182,29 +184,33 @@ class Namespace:
         if earliest is not None and self.find(earliest, now_ns) is None:
             self._pop(self.deadlines.take())
             return
-        small = self.bytes_of(False)
-        is_beyond_half = small > 0 and small + coming_small_bytes > self.size_bytes_max // 2
-        self.evict(self.oldest_of(bool(self.large) and not is_beyond_half), now_ns)
+        if not self.classes:
+            self.evict(self.oldest_of(0), now_ns)
+            return
+        sizes = self.sizes()
+        is_large = small_bytes(sizes) + coming_small_bytes <= small_share(self.size_bytes_max)
+        numbers = fullest_first(sizes, is_large) or fullest_first(sizes, not is_large)
+        self.evict(self.oldest_of(numbers[0]), now_ns)
 
-    def bytes_of(self, is_large: bool) -> int:
-        """Return how much the large or the small keys count."""
-        return self.large_bytes if is_large else self.size_bytes - self.large_bytes
+    def sizes(self) -> dict[int, int]:
+        """Return what the keys count, for each class that has some."""
+        sizes = {number: one.size_bytes for number, one in self.classes.items()}
+        if tiny := self.size_bytes - sum(sizes.values()):
+            sizes[0] = tiny
+        return sizes
 
-    def oldest_of(self, is_large: bool) -> str:
-        """Return the large or the small key that was written longest ago. There must be one."""
-        oldest = self.oldest_large if is_large else self.oldest
-        if not oldest:
-            count = max(
-                len(self.large if is_large else self.records) // _OLDEST_SHARE, _OLDEST_SHARE
-            )
-            keys = self.large if is_large else filterfalse(self.large.__contains__, self.records)
-            oldest = dict.fromkeys(reversed(list(islice(keys, count))))
-            if is_large:
-                self.oldest_large = oldest
-            else:
-                self.oldest = oldest
-        key, _ = oldest.popitem()  # unlike `reversed`, it skips deleted keys only once
-        oldest[key] = None
+    def oldest_of(self, number: int) -> str:
+        """Return the key of a size class that was written longest ago. There must be one."""
+        owner = self.classes[number] if number else self
+        if not owner.oldest:
+            all_keys = self.classes[number].keys if number else self.records
+            keys = iter(all_keys)
+            if self.classes and not number:
+                keys = (key for key, one in self.records.items() if len(one) <= TINY_RECORD_MAX)
+            count = max(len(all_keys) // _OLDEST_SHARE, _OLDEST_SHARE)
+            owner.oldest = dict.fromkeys(reversed(list(islice(keys, count))))
+        key, _ = owner.oldest.popitem()  # unlike `reversed`, it skips deleted keys only once
+        owner.oldest[key] = None
         return key
 
     def evict(self, key: str, now_ns: int) -> int:
@@ -218,8 +224,11 @@ class Namespace:
         record = self.records.pop(key)
         self.oldest.pop(key, None)
         self.size_bytes -= (cost := cost_of(key, len(record) - VALUE_AT))
-        if len(record) > _SMALL_RECORD_MAX and self.is_by_size:
-            del self.large[key]
-            self.oldest_large.pop(key, None)
-            self.large_bytes -= cost
+        if len(record) > TINY_RECORD_MAX and self.is_by_size:
+            size_class = self.classes[number := class_of(len(record))]
+            del size_class.keys[key]
+            size_class.oldest.pop(key, None)
+            size_class.size_bytes -= cost
+            if not size_class.keys:
+                del self.classes[number]
         return record

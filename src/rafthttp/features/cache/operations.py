@@ -38,10 +38,6 @@ from rafthttp.state.expiring import TTL_SECONDS_MAX
 
 _TTL_NS_MAX: Final = TTL_SECONDS_MAX * 10**9
 
-_INDEXED: Final = b"\xc1"
-"""No msgpack begins with it."""
-_ANSWER_AT: Final = 9
-
 _Name: TypeAlias = Annotated[str, Meta(min_length=1, max_length=NAME_LENGTH_MAX)]
 _Key: TypeAlias = Annotated[str, Meta(max_length=KEY_LENGTH_MAX)]
 _Keys: TypeAlias = Annotated[list[_Key], Meta(max_length=KEYS_MAX)]
@@ -217,18 +213,6 @@ def keys_of(change: Change) -> Collection[str]:
     if isinstance(change, Touch | Delete):
         return change.keys
     return (change.key,) if isinstance(change, Hit) else ()
-
-
-def with_index(answer: bytes, index: int) -> bytes:
-    """Return an answer with the log index of its change, which no client gets to see."""
-    return _INDEXED + index.to_bytes(_ANSWER_AT - 1) + answer
-
-
-def split_index(answer: bytes) -> tuple[bytes, int]:
-    """Undo `with_index`. Before `BY_SIZE`, the index is 0."""
-    if answer.startswith(_INDEXED):
-        return answer[_ANSWER_AT:], int.from_bytes(answer[1:_ANSWER_AT])
-    return answer, 0
 
 
 def encode_result(result: object) -> bytes:

@@ -1,20 +1,21 @@
 """A *pool*: the namespaces that Django's back end makes for one kind of keys, one per `KEY_PREFIX`.
 
-A project may have another prefix in each release, so together they have one limit: the highest of
-those that have keys. The name decides, because clients of earlier releases must be covered, too.
+A project may have another prefix in each release, so they share their limit. The name decides,
+because clients of earlier releases must be covered, too. A write never evicts the keys of a
+namespace with a higher limit, nor counts them.
 A namespace from before `BY_SIZE` keeps a limit of its own, so that an upgrade evicts nothing.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Container
 from typing import Final
 
 from rafthttp.features.cache.namespace import Namespace
+from rafthttp.features.cache.sizes import fullest_first, small_bytes, small_share
 
 _PREFIXED: Final = "django:"
-_IDLE_NS: Final = 3600 * 10**9
-"""A namespace without a write for so long is probably that of an earlier release."""
 _EXCESS_BYTES_MAX: Final = 64 << 10
 """How much one write evicts beyond its own size, after the limit has fallen."""
 
@@ -29,8 +30,8 @@ def make_room(
 ) -> int:
     """Evict keys of a pool after a write, and return their bytes.
 
-    Small keys have half of the limit, as in a namespace. Idle namespaces lose their keys first, and
-    then the largest.
+    The size class is chosen as in a namespace. In it, the other namespaces yield first, because
+    they may be those of earlier releases. But they keep a quarter, because they may be in use.
 
     Args:
         spaces: those of the pool that have keys.
@@ -39,19 +40,38 @@ def make_room(
         growth: in bytes.
         now_ns: the time in the log.
     """
-    limit = max(one.size_bytes_max for one in spaces)
-    excess = min(sum(one.size_bytes for one in spaces) - limit, growth + _EXCESS_BYTES_MAX)
-    small_excess = sum(one.bytes_of(False) for one in spaces) - limit // 2
+    limit = writer.size_bytes_max
+    shares = [(one, one.sizes()) for one in spaces if one.size_bytes_max <= limit]
+    sizes = Counter[int]()
+    for _, own in shares:
+        for number, size in own.items():
+            sizes[number] += size
+    excess = min(sizes.total() - limit, growth + _EXCESS_BYTES_MAX)
     freed = 0
+
+    def evict(space: Namespace, number: int, size: int, goal: int) -> int:
+        """Evict keys of a class that has `size` bytes there, and return how many are left."""
+        nonlocal freed
+        while freed < goal and size:
+            key = space.oldest_of(number)
+            if space is writer and key in written:
+                break
+            cost = space.evict(key, now_ns)
+            freed, size = freed + cost, size - cost
+        return size
+
+    small_excess = small_bytes(sizes) - small_share(limit)
     for is_large, goal in ((False, min(excess, small_excess)), (True, excess)):
-        if freed >= goal:
-            continue
-        ranks = [(now_ns < one.written_ns + _IDLE_NS, -one.bytes_of(is_large)) for one in spaces]
-        for at in sorted(range(len(spaces)), key=ranks.__getitem__):
-            space = spaces[at]
-            while freed < goal and space.bytes_of(is_large):
-                key = space.oldest_of(is_large)
-                if space is writer and key in written:
-                    break
-                freed += space.evict(key, now_ns)
+        for number in fullest_first(sizes, is_large):
+            if freed >= goal:
+                break
+            others = [
+                (one, own[number]) for one, own in shares if one is not writer and number in own
+            ]
+            others.sort(key=lambda item: -item[1])
+            own_size = writer.sizes().get(number, 0)
+            beyond = freed + sizes[number] - own_size - sizes[number] // 4
+            others = [(one, evict(one, number, size, min(goal, beyond))) for one, size in others]
+            for one, size in ((writer, own_size), *others):
+                evict(one, number, size, goal)
     return freed

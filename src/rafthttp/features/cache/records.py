@@ -42,8 +42,6 @@ LEAP_NS: Final = 2 * 10**9
 """How far the clock of one leader can move the time in the log ahead (`clock.py`)."""
 CLOCKS_MIN: Final = 3
 """So many clocks outvote a wrong one."""
-SMALL_SIZE_BYTES_MAX: Final = 512
-"""A key whose value has more is *large*. Counters, lockouts and one-time codes have less."""
 
 INTEGER_MIN: Final = -(1 << 63)
 INTEGER_MAX: Final = (1 << 63) - 1

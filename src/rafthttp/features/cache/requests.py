@@ -33,7 +33,7 @@ _W = TypeVar("_W", MovingWindow, SlidingWindow)
 class Request(Generic[_T]):
     """One call, whose arguments were checked and copied. It implements `FeatureCall`."""
 
-    __slots__ = ("_convert", "data", "is_stale", "operation")
+    __slots__ = ("_convert", "after", "data", "is_stale", "operation")
 
     kind: ClassVar[type[Use]] = operations.UseCache
 
@@ -43,6 +43,7 @@ class Request(Generic[_T]):
         self.operation = operation
         self.data = operations.encode(operation)
         self.is_stale = is_stale
+        self.after: int | None = None
         self._convert = convert
         arguments.check_call_size(len(self.data))
 

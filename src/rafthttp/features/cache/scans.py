@@ -7,9 +7,9 @@ to its end. The caller matches the pattern, so that no pattern can hold a member
 
 from __future__ import annotations
 
+import asyncio
 import re
 import secrets
-import time
 from typing import Final
 
 from rafthttp.features.cache.namespace import Namespace
@@ -20,34 +20,40 @@ from rafthttp.raft.errors import OverloadedError
 
 STEP_KEYS_MAX: Final = 2000
 """That one step looks at: about a millisecond of work."""
-_SCANS_MAX: Final = 32
+_KEPT_KEYS_MAX: Final = 8 << 20
+"""In the lists of all scans, which then take 64 MiB. One scan is always allowed."""
 _IDLE_SECONDS: Final = 60.0
-"""After so long without a step, the next scan drops the list."""
+"""After so long without a step, a list is dropped."""
 _RESTARTS_MAX: Final = 5
 
-_TOKENS: Final = re.compile(r"\\.|\[(?:\\.|[^]\\])*\]|.", re.DOTALL)
-_RANGES: Final = re.compile(r"\\(.)|(.)-(.)|(.)", re.DOTALL)
+_TOKENS: Final = re.compile(r"\\.|\[(?:\\.|[^]\\])*+\]?|.", re.DOTALL)
+"""As in Redis, a class that is not closed runs to the end."""
+_RANGES: Final = re.compile(r"\\(.)|(.)-([^]])|(.)", re.DOTALL)
 
 
 class Scans:
     """The scans that are under way in one process."""
 
     def __init__(self) -> None:
-        self._lists: dict[tuple[str, int], tuple[float, list[str]]] = {}
-        """With the time of the last step, and in that order."""
+        self._lists: dict[tuple[str, int], tuple[asyncio.TimerHandle, list[str]]] = {}
+        """Each with the timer that drops it."""
 
     def step(self, scan: Scan, space: Namespace | None) -> tuple[int, int, list[str]]:
         """Return the result of a `Scan`, with keys that may be gone. An unknown one begins anew."""
-        number, first, now = scan.number, scan.position, time.monotonic()
-        _, keys = self._lists.pop((scan.namespace, number), (now, None))
+        number, first = scan.number, scan.position
+        timer, keys = self._lists.pop((scan.namespace, number), (None, None))
+        if timer is not None:
+            timer.cancel()
         if keys is None:
-            number, first = 1 + secrets.randbits(62), 0
-            keys = [] if space is None else list(space.records)
-        end = first + STEP_KEYS_MAX
-        kept = [item for item in self._lists.items() if now < item[1][0] + _IDLE_SECONDS]
+            records = {} if space is None else space.records
+            kept = sum(len(one) for _, one in self._lists.values())
+            if kept and STEP_KEYS_MAX < len(records) > _KEPT_KEYS_MAX - kept:
+                raise OverloadedError("too many scans of the cache are under way; try again later")
+            number, first, keys = 1 + secrets.randbits(62), 0, list(records)
+        end, name = first + STEP_KEYS_MAX, (scan.namespace, number)
         if end < len(keys):
-            kept.append(((scan.namespace, number), (now, keys)))
-        self._lists = dict(kept[-_SCANS_MAX:])
+            timer = asyncio.get_running_loop().call_later(_IDLE_SECONDS, self._lists.pop, name)
+            self._lists[name] = timer, keys
         found = [key for key in keys[first:end] if key.startswith(scan.prefix)]
         return number, end if end < len(keys) else 0, found
 
@@ -80,8 +86,8 @@ class Scanner:
         self._number, self.is_done = number, not self._position
         if self._restarts > _RESTARTS_MAX and not self.is_done:
             raise OverloadedError(
-                f"a scan of the cache began anew {self._restarts} times, and is incomplete. A"
-                f" member keeps {_SCANS_MAX} scans at a time; run fewer at once"
+                f"a scan of the cache began anew {self._restarts} times, and is incomplete: the"
+                " member that answers keeps changing"
             )
         return list(filter(self._matches, keys))
 
@@ -92,7 +98,7 @@ def escaped(text: str) -> str:
 
 
 def _is_plain(token: str) -> bool:
-    return token not in ("*", "?") and (len(token) == 1 or token[0] == "\\")
+    return token not in ("*", "?", "[") and (len(token) == 1 or token[0] == "\\")
 
 
 def _prefix_of(pattern: str) -> str:
@@ -120,8 +126,9 @@ def _one_of(given: str) -> str:
     if given == "?":
         return "."
     is_negated, inner = given.startswith("[^"), ""
-    for quoted, first, last, plain in _RANGES.findall(given[1 + is_negated : -1]):
-        inner += "-".join(map(re.escape, sorted((first, last)) if first else [quoted or plain]))
+    for quoted, first, last, plain in _RANGES.findall(given[1 + is_negated :]):
+        if plain != "]":
+            inner += "-".join(map(re.escape, sorted((first, last)) if first else [quoted or plain]))
     if not inner:
         return "." if is_negated else "(?!)"
     return f"[{'^' * is_negated}{inner}]"

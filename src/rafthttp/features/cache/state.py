@@ -5,6 +5,7 @@ from __future__ import annotations
 from rafthttp.features.cache import operations, pools
 from rafthttp.features.cache.namespace import Namespace
 from rafthttp.features.cache.records import BY_SIZE, CLOCKS_MIN, LEAP_NS, NAMESPACES_MAX
+from rafthttp.features.requests import with_index
 from rafthttp.raft.errors import OverloadedError
 from rafthttp.state.builtin.feature_state import FeatureState
 from rafthttp.state.expiring import REMOVALS_MAX, Expiring, Removal
@@ -58,7 +59,7 @@ class CacheState(Expiring, FeatureState):
 
     @command
     def change_cache(self, least_ns: int, operation: bytes) -> bytes:
-        """Apply one of `operations.Change`, and return its answer; see `operations.with_index`."""
+        """Apply one of `operations.Change`, and return its answer; see `with_index`."""
         change = operations.decode_change(operation)
         now_ns = self.advance_clock(least_ns)
         known = self.namespaces.get(change.namespace)
@@ -86,7 +87,7 @@ class CacheState(Expiring, FeatureState):
                 self._count(space, growth)
                 if growth > 0 and self.pool_bytes[space.pool] > space.size_bytes_max:
                     self._make_room(space, change, growth, now_ns)
-        return operations.with_index(answer, entry.index) if is_by_size else answer
+        return with_index(answer, entry.index) if is_by_size else answer
 
     def _count(self, space: Namespace, growth: int) -> None:
         if space.pool and growth and (size := self.pool_bytes.pop(space.pool, 0) + growth):
@@ -130,7 +131,7 @@ class CacheState(Expiring, FeatureState):
         if len(self.namespaces) >= NAMESPACES_MAX:
             empty = next((one for one, other in self.namespaces.items() if not other.records), None)
             if empty is None and self.entry.version >= BY_SIZE:
-                empty = self._clear_earliest_prefix()
+                empty = self._clear_earliest_prefix(space)
             if empty is None:
                 raise OverloadedError(
                     f"the cache has {NAMESPACES_MAX} namespaces with keys, which is its limit, and"
@@ -139,12 +140,13 @@ class CacheState(Expiring, FeatureState):
             del self.namespaces[empty]
         self.namespaces[name] = space
 
-    def _clear_earliest_prefix(self) -> str | None:
+    def _clear_earliest_prefix(self, new: Namespace) -> str | None:
         """Empty the namespace of a `KEY_PREFIX` that was written longest ago, and name it."""
         spaces = self.namespaces
         names = filter(pools.pool_of, spaces)
         name = min(names, key=lambda one: spaces[one].written_ns, default=None)
         if name is not None:
+            new.evictions += len(spaces[name].records)  # for the metrics and the warning
             self._count(spaces[name], -spaces[name].size_bytes)
             spaces[name].clear()
         return name

@@ -13,7 +13,7 @@ from typing import Any, Final
 import msgspec
 
 from rafthttp.features.feature import Features
-from rafthttp.features.requests import PlainRequest, Use
+from rafthttp.features.requests import PlainRequest, Use, split_index
 from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.node.forwarding.format import ANSWER_SIZE_BYTES_MAX, encode_answers
 from rafthttp.node.operations import client_format as messages
@@ -93,11 +93,13 @@ class ClientEndpoint:
             raise ValueError(f"a change of {asked.subject} needs a number in a session")
         try:
             is_stale = asked.is_stale and self._has_usable_copy()
+            is_stale = is_stale and (asked.after or 0) <= self._fsm.history.index
             if is_stale and (answer := feature.answer_stale(operation)):
                 return self._done(_response(answer))
         except RaftError as error:
             return self._done(_response(error))
-        return _awaited(feature.answer, operation, seconds, asked.request_id, client)
+        args = feature.answer, operation, seconds, asked.request_id, client
+        return _awaited(_without_index, *args) if asked.after is None else _awaited(*args)
 
     def _done(self, response: ForwardResponse) -> asyncio.Future[ForwardResponse]:
         future: asyncio.Future[ForwardResponse] = self._loop.create_future()
@@ -225,6 +227,10 @@ async def _awaited(call: Callable[..., Awaitable[bytes]], *args: object) -> Forw
         return _response(await call(*args))
     except (RaftError, CommandError) as error:
         return _response(error)
+
+
+async def _without_index(call: Callable[..., Awaitable[bytes]], *args: object) -> bytes:
+    return split_index(await call(*args))[0]
 
 
 def _checked(query: Method, given: dict[str, Any]) -> tuple[Any, ...]:

@@ -1,0 +1,42 @@
+"""`OwnWrites`: lets a client's stale reads have its writes, whichever members answer."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from rafthttp.features.answered import Answered
+from rafthttp.features.cache.operations import Clear, Get, Scan, keys_of
+from rafthttp.features.cache.requests import Request
+from rafthttp.features.requests import split_index
+
+
+class OwnWrites:
+    """The log indexes of the changes that some clients of one cluster have made."""
+
+    def __init__(self) -> None:
+        self._answered = Answered()
+
+    def send(self, use: Callable[..., bytes], request: Request[Any], *args: object) -> bytes:
+        """Return `use(request, *args)`."""
+        self._prepare(request)
+        return self._take(request, use(request, *args))
+
+    async def send_on_loop(
+        self, use: Callable[..., Awaitable[bytes]], request: Request[Any], *args: object
+    ) -> bytes:
+        """Do the same as `send`."""
+        self._prepare(request)
+        return self._take(request, await use(request, *args))
+
+    def _prepare(self, request: Request[Any]) -> None:
+        get = request.operation
+        request.after = (
+            self._answered.noted(get.keys) if request.is_stale and isinstance(get, Get) else 0
+        )
+
+    def _take(self, request: Request[Any], answer: bytes) -> bytes:
+        if not isinstance(change := request.operation, Get | Scan):
+            answer, index = split_index(answer)
+            self._answered.note(index, None if isinstance(change, Clear) else keys_of(change))
+        return answer

@@ -127,7 +127,7 @@ async def test_batches_are_limited_in_size_and_a_larger_command_is_sent_alone() 
 async def test_a_few_large_commands_are_spread_over_several_requests() -> None:
     async with forwarding(is_released=True) as (leader, forwarder):
         leader.answer = lambda commands: encode_answers([len(c) for c in commands])
-        await gathered([forwarder.apply(LEADER, bytes(64 << 10), 1) for _ in range(6)])
+        await gathered([forwarder.apply(LEADER, bytes(16 << 10), 1) for _ in range(6)])
         assert leader.batch_sizes == [2, 2, 2]
 
 

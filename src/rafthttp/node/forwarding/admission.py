@@ -52,6 +52,11 @@ half of a short timeout. So long without an answer is an outage, and without a r
 _SOON_SECONDS: Final = 0.5
 """The expected wait during an overload. It bridges the gaps between callers."""
 
+_DOUBT_NEW: Final = 1.5
+_DOUBT_WAITING: Final = 4.0
+"""How much faster than measured the cluster may be: the first rates are low, and senders get uneven
+shares. A new command is refused sooner, because only a quick refusal helps against an overload."""
+
 _T = TypeVar("_T")
 _Turn: TypeAlias = asyncio.Future[RaftError | None]
 """Gets None if a command may go on, or else its error."""
@@ -146,7 +151,7 @@ class Queue:
         if not under_way:
             if now - self._served_at > _LATENCY_SECONDS_MAX:
                 self._forget(now)
-        elif self._waiting or (under_way + size > self._window_bytes and under_way >= 2 * size):
+        elif self._waiting or (under_way >= self._window_bytes and under_way >= 2 * size):
             return False  # as `_has_room`, which would cost every command a call
         self.under_way_bytes = under_way + size
         return True
@@ -194,7 +199,11 @@ class Queue:
             self._end_sample(now - began, now)
         if self._waiting:
             # Until the sample is complete, its bytes are a lower bound of what the window can be.
-            self._window_bytes = max(self._window_bytes, self._sample_bytes)
+            served: float = self._sample_bytes
+            if not self._was_full:  # a burst begins, and a fast cluster shows its rate at once
+                seconds = max(now - min(began, self._sample_began), _SAMPLE_SECONDS / 16)
+                served *= max(_SAMPLE_SECONDS / seconds, 1)
+            self._window_bytes = max(self._window_bytes, served)
             self._give_turns()
 
     def fail(self, size: int, now: float, error: BaseException) -> None:
@@ -216,13 +225,14 @@ class Queue:
         self._sample_bytes, self._sample_began, self._was_full = 0, now, bool(self._waiting)
         if self._waiting:
             last = next(reversed(self._waiting.values()))
-            if self._is_too_late(last, self.waiting_bytes - last.size, now):
+            ahead_bytes = self.waiting_bytes - last.size
+            if self._is_overloaded(now) or self._is_too_late(last, ahead_bytes, now):
                 self._shed(now)
 
     def _has_room(self, size: int) -> bool:
         """Two commands of any size fit, so that one is sent while the other is written."""
         under_way = self.under_way_bytes
-        return under_way + size <= self._window_bytes or under_way < 2 * size
+        return under_way < self._window_bytes or under_way < 2 * size
 
     def _give_turns(self) -> None:
         while self._waiting:
@@ -263,12 +273,12 @@ class Queue:
     def _is_too_late(self, waiter: _Waiter, ahead_bytes: int, now: float) -> bool:
         """Return whether to refuse a command behind so many waiting bytes."""
         age = now - waiter.since
-        # A refusal should come within a second. A command that has waited almost so long may stay.
-        is_young = age < _LATENCY_SECONDS_MAX - _SAMPLE_SECONDS
-        if is_young and self._is_overloaded(now) and waiter.patience <= self._overload_patience:
-            return ahead_bytes > self._bytes_a_second * _SOON_SECONDS
-        # It is too late to refuse an older one soon, so it gets the benefit of a doubtful rate.
-        seconds = (waiter.patience - age) * (1 if is_young else 2)
+        if self._is_overloaded(now) and waiter.patience <= self._overload_patience:
+            if age < _LATENCY_SECONDS_MAX - _SAMPLE_SECONDS:
+                return ahead_bytes > self._bytes_a_second * _SOON_SECONDS
+            # It is too late for a quick refusal, so it stays while it has time for the next queue.
+            return age > waiter.patience * 2 / 3
+        seconds = (waiter.patience - age) * (_DOUBT_WAITING if age else _DOUBT_NEW)
         return self._is_settled and ahead_bytes > self._bytes_a_second * seconds
 
     def _shed(self, now: float) -> None:

@@ -42,7 +42,7 @@ _log = logging.getLogger("rafthttp.node")
 BATCH_COMMANDS_MAX: Final = 1024
 BATCH_SIZE_BYTES_MAX: Final = 1 << 20
 
-_SPLIT_SIZE_BYTES: Final = 128 << 10
+_SPLIT_SIZE_BYTES: Final = 32 << 10
 """More is spread over several requests, so the leader replicates one while the next arrives."""
 
 RECENT_REQUESTS_MAX: Final = 8

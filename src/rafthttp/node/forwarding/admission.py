@@ -195,7 +195,8 @@ class Queue:
         self._served_at = now
         if now - began < self._latency:
             self._latency = now - began
-        if now - self._sample_began >= _SAMPLE_SECONDS:
+        # Answers come in lumps, so a sample also lasts for a whole round trip.
+        if now - self._sample_began >= _SAMPLE_SECONDS and began >= self._sample_began:
             self._end_sample(now - began, now)
         if self._waiting:
             # Until the sample is complete, its bytes are a lower bound of what the window can be.
@@ -218,7 +219,8 @@ class Queue:
     def _end_sample(self, latency: float, now: float) -> None:
         rate = self._sample_bytes / (now - self._sample_began)
         has_queued = latency > min(_GROWTH * self._latency, self._latency + _SAMPLE_SECONDS / 2)
-        self._is_settled = self._was_full and has_queued and rate < _GROWTH * self._bytes_a_second
+        may_grow = rate >= _GROWTH * self._bytes_a_second and latency < _LATENCY_SECONDS_MAX
+        self._is_settled = self._was_full and has_queued and not may_grow
         self._bytes_a_second = max(rate, _DECAY * self._bytes_a_second)
         window = rate * (_SAMPLE_SECONDS + self._latency * (1 if has_queued else 2))
         self._window_bytes = window if self._was_full else max(window, _FIRST_WINDOW_BYTES)

@@ -195,8 +195,10 @@ class Queue:
         self._served_at = now
         if now - began < self._latency:
             self._latency = now - began
-        # Answers come in lumps, so a sample also lasts for a whole round trip.
-        if now - self._sample_began >= _SAMPLE_SECONDS and began >= self._sample_began:
+        # A lump of answers could hide an overload, so until then a sample spans a round trip.
+        if now - self._sample_began >= _SAMPLE_SECONDS and (
+            began >= self._sample_began or self._is_overloaded(now)
+        ):
             self._end_sample(now - began, now)
         if self._waiting:
             # Until the sample is complete, its bytes are a lower bound of what the window can be.

@@ -156,6 +156,24 @@ def test_in_an_outage_commands_that_were_not_sent_time_out_as_definite():
     assert len(link.ends[TimedOutError, Outcome.DEFINITE]) == 48
 
 
+def test_an_outage_is_no_overload_with_a_short_timeout_either():
+    link = Link(100, admissions=[Admission(1)])
+
+    async def main():
+        await link.burst(2, 1)
+        link.free_at = now() + 60
+        await link.burst(10, 1)
+
+    virtual_loop().run(main())
+    assert {end[0] for end in link.ends if end != "stored"} == {TimedOutError}
+
+
+def test_a_low_limit_of_bytes_refuses_no_burst_of_small_commands():
+    link = Link(1000, admissions=[Admission(10, 100_000)], size=20)
+    virtual_loop().run(link.burst(300))
+    assert list(link.ends) == ["stored"]
+
+
 def test_a_cancelled_command_is_not_sent_and_keeps_no_place():
     link = Link(8)
 

@@ -75,7 +75,7 @@ class Admission:
     Args:
         timeout: the usual seconds for a call. A command with less may be one attempt of a longer
             call, so it is no sign of an overload that it cannot be served in time.
-        bytes_max: of all commands here, beyond which none waits.
+        bytes_max: of all commands here but the small ones, beyond which none waits.
     """
 
     def __init__(self, timeout: float, bytes_max: float = math.inf) -> None:
@@ -102,8 +102,9 @@ class Admission:
         queue, clock = self.queue_for(size), asyncio.get_running_loop().time
         size, began = max(size, SIZE_BYTES_MIN), clock()
         if not queue.enter(size, began):
-            held = sum(one.under_way_bytes + one.waiting_bytes for one in self._queues)
-            await queue.wait(size, timeout, fits=held + size <= self._bytes_max)
+            small, *others = self._queues  # small commands count for more than their bytes
+            held = sum(one.under_way_bytes + one.waiting_bytes for one in others)
+            await queue.wait(size, timeout, fits=queue is small or held + size <= self._bytes_max)
             # The event loop may have been late, and a timeout must be above 0.
             timeout = max(began + timeout - clock(), (timeout - _patience(timeout)) / 2)
             began = clock()
@@ -256,7 +257,7 @@ class Queue:
         now = turn.get_loop().time()
         # A client's call has spent a little of its timeout before it gets here.
         is_attempt = patience < self._patience - _SAMPLE_SECONDS
-        is_silent = now - self._served_at > _LATENCY_SECONDS_MAX
+        is_silent = self._served_at <= max(now - _LATENCY_SECONDS_MAX, self._waiting[turn].since)
         if (is_attempt or is_silent) and not self._is_overloaded(now):
             text = f"the command was not sent in {patience:.3g} s: earlier ones have no answer yet"
             self._decide(turn, TimedOutError(text, outcome=Outcome.DEFINITE))

@@ -31,8 +31,9 @@ def promptly():
     assert time.monotonic() - began < RECOVERY_SECONDS_MAX
 
 
-def refusals(load):
-    return [call for call in load.calls if REFUSAL in call.reply.text]
+def is_refused(host, load):
+    texts, log = {call.reply.text for call in list(load.calls)}, host.output()
+    return any(REFUSAL in details(text, log) for text in texts)
 
 
 def restart_all(hosts, load):
@@ -53,7 +54,7 @@ def lose_quorum(hosts, load):
     first.crash()
     second.crash()
     with promptly():
-        wait_until(lambda: refusals(load), "a call is refused")
+        wait_until(lambda: is_refused(left, load), "a call is refused")
         assert left.request("GET", "/raft/healthz").status == 200
     first.start()
     first.wait_for_output(STARTED, 2)

@@ -305,7 +305,7 @@ def test_the_test_client_of_flask_finds_a_member_without_settings(tmp_path):
     )
     with Hosts(tmp_path, gunicorn(), size=1, has_settings=False, starts=False) as (host,):
         done = host.run("-c", program)
-        assert done.stdout.startswith("ok\n n1 runs alone"), done
+        assert done.stdout.startswith("ok\n the node runs alone"), done
         assert not host.processes()
 
 

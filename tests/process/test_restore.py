@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from harness.error_ids import details
 from harness.servers.processes import ServeCluster, ServeProcess, command, run_cli
 from harness.waiting import wait_until
 from rafthttp import cli
@@ -54,8 +55,9 @@ def test_a_restore_survives_old_members_and_a_killed_leader(
     put(others[0], b"of the old cluster")
     wait_until(lambda: any("belongs to the cluster" in node.output() for node in others))
     wait_until(lambda: "belongs to the cluster" in first.output())
-    for path in ("readyz", "servers"):
-        assert "restored from a backup" in cluster.http.get(f"{first.url}/{path}").text
+    assert "restored from a backup" in cluster.http.get(f"{first.url}/servers").text
+    unready = cluster.http.get(f"{first.url}/readyz").text
+    wait_until(lambda: "restored from a backup" in details(unready, first.output()))
     status = cluster.status(first) or {}
     assert (status["leader"], len(status["servers"])) == (None, 1)
 
@@ -78,7 +80,8 @@ def test_two_restored_servers_wait_until_one_is_emptied(
     cluster: ServeCluster, tmp_path: Path
 ) -> None:
     def readiness(node: ServeProcess) -> str:
-        return cluster.http.get(f"{node.url}/readyz").text if cluster.status(node) else ""
+        answer = cluster.http.get(f"{node.url}/readyz").text if cluster.status(node) else ""
+        return details(answer, node.output())
 
     leader, file = cluster.leader(), tmp_path / "backup"
     cluster.http.put(f"{leader.url}/kv/k", content=b"saved").raise_for_status()

@@ -343,7 +343,12 @@ async def test_a_snapshot_that_replaces_an_outvoted_copy_is_logged(
     publish, follow, cleared = StateRestorer.publish, CopyGuard._follow, []
 
     async def publish_after_a_verdict(*arguments):
-        await until(lambda: cleared, "a verdict on the state that was only read")
+        # If the log goes on first, the leader asks about an index that this state lacks.
+        end = leader.raft.last_index + 10
+        await until(
+            lambda: cleared or leader.raft.last_index > end,
+            "a verdict on the state that was only read",
+        )
         return await publish(*arguments)
 
     def note(guard, verdict):

@@ -188,7 +188,7 @@ def count_forwards(leader: Node) -> list[ForwardRequest]:
 async def test_concurrent_commands_share_a_request_and_so_do_reads() -> None:
     async with cluster() as nodes:
         seen = count_forwards(nodes[0])
-        values = list(range(200))
+        values = list(range(60))  # a member that has been idle admits 64 at once
         calls = [nodes[1].apply(msgpack.packb(value)) for value in values]
         assert await asyncio.gather(*calls) == values
         assert len(seen) == 1

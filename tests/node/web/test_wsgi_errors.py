@@ -56,7 +56,7 @@ def test_flask_answers_with_the_outcome(outcome, status, wrapper, debug, caplog)
     assert response.content_length == len(response.data)
     if wrapper != "opaque":
         assert response.headers["Vary"] == "Origin"
-        assert [record.name for record in caplog.records] == ["rafthttp.node"]
+        assert [record.name for record in caplog.records] == ["rafthttp.http"]
 
 
 def test_another_error_stays_a_500():

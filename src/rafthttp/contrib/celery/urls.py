@@ -1,0 +1,57 @@
+"""Read the URLs of the broker and the result back end: `rafthttp://[HOST:PORT,...][/APP]`.
+
+Without members, the cluster is found as the adapters of the cache find it. `APP` keeps applications
+on one cluster apart, as a virtual host of RabbitMQ or a database of Redis does. Celery's own lists,
+`rafthttp://HOST:PORT;rafthttp://HOST:PORT`, also name the members of one cluster.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any, Final
+
+from rafthttp.contrib.clients import Caches, caches_for
+from rafthttp.http.address_lists import parse_addresses, split_list
+from rafthttp.raft.errors import ConfigError
+
+_SCHEME: Final = "rafthttp://"
+_CLIENT_OPTIONS: Final = ("key_file", "tls", "path", "headers", "timeout")
+_ENTRY: Final = re.compile(r"(?P<member>[^/?#@]*)/*(?P<app>[\w.-]{0,64})/*", re.ASCII)
+
+
+def cluster_of(url: str | None, options: Mapping[str, Any] | None = None) -> Caches:
+    """Return the cluster of a URL. Nothing is connected.
+
+    Args:
+        url: None means `rafthttp://`.
+        options: Celery's transport options. Only those of `Client` count here.
+
+    Raises:
+        ConfigError: the URL or an option is not valid.
+    """
+    chosen = {name: value for name, value in (options or {}).items() if name in _CLIENT_OPTIONS}
+    return caches_for(_parse(url)[0], **chosen)
+
+
+def prefix_of(url: str | None) -> str:
+    """Return how the names of a URL's application begin: `celery/`, or `celery/APP/`."""
+    return f"celery/{app}/" if (app := _parse(url)[1]) else "celery/"
+
+
+def _parse(url: str | None) -> tuple[list[str], str]:
+    members, apps = [], set()
+    for entry in split_list(url or (), "Celery's URL"):
+        if not (parts := _ENTRY.fullmatch(entry.removeprefix(_SCHEME))):
+            shown = re.sub(r"(?<=//).*@|^[^/]*@|(?<=\?).*", "...", entry)
+            raise ConfigError(
+                f"Celery's URL has {shown!r:.200}; write {_SCHEME}[HOST:PORT,...][/APP], where APP"
+                " has up to 64 letters, digits, dots, dashes and underscores. A key and TLS belong"
+                " in the transport options key_file and tls"
+            )
+        members += filter(None, [parts["member"]])
+        apps |= {parts["app"]} - {""}
+    if len(apps) > 1:
+        raise ConfigError(f"Celery's URL names several applications: {', '.join(sorted(apps))}")
+    parse_addresses(members, "Celery's URL")
+    return list(dict.fromkeys(members)), "".join(apps)

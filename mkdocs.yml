@@ -65,6 +65,7 @@ nav:
       - how-to/building/use-a-client.md
       - how-to/building/run-a-job.md
       - how-to/building/replace-redis.md
+      - how-to/building/coming-from-redis.md
       - how-to/building/retry-safely.md
       - how-to/building/test-your-application.md
       - how-to/building/release-a-change.md
@@ -130,7 +131,6 @@ nav:
   - Explanation:
       - explanation/raft.md
       - explanation/guarantees.md
-      - explanation/how-an-apply-travels.md
       - explanation/reads.md
       - explanation/snapshots.md
       - explanation/how-a-node-joins.md

@@ -12,9 +12,11 @@ from rafthttp.raft.errors import ConfigError as ConfigError
 from rafthttp.raft.errors import EntryTooLargeError as EntryTooLargeError
 from rafthttp.raft.errors import LockLostError as LockLostError
 from rafthttp.raft.errors import MembershipError as MembershipError
+from rafthttp.raft.errors import MissedBroadcastsError as MissedBroadcastsError
 from rafthttp.raft.errors import NotLeaderError as NotLeaderError
 from rafthttp.raft.errors import Outcome as Outcome
 from rafthttp.raft.errors import OverloadedError as OverloadedError
+from rafthttp.raft.errors import QueueFullError as QueueFullError
 from rafthttp.raft.errors import RaftError as RaftError
 from rafthttp.raft.errors import RaftHttpError as RaftHttpError
 from rafthttp.raft.errors import ReplicaFailedError as ReplicaFailedError

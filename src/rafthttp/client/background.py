@@ -10,7 +10,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol, TypeAlias, TypeVar
 
 from rafthttp.client.errand import Errand
 from rafthttp.client.sender import Sender
@@ -18,9 +18,11 @@ from rafthttp.client.settings import ClientSettings
 from rafthttp.raft.errors import ShutdownError
 from rafthttp.raft.support import green_threads
 from rafthttp.raft.support.generations import generation
+from rafthttp.raft.support.tasks import post
 from rafthttp.raft.support.threads import run_on_thread
 
 _T = TypeVar("_T")
+_Begin: TypeAlias = Callable[[asyncio.AbstractEventLoop], object]
 
 
 class Part(Protocol):
@@ -78,7 +80,7 @@ class Background:
         """
         errand = Errand(partial(work, self.sender))
         try:
-            self._start(errand)
+            self._start(errand.start)
             return errand.wait()
         finally:
             if cancels:
@@ -90,11 +92,18 @@ class Background:
         """Do the same as `run`, and let the running event loop wait."""
         errand = Errand(partial(work, self.sender))
         try:
-            self._start(errand)
+            self._start(errand.start)
             return await errand.wait_on_loop()
         finally:
             if cancels:
                 errand.cancel()
+
+    def post(self, function: Callable[[], object], *, starts: bool = False) -> None:
+        """Call a function on the thread soon, if that runs. With `starts`, do so as `run` does."""
+        if starts:
+            self._start(lambda loop: loop.call_soon_threadsafe(function))
+        elif self.is_open and self._loop is not None:
+            post(self._loop, function)
 
     def stop(self) -> None:
         """Let the thread end, without waiting. The garbage collector may call this anywhere."""
@@ -114,12 +123,12 @@ class Background:
         if self._join is not None:
             self._join()
 
-    def _start(self, errand: Errand[Any]) -> None:
+    def _start(self, begin: _Begin) -> None:
         if self._generation != generation():  # another thread of the parent may have held the mutex
             raise ShutdownError("this belongs to the process from which this one was forked")
-        green_threads.call_locked(self._mutex, self._start_if_open, errand)
+        green_threads.call_locked(self._mutex, self._start_if_open, begin)
 
-    def _start_if_open(self, errand: Errand[Any]) -> None:
+    def _start_if_open(self, begin: _Begin) -> None:
         if self._is_closed:
             raise ShutdownError("the client was closed")
         if self._loop is None:
@@ -128,7 +137,7 @@ class Background:
             if green_threads.uses_gevent():
                 atexit.register(self._end_before_exit)
             self._join = run_on_thread(partial(self._run, self._loop), "rafthttp-client")
-        errand.start(self._loop)
+        begin(self._loop)
 
     def _end_before_exit(self) -> None:
         """End the thread: greenlet crashes the process if it wakes up while Python finalises."""

@@ -28,7 +28,10 @@ from rafthttp.features.cache.own_writes import OwnWrites
 from rafthttp.features.locks import client as locks
 from rafthttp.features.locks.hold import current_task
 from rafthttp.features.locks.lock import Lock
-from rafthttp.features.requests import FeatureCall
+from rafthttp.features.queues import client as queues
+from rafthttp.features.queues.arguments import task_call
+from rafthttp.features.queues.subscription import AsyncSubscription, Subscription, publish_call
+from rafthttp.features.requests import Decoding, FeatureCall, result_of
 from rafthttp.http.security.access import HeadersFactory
 from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.raft.errors import ConfigError
@@ -42,7 +45,7 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 R = TypeVar("R")
 
-_PARTS: Final = [locks.LocksOfClient]
+_PARTS: Final = [locks.LocksOfClient, queues.QueuesOfClient]
 """Of the features that keep something in a client between two calls."""
 
 
@@ -87,7 +90,7 @@ class _BaseClient:
 
 
 class Client(_BaseClient):
-    """Commands, queries, locks and the cache for Django, Flask, Celery or a script.
+    """Commands, queries, locks, tasks and the cache for Django, Flask, Celery or a script.
 
         client = Client(node)  # or Client(["10.0.0.1:8000", "10.0.0.2:8000", "10.0.0.3:8000"])
         client.call(Seats.book, "A1", user="ann")
@@ -122,6 +125,11 @@ class Client(_BaseClient):
 
     def _use(self, call: FeatureCall, guard: direct.Guard | None = None) -> bytes:
         return self._send(SendableUse(call), guard)
+
+    def _ask(self, call: Decoding[R], guard: direct.Guard | None = None) -> R:
+        """Return the result of a call whose refusals are definite errors."""
+        background, use = self._background(), SendableUse(call)
+        return call_counted(use.is_query, lambda: call.result(direct.send(background, use, guard)))
 
     def _send(self, call: Sendable, guard: direct.Guard | None = None) -> bytes:
         return call_counted(call.is_query, direct.send, self._background(), call, guard)
@@ -192,6 +200,30 @@ class Client(_BaseClient):
         """
         return locks.block(self._background, self, name, ttl, timeout)
 
+    def enqueue(
+        self,
+        task: Callable[..., Any] | str,
+        /,
+        *args: Any,
+        delay: Duration = 0,
+        key: str | None = None,
+        priority: int = 0,
+        expires: Duration | None = None,
+        **kwargs: Any,
+    ) -> int:
+        """Let a task run, and return the number of its message; see `Node.enqueue`."""
+        return self._ask(task_call(task, args, kwargs, delay, key, priority, expires))
+
+    def publish(self, topic: str, value: object) -> int:
+        """Send a value to all subscribers of a topic; see `Node.publish`."""
+        return self._ask(publish_call(topic, value))
+
+    def subscribe(
+        self, topic: str, kind: Any = Any, *, after: int | None = None
+    ) -> Subscription[Any]:
+        """Iterate over the broadcasts of a topic; see `Node.subscribe`."""
+        return Subscription(partial(queues.home_of, self, blocks=True), topic, kind, after)
+
     def close(self) -> None:
         """Close the connections. Calls under way fail, and locks that are held are lost.
 
@@ -220,6 +252,10 @@ class AsyncClient(_BaseClient):
 
     async def _use(self, call: FeatureCall, guard: direct.Guard | None = None) -> bytes:
         return await self._send(SendableUse(call), guard)
+
+    async def _ask(self, call: Decoding[R], guard: direct.Guard | None = None) -> R:
+        sent = direct.send_on_loop(self._background(), SendableUse(call), guard)
+        return await counted(result_of(call, sent), call.operation.is_query)
 
     def _send(self, call: Sendable, guard: direct.Guard | None = None) -> Awaitable[bytes]:
         return counted(direct.send_on_loop(self._background(), call, guard), call.is_query)
@@ -258,6 +294,30 @@ class AsyncClient(_BaseClient):
     ) -> _AsyncGeneratorContextManager[Lock]:
         """Run a block of code under a lock, and cancel it if the lock is lost; see `Node.lock`."""
         return locks.async_block(self._background, self, current_task(), name, ttl, timeout)
+
+    async def enqueue(
+        self,
+        task: Callable[..., Any] | str,
+        /,
+        *args: Any,
+        delay: Duration = 0,
+        key: str | None = None,
+        priority: int = 0,
+        expires: Duration | None = None,
+        **kwargs: Any,
+    ) -> int:
+        """Let a task run, and return the number of its message; see `Node.enqueue`."""
+        return await self._ask(task_call(task, args, kwargs, delay, key, priority, expires))
+
+    async def publish(self, topic: str, value: object) -> int:
+        """Send a value to all subscribers of a topic; see `Node.publish`."""
+        return await self._ask(publish_call(topic, value))
+
+    def subscribe(
+        self, topic: str, kind: Any = Any, *, after: int | None = None
+    ) -> AsyncSubscription[Any]:
+        """Iterate over the broadcasts of a topic; see `Node.subscribe`."""
+        return AsyncSubscription(partial(queues.home_of, self, blocks=False), topic, kind, after)
 
     async def close(self) -> None:
         """Close the connections; see `Client.close`."""

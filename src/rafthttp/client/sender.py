@@ -162,6 +162,10 @@ class Sender:
             call.size_bytes, lambda *_: self._send_call(call, deadline, None), call, seconds
         )
 
+    async def send_in_background(self, call: Sendable) -> Any:
+        """Do the same as `send_call` without admission, for a call that keeps work going."""
+        return await self._send_call(call, time.monotonic() + self.timeout, None)
+
     async def _send_call(
         self, call: Sendable, deadline: float, failed: FailedAttempt | None
     ) -> Any:

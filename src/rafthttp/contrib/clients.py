@@ -6,7 +6,7 @@ import os
 from collections.abc import Generator, Sequence
 from contextlib import contextmanager
 from functools import cache, partial
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar
 
 from rafthttp.client.client import AsyncClient, Client
 from rafthttp.contrib.members import find_members, situation
@@ -15,10 +15,13 @@ from rafthttp.contrib.outages import Outage
 from rafthttp.contrib.reports import report_ignored
 from rafthttp.features.cache.handles import AsyncCache, Cache
 from rafthttp.features.cache.requests import Request
+from rafthttp.features.requests import Decoding
 from rafthttp.http.address_lists import split_list
 from rafthttp.node.guesses import callers
 from rafthttp.raft.errors import RaftError
 from rafthttp.raft.support.effects import note_effect
+
+_T = TypeVar("_T")
 
 
 class _Clients(NamedTuple):
@@ -73,6 +76,29 @@ class Caches:
             raise
         outage.has_answered |= not request.is_stale
         return answer
+
+    @property
+    def client(self) -> Client:
+        """The blocking client for the members that are known now."""
+        return self._current().blocking
+
+    def ask(self, call: Decoding[_T]) -> _T:
+        """Return the result of a call of a queue or a broadcast. It fails at once in an outage."""
+        with never_definite():
+            _, _, client, _, outage = self._current()
+            admitted = outage.admit(is_query=call.operation.is_query)
+            result = client._ask(call, partial(outage.guard, admitted))
+        outage.has_answered = True
+        return result
+
+    async def ask_on_loop(self, call: Decoding[_T]) -> _T:
+        """Do the same as `ask`, and let the running event loop wait."""
+        with never_definite():
+            _, _, _, client, outage = self._current()
+            admitted = outage.admit(is_query=call.operation.is_query)
+            result = await client._ask(call, partial(outage.guard, admitted))
+        outage.has_answered = True
+        return result
 
     def count_ignored(self) -> None:
         """Count an ignored error in the metrics of this host's member, if it has one."""

@@ -3,7 +3,7 @@
 from importlib import import_module
 from types import ModuleType
 
-FOLDERS = ["rafthttp.features.jobs", "rafthttp.features.locks", "rafthttp.features.cache"]
+FOLDERS = [f"rafthttp.features.{name}" for name in ("jobs", "locks", "cache", "queues")]
 """All features, in the order in which operators see them. A folder's name is its feature's."""
 
 

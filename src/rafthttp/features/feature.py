@@ -60,6 +60,9 @@ class Feature:
     def abandon(self) -> None:
         """End its work at once, as the node ends with or without `close`."""
 
+    def end_streams(self) -> None:
+        """End what keeps a response open, because the web server stops and waits for those."""
+
     # -- calls
 
     async def answer(

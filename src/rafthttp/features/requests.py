@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Any, ClassVar, Final, Protocol
+from collections.abc import Awaitable
+from typing import Any, ClassVar, Final, Protocol, TypeVar
 
 from msgspec import Struct, msgpack
 
 from rafthttp.state.sessions.envelope import SessionRequest
+
+_T_co = TypeVar("_T_co", covariant=True)
 
 _INDEXED: Final = b"\xc1"
 """No msgpack begins with it."""
@@ -65,6 +68,18 @@ class FeatureCall(Protocol):
     data: bytes
     is_stale: bool
     after: int | None
+
+
+class Decoding(FeatureCall, Protocol[_T_co]):
+    """What a feature passes to `_ask`, which returns the result, or raises a definite refusal."""
+
+    def result(self, answer: bytes) -> _T_co:
+        """Return the result in an answer, or raise its refusal."""
+
+
+async def result_of(call: Decoding[_T_co], answer: Awaitable[bytes]) -> _T_co:
+    """Return the result of a call, once it has its answer."""
+    return call.result(await answer)
 
 
 def with_index(answer: bytes, index: int) -> bytes:

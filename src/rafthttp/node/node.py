@@ -14,12 +14,17 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, Self, TypeVar
 
 from rafthttp.features.cache.handles import AsyncCache
+from rafthttp.features.feature import Features
 from rafthttp.features.jobs.jobs import Jobs
 from rafthttp.features.locks.block import LockBlock
 from rafthttp.features.locks.feature import LockFeature
 from rafthttp.features.locks.hold import Hold
 from rafthttp.features.locks.lock import Lock
-from rafthttp.features.requests import FeatureCall
+from rafthttp.features.queues.arguments import task_call
+from rafthttp.features.queues.feature import QueueFeature
+from rafthttp.features.queues.subscription import AsyncSubscription, Home, publish_call
+from rafthttp.features.queues.tasks import Tasks
+from rafthttp.features.requests import Decoding, FeatureCall, result_of
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import Request, Response
 from rafthttp.http.outgoing.dial import Dial
@@ -206,6 +211,8 @@ class Node(Generic[M]):
         )
         self.job: Final = Jobs(None if self._typed is None else self._typed.cluster, self._lock_job)
         """Declares a function that runs on one process of the cluster at a time."""
+        self.task: Final = Tasks(self._typed and self._typed.cluster, self.job, self._ask)
+        """Declares a function that runs on some process of the cluster after each `enqueue`."""
         self.cache: Final = AsyncCache(self._use)
         """Keys that expire, which all members share. It needs a node without an `FSM`."""
         arguments = Arguments(settings, stores, connections, autopilot, self._call_timeout)
@@ -486,6 +493,78 @@ class Node(Generic[M]):
         if features is None:
             raise TypeError("locks need a StateMachine; an FSM has no place for them in its log")
         return LockBlock(features[LockFeature].keeper, Hold(name, ttl, timeout))
+
+    async def enqueue(
+        self,
+        task: Callable[..., Any] | str,
+        /,
+        *args: Any,
+        delay: Duration = 0,
+        key: str | None = None,
+        priority: int = 0,
+        expires: Duration | None = None,
+        **kwargs: Any,
+    ) -> int:
+        """Let a task run on some process of the cluster, and return the number of its message.
+
+            await node.enqueue(receipt, 7, delay=60)
+
+        When this returns, a majority has the message on disk, and the task runs at least once.
+
+        Args:
+            task: a function with `@node.task`, or its name. If no process has that name, the
+                message waits for one that has.
+            args: the task's positional arguments.
+            delay: the time before which it does not begin.
+            key: if a message of this task with this key has not begun yet, nothing is added, and
+                the number is that of the earlier message.
+            priority: from -32,767 to 32,767. Higher ones begin first, and then older ones.
+            expires: the time after which no attempt begins.
+            kwargs: the task's keyword arguments.
+
+        Raises:
+            QueueFullError: definite; the queue, or all together, have reached their limit.
+            RaftError: its `outcome` says whether the task may still run.
+            TypeError: the arguments do not fit, and nothing was sent.
+        """
+        return await self._ask(
+            task_call(self.task.find(task), args, kwargs, delay, key, priority, expires)
+        )
+
+    async def publish(self, topic: str, value: object) -> int:
+        """Send a value to all who subscribe to a topic, on any host, and return its log index.
+
+        The value may have any type that an argument of a command may have, and up to 8 MiB.
+
+        Raises:
+            RaftError: its `outcome` says whether subscribers may still get it.
+            TypeError: the value cannot be kept, and nothing was sent.
+        """
+        return await self._ask(publish_call(topic, value))
+
+    def subscribe(
+        self, topic: str, kind: Any = Any, *, after: int | None = None
+    ) -> AsyncSubscription[Any]:
+        """Iterate over the values that are published to a topic, in one order for everybody.
+
+            async for text in node.subscribe("room/1"):
+                await websocket.send_text(text)
+
+        The subscription begins with the first iteration, or in an `async with`. It goes on through
+        an outage, and ends when the web server begins to stop. A slow one holds up nobody.
+
+        Args:
+            topic: any text of at most 400 characters.
+            kind: the type of the values. It is needed if they have classes of the application.
+            after: the `index` of an earlier subscription, to go on behind it. Each member keeps the
+                last 10,000 broadcasts, or 16 MiB.
+
+        Raises:
+            MissedBroadcastsError: from the iterator, at a gap. It can be iterated on.
+            TypeError: from the iterator, for a value that is no `kind`. It can be iterated on.
+            RaftError: definite; the subscription could not begin.
+        """
+        return AsyncSubscription(self._home, topic, kind, after)
 
     async def apply(
         self,
@@ -779,13 +858,25 @@ class Node(Generic[M]):
     ) -> Awaitable[Any]:
         return self._for_call().requests.apply(entry, timeout, key, payload)
 
-    @refusable
-    async def _use(self, call: FeatureCall) -> bytes:
+    def _features(self, subject: str) -> Features:
         if self._typed is None or (features := self._for_call().features) is None:
             raise TypeError(
-                f"{call.kind.subject} needs a StateMachine; an FSM has no place for it in its log"
+                f"{subject} needs a StateMachine; an FSM has no place for it in its log"
             )
-        feature, runner = features.by_request[call.kind], self._runner
+        return features
+
+    def _home(self) -> Home:
+        return self._features("subscribe()")[QueueFeature].home(self._call_timeout)
+
+    @refusable
+    async def _ask(self, call: Decoding[R]) -> R:
+        feature = self._features(call.kind.subject).by_request[call.kind]
+        asked = feature.answer(call.operation, self._call_timeout, None, "")
+        return await counted(result_of(call, asked), call.operation.is_query)
+
+    @refusable
+    async def _use(self, call: FeatureCall) -> bytes:
+        feature, runner = self._features(call.kind.subject).by_request[call.kind], self._runner
         is_stale = call.is_stale and (runner.running is None or has_usable_copy(runner.parts))
         answer = feature.answer_stale(call.operation) if is_stale else None
         if answer:

@@ -242,6 +242,9 @@ class Runner:
         if self._typed is not None:
             self._typed.changes.end()
             self._typed.cluster.state.wake_all()  # ends the requests of waiting clients
+        if self.serving is not None and (features := self.serving.features) is not None:
+            for feature in features.by_name.values():
+                feature.end_streams()
 
     async def _start(self, stack: AsyncExitStack) -> None:
         """Start the parts, and the jobs. `stack` stops them in reverse order."""

@@ -12,6 +12,7 @@ RaftHttpError
 │   ├── LeadershipLostError          unknown: the leader lost its role before the commit
 │   ├── LeadershipTransferError      a transfer failed, or one is running
 │   ├── OverloadedError              definite: too many commands or bytes are pending
+│   │   └── QueueFullError           definite: a queue has reached its limit
 │   ├── EntryTooLargeError           definite: the command is too large
 │   ├── TimedOutError                the timeout passed
 │   ├── ShutdownError                the server was shut down
@@ -29,6 +30,7 @@ RaftHttpError
 │   └── ForwardError                 the command could not be forwarded to the leader
 ├── CommandError                     the command was applied, and the state machine raised
 │   └── ResultUnavailableError       the command succeeded, but its result is not available
+├── MissedBroadcastsError            a subscriber may lack broadcasts; it can go on
 ├── ReplicaFailedError               raised by a state machine that must stop its server
 ├── SessionFormatError               stored session data cannot be read
 ├── StorageError                     the local disk or its content
@@ -130,6 +132,10 @@ class OverloadedError(RaftError):
     The limits are `Config.pending_applies_max` and `Config.pending_bytes_max`. A `Node` or `Client`
     also refuses commands when more arrive than the cluster can store within their timeout.
     """
+
+
+class QueueFullError(OverloadedError):
+    """A queue, or all queues together, have reached their limit. Nothing was enqueued."""
 
 
 class EntryTooLargeError(RaftError):
@@ -245,6 +251,10 @@ class ResultUnavailableError(CommandError):
 
     Either the result cannot be sent, or the call is a repetition and the result was not kept.
     """
+
+
+class MissedBroadcastsError(RaftHttpError):
+    """A subscriber may have missed broadcasts. It gets the later ones if it iterates on."""
 
 
 class ReplicaFailedError(RaftHttpError):

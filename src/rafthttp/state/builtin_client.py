@@ -11,7 +11,7 @@ from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.calls import Calls
 from rafthttp.state.encoding.methods import MAGIC
 from rafthttp.state.replica.fsm import TypedFSM
-from rafthttp.state.sessions.attempts import IS_URGENT
+from rafthttp.state.sessions.attempts import urgently
 from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES
 
 _P = ParamSpec("_P")
@@ -82,12 +82,8 @@ class ClusterClient:
         **kwargs: _P.kwargs,
     ) -> _R:
         """Call a command or a query within a time, ahead of an overload; else as `Node.call`."""
-        was_urgent = IS_URGENT.get()
-        IS_URGENT.set(True)
-        try:
+        with urgently():
             result: _R = await self.calls.call(function, args, kwargs, seconds)
-        finally:
-            IS_URGENT.set(was_urgent)  # `reset` fails if the collector closes this coroutine
         return result
 
     async def wait_until(self, condition: Callable[[ClusterState], _R | None]) -> _R:

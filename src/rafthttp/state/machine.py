@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import copy
 import functools
 import inspect
 import itertools
@@ -20,6 +21,7 @@ from datetime import UTC, datetime, timedelta
 from functools import cached_property
 from typing import Any, ClassVar, Final, TypeVar
 
+from rafthttp.raft.support.durations import Duration
 from rafthttp.raft.types import Log, LogType
 from rafthttp.state.encoding.caches import (
     Lent,
@@ -171,6 +173,7 @@ class StateMachine:
         "_around_query",
         "_context",
         "_definition",
+        "_enqueued",
         "_entry",
         "_field_count",
         "_is_copy",
@@ -178,6 +181,7 @@ class StateMachine:
         "_lent",
         "_log",
         "_method_caches",
+        "_put",
         "_removed",
     )
 
@@ -200,6 +204,10 @@ class StateMachine:
             )
         cls._prefix = prefix or cls._prefix
         cls._decimals = ProgramDecimals()
+        # A mixin behind `StateMachine` may have an `enqueue` that is older than that of this class.
+        own = (vars(base) for base in cls.__mro__ if base is not StateMachine)
+        if cls.enqueue is StateMachine.enqueue and (names := [v for v in own if "enqueue" in v]):
+            cls.enqueue = names[0]["enqueue"]  # type: ignore[method-assign]
         annotated = {name for base in cls.__mro__ for name in _annotated_names(base)}
         for base in cls.__mro__:
             if base is cls or not issubclass(base, StateMachine):
@@ -232,6 +240,10 @@ class StateMachine:
         self._removed: set[str] = set()
         """The attributes whose removal was logged."""
         self._lent: list[Lent] = []
+        self._put: Callable[..., int] | None = None
+        """Takes the arguments of `enqueue`, in a node's copy."""
+        self._enqueued: list[tuple[Any, ...]] = []
+        """Those arguments, in a unit test."""
         self._definition = self._define()
         self._method_caches = method_caches(type(self))
         self._field_count = -1 if self._method_caches else len(self._definition.fields)
@@ -253,6 +265,33 @@ class StateMachine:
         if entry is None or entry.index != log.index:
             self._entry = entry = Entry(log.index, log.appended_at_ns or 0, self._active_version)
         return entry
+
+    def enqueue(
+        self,
+        task: Callable[..., Any] | str,
+        /,
+        *args: Any,
+        delay: Duration = 0,
+        key: str | None = None,
+        priority: int = 0,
+        expires: Duration | None = None,
+        **kwargs: Any,
+    ) -> int:
+        """In a command, let a task run. It is in the same log entry as the change of the state.
+
+        It is the same as `Node.enqueue`, but no full queue refuses it, and its times count from
+        `self.entry.time`. The arguments are checked against the task only when that runs.
+
+        Raises:
+            RuntimeError: no command runs.
+            TypeError: an argument has a class that no field or command names, or cannot be kept.
+        """
+        if self._log is None or _query_entry.get() is not None:
+            raise RuntimeError("self.enqueue is for commands. Elsewhere, use node.enqueue")
+        if self._put is not None:
+            return self._put(task, args, kwargs, delay, key, priority, expires)
+        self._enqueued.append(copy.deepcopy((task, args, kwargs, delay, key, priority, expires)))
+        return len(self._enqueued)
 
     def _ask(self, name: str, function: Callable[[], Any]) -> Any:
         """Run a query, with everything that it may use."""

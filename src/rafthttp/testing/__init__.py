@@ -4,13 +4,15 @@
   (docs/how-to/extending/test-your-state-machine.md).
 - `TestCluster` runs your application as several processes
   (docs/how-to/building/test-your-application.md).
+- `enqueued` lists the tasks that the commands of a unit test have enqueued.
 - `Cluster` runs several consensus servers in one process.
 - `rafthttp.testing.stores` has the tests that every store must pass
   (docs/how-to/extending/write-a-log-store.md).
 """
 
 from rafthttp.testing.cluster import Cluster, fast_config
+from rafthttp.testing.messages import enqueued
 from rafthttp.testing.processes import TestCluster
 from rafthttp.testing.state_machines import simulate
 
-__all__ = ["Cluster", "TestCluster", "fast_config", "simulate"]
+__all__ = ["Cluster", "TestCluster", "enqueued", "fast_config", "simulate"]

@@ -47,6 +47,14 @@ class CacheClock(LogClock):
         error_ns = ahead_ns - self._ahead_ns if self._has_polled else abs(ahead_ns)
         return error_ns > LEAP_NS // 2 and self._cluster.has_version(BY_SIZE)
 
+    async def for_change(self, seconds: float) -> tuple[int, float]:
+        """Return `least_ns` for a command, after a `poll` if needed, and the seconds left."""
+        if not self.is_in_doubt(least_ns := self.least_ns()):
+            return least_ns, seconds
+        ends = time.monotonic() + seconds
+        await self.poll(seconds)
+        return self.least_ns(), max(ends - time.monotonic(), seconds / 10)
+
     async def poll(self, seconds: float) -> None:
         """Let the members' clocks bring the time in the log up to date.
 

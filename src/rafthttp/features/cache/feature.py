@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections import Counter
 from collections.abc import Callable, Iterable
 from functools import partial
@@ -95,10 +94,7 @@ class CacheFeature(Feature):
             return await self._read(operation, seconds)
         if isinstance(operation, Scan):
             return await self._scan(operation, seconds)
-        if self.clock.is_in_doubt(least_ns := self.clock.least_ns()):
-            ends = time.monotonic() + seconds
-            await self.clock.poll(seconds)
-            least_ns, seconds = self.clock.least_ns(), max(ends - time.monotonic(), seconds / 10)
+        least_ns, seconds = await self.clock.for_change(seconds)
         args = least_ns, operations.encode(operation)
         method, entry = self._fsm.encode(CacheState.change_cache, args, {})
         applied = await self._calls.replicate(entry, seconds, number, None)

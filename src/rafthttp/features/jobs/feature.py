@@ -40,7 +40,7 @@ class JobFeature(Feature):
         """Connect the jobs with the locks (`Feature.start`)."""
         locks, state = self._features[LockFeature], self._features.cluster.state
         self._jobs.attach(tasks, locks.keeper)
-        locks.hidden = lambda: lock_names(state, [*self._jobs.names, *self._of_workers()])
+        locks.hidden.append(lambda: lock_names(state, [*self._jobs.names, *self._of_workers()]))
 
     async def worker_report(self, ask: Callable[[str], Awaitable[Any]], pid: int) -> list[Any]:
         """Return the status of the jobs that only workers have declared, as in their lifespan."""

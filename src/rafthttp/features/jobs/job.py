@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import math
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC, tzinfo
@@ -11,6 +12,7 @@ from typing import Any, Final
 
 from rafthttp.features.jobs.schedules import Cron, Once, Schedule
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.support.durations import Duration, seconds_of
 
 NAME_LENGTH_MAX: Final = 256
 """Characters in the name of a job. Each run writes the name to the log several times."""
@@ -41,11 +43,7 @@ class Job:
 
     def __post_init__(self) -> None:
         check_name(self.name)
-        code = _code_of(self.function)
-        if inspect.isgeneratorfunction(code) or inspect.isasyncgenfunction(code):
-            raise TypeError(
-                f"the job {self.name} has a yield, so a call would run none of its code"
-            )
+        check_not_generator(self.function, f"the job {self.name}")
         parameters = ["lock", "due"] if self.has_times else ["lock"]
         try:
             # A decorator may supply arguments, so the function inside it says nothing.
@@ -79,34 +77,56 @@ class Job:
     @property
     def is_async(self) -> bool:
         """Whether the function is known not to block. Any other is called on a thread."""
-        return inspect.iscoroutinefunction(_code_of(self.function))
+        return is_async(self.function)
 
 
-def check_name(name: object) -> None:
-    """Check the name of a job, which goes into log lines as it is.
+def is_async(function: object) -> bool:
+    """Return whether a function is known not to block."""
+    return inspect.iscoroutinefunction(_code_of(function))
+
+
+def check_not_generator(function: object, label: str) -> None:
+    """Raise `TypeError` if a call of a function would only make a generator."""
+    code = _code_of(function)
+    if inspect.isgeneratorfunction(code) or inspect.isasyncgenfunction(code):
+        raise TypeError(f"{label} has a yield, so a call would run none of its code")
+
+
+def timeout_of(timeout: Duration | None) -> float:
+    """Return the seconds for one attempt, which may be infinite, or raise `ConfigError`."""
+    seconds = math.inf if timeout is None else seconds_of(timeout, "timeout")
+    if not seconds > 0:
+        raise ConfigError(f"timeout is {timeout}; it must be more than 0, or None for no limit")
+    return seconds
+
+
+def check_name(name: object, kind: str = "job") -> None:
+    """Check the name of a job or a task, which goes into log lines as it is.
 
     Raises:
         ConfigError: it is empty or too long, or has a line break or another control character.
         TypeError: it is no text.
     """
     if not isinstance(name, str):
-        raise TypeError(f"the name of a job is {name!r:.100}; it must be a text")
+        raise TypeError(f"the name of a {kind} is {name!r:.100}; it must be a text")
     if not 0 < len(name) <= NAME_LENGTH_MAX:
         raise ConfigError(
-            f"the name of a job has {len(name):,} characters; it must have 1 to {NAME_LENGTH_MAX}"
+            f"the name of a {kind} has {len(name):,} characters, not 1 to {NAME_LENGTH_MAX}"
         )
     if not name.isprintable():
-        raise ConfigError(f"the name of a job is {name!r}; all its characters must be printable")
+        raise ConfigError(f"the name of a {kind} is {name!r}; all its characters must be printable")
 
 
-def name_of(function: object) -> str:
+def name_of(function: object, kind: str = "job") -> str:
     """Return the name of a job that was given none.
 
     Raises:
         TypeError: it cannot be called.
     """
     if not callable(function):
-        raise TypeError(f"a job is a function, not {function!r:.100}. To name a job, write name=")
+        raise TypeError(
+            f"a {kind} is a function, not {function!r:.100}. To name a {kind}, write name="
+        )
     while isinstance(function, partial) and not hasattr(function, "__name__"):
         function = function.func
     return str(getattr(function, "__name__", type(function).__name__))

@@ -18,7 +18,7 @@ from functools import partial
 from typing import Any, Final, Self, TypeAlias, TypeVar, overload
 from zoneinfo import ZoneInfo
 
-from rafthttp.features.jobs.job import Job, check_name, name_of
+from rafthttp.features.jobs.job import Job, check_name, name_of, timeout_of
 from rafthttp.features.jobs.runner import JobRunner, Shared, TakeLock
 from rafthttp.features.jobs.schedules import Cron, Every, Once, Schedule, zone_of
 from rafthttp.features.jobs.status import JobStatus, status_of
@@ -47,6 +47,10 @@ _STOP_SECONDS_MAX: Final = 5.0
 """How long a stop waits for jobs that were cancelled."""
 
 _STARTER: Final = "starts jobs"
+_TASKS: Final = "that runs the tasks"
+"""Stands among the names of jobs, in the warning of a slow stop."""
+
+_OWN: Final = "rafthttp.features."
 
 Plain: TypeAlias = Callable[[Lock], object]
 """A job that runs all the time, or once."""
@@ -74,7 +78,10 @@ class Jobs:
         self._cluster = cluster
         self._take_lock = take_lock
         self._jobs: dict[str, Job] = {}
+        self._names: dict[str, None] = {}
         self._modules: dict[str, None] = {}
+        self._run_tasks: Callable[[Supervisor], Awaitable[None]] | None = None
+        self._wrapper: Callable[[Job], Callable[..., Any]] | None = None
         self.are_idle = False
         self.on_new_module: Callable[[], object] = lambda: None
         self._node_tasks = Supervisor("this node")
@@ -183,26 +190,36 @@ class Jobs:
             raise TypeError("jobs need a StateMachine; an FSM has no place for them in its log")
         schedule = _schedule_of(once, every, cron, timezone)
         ttl_seconds = check_ttl(ttl)
-        seconds = math.inf if timeout is None else seconds_of(timeout, "timeout")
-        if not seconds > 0:
-            raise ConfigError(f"timeout is {timeout}; it must be more than 0, or None for no limit")
+        seconds = timeout_of(timeout)
         if name is not None:
             check_name(name)
 
         def declare(function: Any) -> Any:
             own_name = name_of(function)
             self._add(Job(name or own_name, function, schedule, ttl_seconds, retry, seconds))
-            if (module := _declaring_module(function)) not in self._modules:
-                self._modules[module] = None
-                self.on_new_module()
+            self._note_module(function)
             return function
 
         return declare if function is None else declare(function)
 
+    def add_task(
+        self, name: str, function: object, run: Callable[[Supervisor], Awaitable[None]]
+    ) -> None:
+        """Note a task of `Node.task`. Wherever the jobs run, `run` then runs all tasks."""
+        if self._shared is not None:
+            raise RuntimeError(f"declare the task {name} before its node starts")
+        self._names[f"task {name}"], self._run_tasks = None, run
+        self._note_module(function)
+
+    def _note_module(self, function: object) -> None:
+        if (module := _declaring_module(function)) not in self._modules:
+            self._modules[module] = None
+            self.on_new_module()
+
     @property
     def names(self) -> KeysView[str]:
-        """The names of the jobs that this process has declared."""
-        return self._jobs.keys()
+        """The names of the jobs that this process has declared, and "task NAME" for each task."""
+        return self._names.keys()
 
     def status(self) -> list[JobStatus]:
         """Return the status of each job that this process has declared, by its own copy."""
@@ -219,8 +236,13 @@ class Jobs:
         return list(self._modules)
 
     def wrap(self, wrapped: Callable[[Job], Callable[..., Any]]) -> None:
-        """Give each job another function, before the jobs start."""
-        self._jobs = {name: replace(job, function=wrapped(job)) for name, job in self._jobs.items()}
+        """Give each job and task another function, before they start."""
+        self._wrapper = wrapped
+        self._jobs = {name: self.wrapped(job) for name, job in self._jobs.items()}
+
+    def wrapped(self, job: Job) -> Job:
+        """Return a job with the function that `wrap` gives it."""
+        return job if self._wrapper is None else replace(job, function=self._wrapper(job))
 
     def attach(self, tasks: Supervisor, keeper: LockKeeper) -> None:
         """Take the supervisor and the locks of the node, each time that it starts."""
@@ -241,6 +263,8 @@ class Jobs:
             started=lambda: min(wall, time.time() - (read_clock() - clock)),  # it may be set back
             locks=self._locks,
         )
+        if self._run_tasks is not None:
+            self._running[_TASKS] = tasks.keep("runs tasks", partial(self._run_tasks, tasks))
         if self._jobs:
             runners = [JobRunner(job, shared) for job in self._jobs.values()]
             self._node_tasks.keep(_STARTER, partial(self._start_runners, shared, runners))
@@ -277,7 +301,7 @@ class Jobs:
                 f"a node can have {JOBS_MAX:,} jobs, and {job.name} is one more. Let one job do the"
                 " work of several"
             )
-        self._jobs[job.name] = job
+        self._jobs[job.name], self._names[job.name] = job, None
 
     async def _start_runners(self, shared: Shared, runners: list[JobRunner]) -> None:
         """Start the runners once there is a leader, and declare their schedules when it can."""
@@ -349,7 +373,7 @@ def _declaring_module(function: object) -> str:
     """Return the module whose import declares a job now, or else the module of its function."""
     frame, is_direct = sys._getframe(1), True
     while frame.f_code.co_name != "<module>" and frame.f_back is not None:
-        is_direct = is_direct and frame.f_globals.get("__name__") == __name__
+        is_direct = is_direct and str(frame.f_globals.get("__name__")).startswith(_OWN)
         frame = frame.f_back
     name = str(frame.f_globals.get("__name__"))
     # Further up, the script is that of a web server, which has called a factory.

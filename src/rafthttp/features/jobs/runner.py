@@ -112,7 +112,7 @@ class JobRunner:
                 answer = "not holder"
             refusals = refusals + 1 if answer == "clock" else 0
             if answer == "clock":
-                await asyncio.sleep(_pause_after(refusals))
+                await asyncio.sleep(pause_after(refusals))
             elif answer == "not holder":
                 await asyncio.sleep(PAUSE_SECONDS)
             elif answer == "done" and job.schedule is not None:
@@ -253,7 +253,7 @@ class JobRunner:
             return 0.0
         self._failures += 1
         if is_repeated:
-            pause = _pause_after(self._failures)
+            pause = pause_after(self._failures)
             effect = f"It is tried again in {pause:g} s"
             if (
                 job.schedule is not None
@@ -308,7 +308,7 @@ class JobRunner:
                     lock.fence,
                     due,
                     call.ending,
-                    error=_short_error(job, call),
+                    error=short_error(job, call),
                     failures=self._failures,
                     pause=pause,
                 )
@@ -329,11 +329,13 @@ class JobRunner:
         _log.log(level, text, self.job.name, error)
 
 
-def _pause_after(failures: int) -> float:
+def pause_after(failures: int) -> float:
+    """Return the seconds before the next attempt, after so many failures in a row."""
     return backoff(PAUSE_SECONDS, _PAUSE_SECONDS_MAX, failures - 1)
 
 
-def _short_error(job: Job, call: JobCall) -> str | None:
+def short_error(job: Job, call: JobCall) -> str | None:
+    """Return how a call has failed, for the state."""
     if call.ending == "timed out":
         return f"it took longer than {job.timeout:g} s"
     error = call.error

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
 from bisect import bisect_left
 from collections.abc import Sequence
-from contextlib import suppress
 from typing import Final
 
 from rafthttp.features.locks import requests as messages
@@ -13,10 +11,6 @@ from rafthttp.features.locks.claims import Asking, Leaving, Place
 from rafthttp.features.locks.member_claims import MemberClaims
 from rafthttp.raft.errors import OverloadedError, RaftError
 from rafthttp.state.builtin_client import ClusterClient
-
-_WAITING_MAX: Final = 512
-"""Requests that may wait for a lock: renewals must find room. It is half of what a `Handler`
-accepts from clients."""
 
 _NEAR: Final = 256
 """Only a claim with at most so many before it waits at a member. So one long queue does not
@@ -34,7 +28,7 @@ class ClientLocks:
 
     def __init__(self, cluster: ClusterClient) -> None:
         self._cluster = cluster
-        self._waiting = 0
+        self._turns = cluster.state.turns
 
     async def answer(self, asked: messages.LockRequest, seconds: float, client: str) -> object:
         """Return the answer that the request's class describes, or raise `RaftError`."""
@@ -64,8 +58,8 @@ class ClientLocks:
             return None
         wait = asked.wait if isinstance(asked, messages.Acquire) else 0
         if answer.holder is not None and wait:
-            if claims.is_first(answer.fence) is False and self._waiting < _WAITING_MAX:
-                await self._wait_for_change([answer.fence], wait)
+            if claims.is_first(answer.fence) is False:
+                await self._turns.changed([answer.fence], wait)
             if claims.is_first(answer.fence):
                 return answer.fence, None
         return tuple(answer)
@@ -82,11 +76,11 @@ class ClientLocks:
         pause = 0.0
         if not any(found := look()):
             before = min(map(self._count_before, fences), default=0)
-            if before > _NEAR or self._waiting >= _WAITING_MAX:
+            if before > _NEAR or self._turns.is_full:
                 pause = min(
                     max(_PAUSE_SECONDS_MIN, before * _HAND_OVER_SECONDS), _PAUSE_SECONDS_MAX
                 )
-            elif wait and await self._wait_for_change(fences, wait):
+            elif wait and await self._turns.changed(fences, wait):
                 return *look(), 0.0
         if not any(found):
             # If this member is cut off, the error sends the client to another one.
@@ -98,22 +92,6 @@ class ClientLocks:
         state = self._cluster.state
         claim = state.claims.get(fence)  # this copy may be behind
         return 0 if claim is None else bisect_left(state.queues.get(claim.name, ()), fence)
-
-    async def _wait_for_change(self, fences: list[int], seconds: float) -> bool:
-        """Return whether a claim may have changed in time, or the web server stops."""
-        turns, changed = self._cluster.state.turns, asyncio.Event()
-        for fence in fences:
-            turns.watch(fence, changed.set)
-        self._waiting += 1
-        try:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(seconds):
-                    await changed.wait()
-        finally:
-            self._waiting -= 1
-            for fence in fences:
-                turns.unwatch(fence, changed.set)
-        return changed.is_set()
 
 
 def _changes(requests: Sequence[messages.Acquire | messages.Release]) -> list[Asking | Leaving]:

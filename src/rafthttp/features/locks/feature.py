@@ -23,7 +23,7 @@ class LockFeature(Feature):
 
     Attributes:
         keeper: has the locks of this process.
-        hidden: returns the locks that another feature uses, and that operators do not see.
+        hidden: each returns locks that another feature uses, and that operators do not see.
     """
 
     requests = get_args(LockRequest)
@@ -33,7 +33,7 @@ class LockFeature(Feature):
         self._claims = MemberClaims(features.cluster, features.owner)
         self._of_clients = ClientLocks(features.cluster)
         self.keeper = LockKeeper(self._claims, features.owner, features.node.timeout)
-        self.hidden: Callable[[], set[str]] = set
+        self.hidden: list[Callable[[], Iterable[str]]] = []
 
     def start(self, tasks: Supervisor, has_leader: Callable[[], bool], raft: Raft | None) -> None:
         """Keep the locks of this process; in a member, also the leader's duties."""
@@ -74,7 +74,8 @@ class LockFeature(Feature):
 
     def summarize(self, unix_now: float, others: list[Counts]) -> tuple[LockSummary, str]:
         """Return the locks of the application (`Feature.summarize`)."""
-        return summarize_locks(self._cluster.state, self.hidden(), unix_now), "locks"
+        hidden = {name for names in self.hidden for name in names()}
+        return summarize_locks(self._cluster.state, hidden, unix_now), "locks"
 
     def metrics(self) -> Iterable[Family]:
         """Return the totals, and the long waits."""

@@ -16,6 +16,7 @@ from rafthttp.features.cache.report import CacheSummary
 from rafthttp.features.feature import Counts
 from rafthttp.features.jobs.report import JobSummary
 from rafthttp.features.locks.report import LockSummary
+from rafthttp.features.queues.report import QueueSummary
 from rafthttp.node.membership.health import ClusterHealth, ServerHealth
 from rafthttp.node.monitoring.own_report import Report
 from rafthttp.node.settings import NO_ADDRESS
@@ -85,6 +86,7 @@ class Overview(Struct, frozen=True):
         locks: likewise.
         stale_warning: why `jobs`, `locks` and `cache` may be out of date, if they may.
         cache: from the same copy, with the hits and misses of all members.
+        queues: from the same copy.
         features: the summaries of further features by name, as JSON has them. It is unset, and
             left out of JSON, while each feature has a field above.
     """
@@ -104,6 +106,7 @@ class Overview(Struct, frozen=True):
     locks: LockSummary | None = None
     stale_warning: str | None = None
     cache: CacheSummary | None = None
+    queues: QueueSummary | None = None
     features: dict[str, Any] | UnsetType = UNSET
 
 

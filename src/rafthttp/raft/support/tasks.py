@@ -9,7 +9,8 @@ library creates its tasks here.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from typing import Any, TypeVar
 
 _T = TypeVar("_T")
@@ -80,3 +81,9 @@ class _Held(CoroutineWrapper[_T]):
 
     def send(self, value: Any, /) -> Any:
         return self._inner.send(value) if self.may_begin else None
+
+
+def post(loop: asyncio.AbstractEventLoop, function: Callable[[], object]) -> None:
+    """Call a function soon on an event loop, from any thread, unless the loop has ended."""
+    with suppress(RuntimeError):
+        loop.call_soon_threadsafe(function)

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import ClassVar
 
 from rafthttp.state.machine import StateMachine
+from rafthttp.state.values.table import Table
 
 
 class FeatureState(StateMachine):
@@ -24,6 +26,14 @@ class FeatureState(StateMachine):
         """Return those of all base classes, by their names in the log."""
         lists = (vars(base).get("quiet_commands", ()) for base in cls.__mro__)
         return frozenset(cls._prefix + name for names in lists for name in names)
+
+    def attach(self, application: StateMachine, table: Callable[[], Table]) -> None:
+        """Offer the application's commands what they may call. An override calls `super()`.
+
+        Args:
+            application: the copy beside this one.
+            table: returns the one with which all its copies write the same bytes.
+        """
 
     def wake_all(self) -> None:
         """Wake the feature's own waiters, on any thread. An override calls `super()`.

@@ -11,6 +11,7 @@ from typing import Final
 
 from rafthttp.features.cache.state import CacheState
 from rafthttp.features.jobs.state import Runs
+from rafthttp.features.queues.state import QueueState
 from rafthttp.state.encoding.schema import Schema, may_follow
 from rafthttp.state.machine import StateMachine, command
 
@@ -41,10 +42,11 @@ class Versions(StateMachine):
         """Let each copy add these parts of its state to its checksum (`comparison`)."""
 
 
-class ClusterState(Runs, CacheState, Versions, prefix="raft."):
+class ClusterState(QueueState, Runs, CacheState, Versions, prefix="raft."):
     """State of the library, beside the application's."""
 
-    version = 7
+    version = 8
     """A release that only has format 1 has version 1, and stops when a later one becomes active.
     From version 3 on, a claim has its time. For version 4, see `SMALL_SAMPLES`. Version 5 has the
-    cache. For version 6, see `CHECKED_REPLAYS`. For version 7, see `BY_SIZE` of the cache."""
+    cache. For version 6, see `CHECKED_REPLAYS`. For version 7, see `BY_SIZE` of the cache.
+    Version 8 has queues and broadcasts."""

@@ -99,9 +99,11 @@ class Definition:
 
     def _add_field(self, name: str, annotation: Any) -> None:
         machine, where = self.machine, self._place(name)
-        if name in vars(machine.__mro__[-2]):
+        # A field `enqueue` may be older than the method, and hides it.
+        has_default = hasattr(machine, name) and not _is_enqueue(getattr(machine, name))
+        if name in vars(machine.__mro__[-2]) and name != "enqueue":
             raise TypeError(f"{where} needs another name: StateMachine uses this one")
-        plain = annotation if hasattr(machine, name) else unwrapped(annotation)
+        plain = annotation if has_default else unwrapped(annotation)
         origin: Any = get_origin(plain)
         self.annotations[name] = checked = annotation
         is_subclass = _is_dict_subclass(origin) and len(get_args(plain)) == 2
@@ -109,7 +111,7 @@ class Definition:
             self.annotations[name] = GenericAlias(dict, get_args(plain))
             checked = annotation if library.name_of(origin) else self.annotations[name]
         kind = self.types.add(checked, where)
-        if hasattr(machine, name):
+        if has_default:
             default = getattr(machine, name)
         elif origin is defaultdict:
             # Stored data have `defaultdict[str, Alias]` without a factory, so it must not get one.
@@ -189,6 +191,10 @@ class Definition:
             f"{base.__name__}.{name}() cannot be called: {self.name} also inherits"
             f" {runs.__name__}.{name}(), which would run in its place. Rename one of them"
         )
+
+
+def _is_enqueue(value: object) -> bool:
+    return getattr(value, "__qualname__", "") == "StateMachine.enqueue"
 
 
 def _is_dict_subclass(origin: object) -> bool:

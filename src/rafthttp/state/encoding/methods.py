@@ -74,20 +74,24 @@ class MethodSignature:
         owner: name of the class, for errors.
         function: as the class has it.
         types: learns the classes that the annotations name.
+        is_method: false for a task, which has no `self` and whose result is not kept.
 
     Raises:
         TypeError: an argument or the result cannot be sent.
     """
 
-    def __init__(self, owner: str, function: Callable[..., Any], types: Types) -> None:
+    def __init__(
+        self, owner: str, function: Callable[..., Any], types: Types, *, is_method: bool = True
+    ) -> None:
+        self.selves = [None] if is_method else []
         self.decorated = _decorated(function)
         self.function = function = inspect.unwrap(function)
-        self.label = label = f"{owner}.{function.__name__}()"
+        self.label = label = f"{owner}.{function.__name__}()".removeprefix(".")
         self.python = inspect.signature(function)
         self.hints = get_type_hints(function, include_extras=True)
         self.arguments: dict[str, Typed] = {}
         self.keywords: list[str] = []
-        for parameter in list(self.python.parameters.values())[1:]:
+        for parameter in list(self.python.parameters.values())[len(self.selves) :]:
             name = parameter.name
             if parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD):
                 raise TypeError(f"{label} has {parameter}: name each argument instead")
@@ -97,7 +101,8 @@ class MethodSignature:
                 types.add(self.hints.get(name, Any), f"the argument {name} of {label}"),
                 NO_DEFAULT if parameter.default is parameter.empty else parameter.default,
             )
-        self.result = types.add(self.hints.get(RETURN, Any), f"the result of {label}")
+        result = self.hints.get(RETURN, Any) if is_method else Any
+        self.result = types.add(result, f"the result of {label}")
 
     def defaults(self) -> list[Any]:
         """Return the defaults of the arguments."""
@@ -326,7 +331,7 @@ class Method:
     ) -> NoReturn:
         """Raise the same error as Python for a wrong call."""
         try:
-            self.signature.python.bind(None, *args, **kwargs)
+            self.signature.python.bind(*self.signature.selves, *args, **kwargs)
         except TypeError as wrong_call:
             raise TypeError(f"{self.label}: {wrong_call}") from None
         raise TypeError(f"{self.label}: {error}") from error

@@ -84,6 +84,7 @@ class TypedFSM(FSM, Generic[_S]):
             machine._decimals.follow()
             machine._last_command = self._last_command
         self.rules = ActiveRules(self.machines, {})
+        self.cluster.attach(self.application, self._compared_table)
         self.digest: Final = digest(
             {name: one.description() for name, one in self.rules.of.items()}
         )
@@ -104,6 +105,9 @@ class TypedFSM(FSM, Generic[_S]):
         """Check each command and query from now on. The arguments are those of `Inspector`."""
         self.inspector = Inspector(lambda: self.rules, report, is_paced=is_paced)
         self.application._around_query = self.inspector.around_query
+
+    def _compared_table(self) -> Table:
+        return self.rules.of[self.application._prefix].compared
 
     def _last_command(self) -> tuple[int, int]:
         return self.history.index, self.history.time_ns

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import copy
 import random
+from collections.abc import Generator
+from contextlib import contextmanager
 from contextvars import ContextVar
 from enum import Enum
 from typing import Any, Final, NamedTuple, Protocol, TypeVar, cast
@@ -27,6 +29,17 @@ FINAL_ERRORS: Final = (EntryTooLargeError, OverloadedError, RequestReusedError, 
 
 IS_URGENT: Final = ContextVar("rafthttp_is_urgent", default=False)
 """Whether the present call keeps a lock or a job going. It then needs no admission at its node."""
+
+
+@contextmanager
+def urgently() -> Generator[None]:
+    """Set `IS_URGENT` for a block."""
+    was_urgent = IS_URGENT.get()
+    IS_URGENT.set(True)
+    try:
+        yield
+    finally:
+        IS_URGENT.set(was_urgent)  # `reset` fails if the collector closes the coroutine
 
 
 class NoAccessError(TimedOutError):

@@ -1,0 +1,180 @@
+"""The arguments of a task and the value of a broadcast, as the body of a message.
+
+A body is msgpack `[has_stored_names, args, kwargs]`, with the trees of a `Writer`. A command names
+classes as its state machine stores them, so all copies write the same bytes, whichever tasks their
+release declares. Any other caller uses the classes' own names.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import cached_property, lru_cache
+from typing import Any, Final
+
+from rafthttp.features.jobs.job import check_name
+from rafthttp.features.queues import calls
+from rafthttp.features.queues.operations import Put
+from rafthttp.raft.support.durations import Duration
+from rafthttp.state.encoding.methods import Method, MethodSignature
+from rafthttp.state.values.annotations.declared import form_of
+from rafthttp.state.values.annotations.types import Types
+from rafthttp.state.values.packing import (
+    ARGUMENT_DEPTH_MAX,
+    RefusedError,
+    UnnamedClassError,
+    UnreadableError,
+    pack,
+    unpack,
+)
+from rafthttp.state.values.reader import Reader
+from rafthttp.state.values.table import Table
+from rafthttp.state.values.writer import Writer
+
+QUEUE_PREFIX: Final = "task/"
+DECLARED: Final = "_raft_task"
+"""Attribute of a function that is a task: its `Signature`."""
+
+OPTIONS: Final = ("delay", "key", "priority", "expires")
+
+
+class Signature:
+    """The name and the parameters of a task."""
+
+    def __init__(self, name: str, function: Callable[..., Any]) -> None:
+        self.name = name
+        self._function = function
+
+    @cached_property
+    def method(self) -> Method:
+        """Checks the arguments. It raises `TypeError` for a parameter that cannot be kept."""
+        types = Types()
+        signature = MethodSignature("", self._function, types, is_method=False)
+        for name in OPTIONS:
+            parameter = signature.python.parameters.get(name)
+            if parameter is not None and parameter.kind is not parameter.POSITIONAL_ONLY:
+                raise TypeError(
+                    f"the task {self.name} has a parameter {name}, which is an option of enqueue."
+                    " Rename it, or put a / behind it"
+                )
+        return Method(signature, "", types.table(signature.defaults()), is_query=False)
+
+    def write(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes:
+        """Check arguments, and return their body. The runner adds the defaults."""
+        method = self.method
+        method.bound(args, kwargs)
+        given = method.given(args, kwargs)
+        method.write(given, method.table)
+        return _written(method.table, (), given, has_stored_names=False)
+
+    def read(self, body: bytes, stored: Table) -> tuple[Any, ...]:
+        """Return all arguments in a body by position, or raise `TypeError` if they do not fit."""
+        method = self.method
+        args, kwargs = read_body(body, method.table, stored)
+        method.bound(args, kwargs)
+        return method.checked(method.given(args, kwargs))
+
+
+def task_call(
+    task: Callable[..., Any] | Signature | str,
+    args: Sequence[Any],
+    kwargs: Mapping[str, Any],
+    delay: Duration,
+    key: str | None,
+    priority: int,
+    expires: Duration | None,
+) -> calls.Call[int]:
+    """Return the call for `enqueue` of a node or a client."""
+    queue, signature = _find(task)
+    body = write_body(args, kwargs) if signature is None else signature.write(args, kwargs)
+    return calls.put(queue, body, priority=priority, delay=delay, expires=expires, key=key)
+
+
+def put_in_command(
+    table: Table,
+    task: Callable[..., Any] | str,
+    args: Sequence[Any],
+    kwargs: Mapping[str, Any],
+    delay: Duration,
+    key: str | None,
+    priority: int,
+    expires: Duration | None,
+) -> Put:
+    """Return the operation for `StateMachine.enqueue`, whose table has the stored names."""
+    try:
+        body = _written(table, args, kwargs, has_stored_names=True)
+    except RefusedError as error:
+        raise TypeError(f"an argument of self.enqueue cannot be kept: {error}") from None
+    return calls.put_of(_find(task)[0], body, priority, delay, expires, key)
+
+
+def write_body(args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes:
+    """Return the body for values without annotations, or raise `TypeError`."""
+    classes: tuple[type, ...] = ()
+    while True:
+        try:
+            return _written(_table_for(classes), args, kwargs, has_stored_names=False)
+        except UnnamedClassError as error:
+            if error.kind in classes or form_of(error.kind) is None:
+                raise TypeError(str(error)) from None
+            classes += (error.kind,)
+        except RefusedError as error:
+            raise TypeError(str(error)) from None
+
+
+def read_body(body: bytes, own: Table, stored: Table) -> tuple[list[Any], dict[str, Any]]:
+    """Return the values in a body, or raise `TypeError`.
+
+    Args:
+        body: of a message.
+        own: has the classes that the reader expects.
+        stored: that of the state machine.
+    """
+    try:
+        has_stored_names, args, kwargs = unpack(body)
+        reader = Reader(stored if has_stored_names else own)
+        values = [reader.value(one) for one in args]
+        reader.values(kwargs)
+    except (UnreadableError, ValueError, TypeError, AttributeError) as error:
+        raise TypeError(f"the message cannot be read: {error}") from error
+    return values, kwargs
+
+
+@lru_cache(maxsize=256)
+def read_value(kind: Any) -> Callable[[bytes], Any]:
+    """Return what reads the body of a broadcast, and raises `TypeError` unless it is a `kind`."""
+
+    def subscribe(value: Any) -> None: ...
+
+    subscribe.__annotations__ = {"value": kind}
+    signature = Signature("subscribe", subscribe)
+    table = signature.method.table
+    return lambda body: signature.read(body, table)[0]
+
+
+@lru_cache(maxsize=256)
+def _table_for(annotations: tuple[Any, ...]) -> Table:
+    """Return the table of the classes that some annotations name."""
+    types = Types()
+    for annotation in annotations:
+        types.add(annotation, "the value")
+    return types.table()
+
+
+def _find(task: Callable[..., Any] | Signature | str) -> tuple[str, Signature | None]:
+    """Return the queue of a task, and its signature unless it is only named."""
+    if isinstance(task, str):
+        check_name(task, "task")
+        return QUEUE_PREFIX + str.__str__(task), None
+    signature = task if isinstance(task, Signature) else getattr(task, DECLARED, None)
+    if signature is None:
+        raise TypeError(f"{task!r:.100} is no task: give it @node.task, or pass the name of a task")
+    return QUEUE_PREFIX + signature.name, signature
+
+
+def _written(
+    table: Table, args: Sequence[Any], kwargs: Mapping[str, Any], *, has_stored_names: bool
+) -> bytes:
+    writer = Writer(table, ARGUMENT_DEPTH_MAX)
+    writer.is_strict, writer.is_tolerant = True, False
+    trees = [writer.tree(one) for one in args]
+    return pack([has_stored_names, trees, {name: writer.tree(one) for name, one in kwargs.items()}])

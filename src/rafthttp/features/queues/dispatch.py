@@ -1,0 +1,267 @@
+"""`Dispatch`: the messages of all queues, and the rules by which they reach consumers.
+
+After each command, no consumer with room could get another message. So a new message only needs the
+first idle consumer of its queue, and a consumer with new room only needs its own queues.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Iterable
+from heapq import heapify, heappop, heappush
+from typing import Final
+
+from rafthttp.features.cache.state import CacheState
+from rafthttp.features.locks.state import Locks
+from rafthttp.features.queues import records
+from rafthttp.features.queues.records import (
+    ALONE,
+    LANE_BY_LOSSES,
+    SUSPECT,
+    USUAL,
+    Consumer,
+    Ending,
+    Message,
+    Queue,
+    number_in,
+)
+from rafthttp.state.expiring import REMOVALS_MAX
+
+_DELIVERY_BITS: Final = 20
+"""Deliveries are numbered by the log index, so the restore of a backup repeats no number."""
+
+_SLACK: Final = 64
+"""A heap is made anew if it has so many items more than twice those that still count."""
+
+
+class Dispatch(Locks, CacheState):
+    """The fields of `QueueState`. Its commands call these methods."""
+
+    message_queues: dict[str, Queue]
+    consumers: dict[str, Consumer]
+    """By the names of their claims."""
+    timers: list[tuple[int, int, str]]
+    """A heap of the time, the number and the queue of messages that become due or expire."""
+    timers_kept: int
+    """How many of them still counted when the heap was last made anew."""
+    dead_letters: OrderedDict[int, Message]
+    dead_bytes: int
+    queued_bytes: int
+    queued_bytes_max: int
+    """0 for the default."""
+    last_message: int
+    last_delivery: int
+
+    def _queue(self, name: str) -> Queue:
+        return self.message_queues.get(name) or self.message_queues.setdefault(name, Queue())
+
+    def _forget_unused(self, name: str) -> None:
+        queue = self.message_queues.get(name)
+        if queue and not (
+            queue.size_bytes or queue.consumers or queue.dead or queue.size_bytes_max
+        ):
+            del self.message_queues[name]
+
+    def _resize(self, queue: Queue, growth: int) -> None:
+        queue.size_bytes += growth
+        self.queued_bytes += growth
+
+    # -- messages that nobody holds
+
+    def _admit(self, message: Message) -> None:
+        """Add a new message, or a revived one."""
+        queue = self._queue(message.queue)
+        self._resize(queue, message.cost)
+        if message.key:
+            queue.keys[message.key] = message.number
+        self._place(queue, message)
+
+    def _place(self, queue: Queue, message: Message) -> None:
+        """Let a message wait, be delayed or expire, as its times say."""
+        if 0 < message.expires_ns <= self.clock_ns:
+            queue.expired += 1
+            self._drop(queue, message)
+            return
+        message.since_ms, time_ns = self.entry._time_ns // 10**6, message.expires_ns
+        if message.due_ns > self.clock_ns:
+            queue.delayed[message.number] = message
+            time_ns = min(time_ns or message.due_ns, message.due_ns)
+        else:
+            queue.waiting[message.number] = message
+            heappush(queue.lanes[LANE_BY_LOSSES[message.losses]], message.rank)
+        if time_ns:
+            self._set_timer(time_ns, message)
+
+    def _drop(self, queue: Queue, message: Message) -> None:
+        self._resize(queue, -message.cost)
+        queue.keys.pop(message.key, None)
+
+    def _set_timer(self, time_ns: int, message: Message) -> None:
+        heappush(self.timers, (time_ns, message.number, message.queue))
+        if len(self.timers) > 2 * self.timers_kept + _SLACK:
+            self.timers = sorted({one for one in self.timers if self._timed(one)})
+            self.timers_kept = len(self.timers)
+
+    def _timed(self, timer: tuple[int, int, str]) -> Message | None:
+        """Return the message of a timer, unless that no longer counts."""
+        time_ns, number, name = timer
+        if (queue := self.message_queues.get(name)) is None:
+            return None
+        if message := queue.delayed.get(number):
+            return message if time_ns in (message.due_ns, message.expires_ns) else None
+        message = queue.waiting.get(number)
+        return message if message and time_ns == message.expires_ns else None
+
+    def _pass_time(self) -> None:
+        """Let messages become due or expire, by the present time in the log."""
+        names: dict[str, None] = {}
+        for _ in range(REMOVALS_MAX):
+            if not self.timers or self.timers[0][0] > self.clock_ns:
+                break
+            if message := self._timed(heappop(self.timers)):
+                queue = self.message_queues[message.queue]
+                del (queue.delayed if message.number in queue.delayed else queue.waiting)[
+                    message.number
+                ]
+                self._place(queue, message)
+                names[message.queue] = None
+        for name in names:
+            queue = self.message_queues[name]
+            for lane in queue.lanes:
+                if len(lane) > 2 * len(queue.waiting) + _SLACK:
+                    lane[:] = [one for one in lane if number_in(one) in queue.waiting]
+                    heapify(lane)
+        self._offer(names)
+
+    # -- handing out
+
+    def _offer(self, names: Iterable[str]) -> None:
+        """Hand the messages of some queues to their idle consumers, one to each in turn."""
+        for name in names:
+            queue = self.message_queues.get(name)
+            if queue is None:
+                continue
+            for owner in list(queue.idle) if queue.lanes[SUSPECT] or queue.lanes[ALONE] else ():
+                if self.consumers[owner].has_room:
+                    self._give_next(owner, [queue])
+            while queue.idle and self._first(queue, USUAL) is not None:
+                owner, _ = queue.idle.popitem(last=False)
+                if self.consumers[owner].has_room:
+                    self._give_next(owner, [queue])
+                    queue.idle[owner] = None
+            self._forget_unused(name)
+
+    def _fill(self, owner: str) -> None:
+        """Give a consumer all that it has room for, and let it be idle if room is left."""
+        consumer = self.consumers[owner]
+        if not consumer.has_room:
+            return
+        queues = [self.message_queues[name] for name in consumer.queues]
+        busy = [queue for queue in queues if queue.waiting]
+        while self._give_next(owner, busy):
+            if not consumer.has_room:
+                return
+        for queue in queues:
+            queue.idle[owner] = None
+
+    def _first(self, queue: Queue, lane: int) -> int | None:
+        """Return the rank of the message that a lane may hand out now."""
+        heap = queue.lanes[lane]
+        while heap and number_in(heap[0]) not in queue.waiting:
+            heappop(heap)
+        return heap[0] if heap and not 0 < queue.held_max <= queue.held else None
+
+    def _give_next(self, owner: str, queues: list[Queue]) -> bool:
+        """Give a consumer the most urgent message that it may have, and return True if any."""
+        consumer = self.consumers[owner]
+        offers = [
+            (rank, lane, queue)
+            for queue in queues
+            for lane in consumer.open_lanes
+            if (rank := self._first(queue, lane)) is not None
+        ]
+        if not offers:
+            return False
+        _, lane, queue = min(offers)  # no two have the same rank
+        message = queue.waiting.pop(number_in(heappop(queue.lanes[lane])))
+        if message.key:
+            self._resize(queue, -len(message.key))
+            del queue.keys[message.key]
+            message.key = ""
+        message.times += 1
+        queue.held += 1
+        self.last_delivery = max(self.last_delivery + 1, self.entry.index << _DELIVERY_BITS)
+        consumer.last, consumer.lane = self.last_delivery, max(consumer.lane, lane)
+        consumer.held[consumer.last] = message
+        self.turns.hand_over(owner)
+        return True
+
+    # -- taking back
+
+    def _want(self, owner: str, wanted: dict[str, int], limit: int) -> list[str]:
+        """Change a consumer's wish, and return the queues to `_offer` afterwards."""
+        consumer = self.consumers[owner]
+        before, consumer.queues, consumer.limit = consumer.queues, list(wanted), limit
+        for name in before:
+            queue = self.message_queues[name]
+            queue.consumers -= 1
+            queue.idle.pop(owner, None)
+        for name, held_max in wanted.items():
+            queue = self._queue(name)
+            queue.consumers += 1
+            queue.held_max = held_max
+        return [*before, *wanted]
+
+    def _end(
+        self, consumer: Consumer, delivery: int, ending: Ending, pause_ns: int = 0, error: str = ""
+    ) -> str:
+        """End a delivery, and return its queue."""
+        message = consumer.held.pop(delivery)
+        queue = self.message_queues[message.queue]
+        queue.held -= 1
+        if LANE_BY_LOSSES[message.losses] != USUAL:
+            consumer.lane = USUAL
+        if ending in ("retry", "dead"):
+            message.attempts += 1
+            queue.failures += 1
+        message.error = error or message.error
+        if ending == "done":
+            queue.done += 1
+            self._drop(queue, message)
+        elif ending == "dead":
+            self._bury(queue, message)
+        else:
+            message.due_ns = pause_ns and self.clock_ns + pause_ns
+            self._place(queue, message)
+        return message.queue
+
+    def _lose(self, consumer: Consumer) -> list[str]:
+        """Take back the messages of a consumer that was lost, and return their queues."""
+        messages, consumer.held = list(consumer.held.values()), {}
+        for message in messages:
+            queue = self.message_queues[message.queue]
+            queue.held -= 1
+            queue.failures += 1
+            message.losses, message.error = message.losses + 1, "its consumer was lost"
+            if message.losses < len(LANE_BY_LOSSES):
+                self._place(queue, message)
+            else:
+                self._bury(queue, message)
+        return [message.queue for message in messages]
+
+    def _bury(self, queue: Queue, message: Message) -> None:
+        self._drop(queue, message)
+        message.since_ms = self.entry._time_ns // 10**6
+        self.dead_letters[message.number] = message
+        self.dead_bytes += message.cost
+        queue.dead += 1
+        while len(self.dead_letters) > 1 and (
+            len(self.dead_letters) > records.DEAD_MAX or self.dead_bytes > records.DEAD_BYTES_MAX
+        ):
+            self._forget_unused(self._unbury(next(iter(self.dead_letters))).queue)
+
+    def _unbury(self, number: int) -> Message:
+        message = self.dead_letters.pop(number)
+        self.dead_bytes -= message.cost
+        self.message_queues[message.queue].dead -= 1
+        return message

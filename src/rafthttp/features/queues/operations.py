@@ -1,0 +1,177 @@
+"""The operations of queues and broadcasts, as clients send them and as the log has them.
+
+An operation is msgpack `[kind, field, ...]`. Its answer is `[result, refusal]`, where the refusal
+is empty or the text of a `QueueFullError`. Never change the fields or the effect of a class that is
+no query, because logs have it.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, ClassVar, Final, TypeAlias
+
+from msgspec import Meta, Struct, msgpack
+
+from rafthttp.features.locks.claims import TTL_SECONDS_MIN
+from rafthttp.features.queues import records
+from rafthttp.features.queues.records import Ending
+from rafthttp.features.requests import Use
+from rafthttp.state.expiring import TTL_SECONDS_MAX
+
+LISTED_MAX: Final = 1000
+"""Queues or messages in an answer for operators."""
+TOPICS_MAX: Final = 64
+
+_Name: TypeAlias = Annotated[str, Meta(min_length=1, max_length=records.NAME_LENGTH_MAX)]
+_Text: TypeAlias = Annotated[str, Meta(max_length=records.NAME_LENGTH_MAX)]
+_Body: TypeAlias = Annotated[bytes, Meta(max_length=records.BODY_SIZE_BYTES_MAX)]
+_Count: TypeAlias = Annotated[int, Meta(ge=0, le=(1 << 63) - 1)]
+_Ns: TypeAlias = Annotated[int, Meta(ge=0, le=TTL_SECONDS_MAX * 10**9)]
+_Error: TypeAlias = Annotated[str, Meta(max_length=records.ERROR_LENGTH_MAX)]
+_Consumer: TypeAlias = Annotated[str, Meta(pattern=f"^{records.CLAIM_PREFIX}", max_length=64)]
+
+Settled: TypeAlias = tuple[_Count, Ending, _Ns, _Error]
+"""The number of a delivery, how it has ended, the pause before the next one, and its error."""
+Wish: TypeAlias = tuple[
+    Annotated[dict[_Name, _Count], Meta(max_length=records.QUEUES_MAX)],
+    Annotated[int, Meta(ge=0, le=records.HELD_MAX)],
+]
+"""The `Queue.held_max` of each queue that a consumer wants, and its `Consumer.limit`."""
+
+
+class _Operation(Struct, array_like=True, tag=str.lower, forbid_unknown_fields=True):
+    is_query: ClassVar[bool] = False
+
+
+class _Query(_Operation):
+    is_query: ClassVar[bool] = True
+
+
+class Put(_Operation):
+    """Add a message; see `calls.put`. The result is its number."""
+
+    queue: _Name
+    body: _Body
+    priority: Annotated[int, Meta(ge=-records.PRIORITY_MAX, le=records.PRIORITY_MAX)]
+    delay_ns: _Ns
+    expires_ns: _Ns | None
+    key: Annotated[str, Meta(max_length=records.KEY_LENGTH_MAX)]
+    length_max: _Count
+
+
+class Publish(_Operation):
+    """Broadcast a body. The result is the log index."""
+
+    topic: _Name
+    body: _Body
+
+
+class Purge(_Operation):
+    """Remove the messages that nobody holds, or the dead letters. The result is their number."""
+
+    queue: _Name
+    is_dead: bool
+
+
+class Revive(_Operation):
+    """Let some dead letters of a queue, or all, wait again. The result is their number."""
+
+    queue: _Name
+    numbers: Annotated[list[_Count], Meta(max_length=records.DEAD_MAX)] | None
+
+
+class Limit(_Operation):
+    """Set the limit of a queue, or without a name that of all. With 0 it is the default."""
+
+    queue: _Text
+    size_bytes: _Count
+
+
+class Join(_Operation):
+    """Add a consumer that wants nothing yet, with a claim of its name. The result is the fence."""
+
+    consumer: _Consumer
+    owner: _Text
+    ttl: Annotated[float, Meta(ge=TTL_SECONDS_MIN, le=3600)]
+
+
+class Work(_Operation):
+    """Renew a consumer's claim, and make its changes.
+
+    The result is the number of its latest delivery, or nil if the consumer is gone.
+
+    Attributes:
+        turn: counts these operations. A repetition, or one that was overtaken, changes nothing.
+        fetches: the queues of which to hand out one message each, whatever the consumer wants.
+        leaves: whether the consumer returns the rest of its messages, and ends.
+    """
+
+    consumer: _Consumer
+    fence: _Count
+    turn: _Count
+    wish: Wish | None
+    settled: Annotated[list[Settled], Meta(max_length=records.HELD_MAX)]
+    fetches: Annotated[list[_Name], Meta(max_length=records.HELD_MAX)]
+    leaves: bool
+
+
+class Receive(_Query):
+    """Wait a short time for the deliveries of a consumer behind a number.
+
+    The result is a list of `Received`, or nil if the consumer is gone.
+    """
+
+    consumer: _Consumer
+    fence: _Count
+    after: _Count
+
+
+class Listen(_Query):
+    """Wait a short time for broadcasts behind a log index. The result is a `Heard`.
+
+    Attributes:
+        topics: None for all.
+        after: None to wait for nothing, and to learn the present index.
+    """
+
+    topics: Annotated[list[_Name], Meta(max_length=TOPICS_MAX)] | None
+    after: _Count | None
+
+
+class Count(_Query):
+    """Read the `Figures` of one queue, or of the first ones behind the name `after`."""
+
+    queue: _Name | None
+    prefix: _Text
+    after: _Text
+
+
+class Peek(_Query):
+    """Read the first messages or dead letters of a queue, as `Peeked`."""
+
+    queue: _Name
+    is_dead: bool
+    count: Annotated[int, Meta(ge=0, le=LISTED_MAX)]
+
+
+Received: TypeAlias = tuple[int, int, str, bytes, int, int, int]
+"""The number of a delivery, and its message's number, queue, body, attempts, losses and times."""
+
+Change: TypeAlias = Put | Publish | Purge | Revive | Limit
+Operation: TypeAlias = Change | Join | Work | Receive | Listen | Count | Peek
+
+
+class UseQueues(Use, frozen=True):
+    """A client's request with one of these operations."""
+
+    subject: ClassVar[str] = "a queue or a broadcast"
+    decoder: ClassVar[msgpack.Decoder[Any]] = msgpack.Decoder(Operation)
+
+
+encode: Final = msgpack.Encoder().encode
+decode_change: Final = msgpack.Decoder(Change).decode
+decode_work: Final = msgpack.Decoder(Join | Work).decode
+
+
+def answer_with(result: object, refusal: str = "") -> bytes:
+    """Return an encoded answer."""
+    return encode((result, refusal))

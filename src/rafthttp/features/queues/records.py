@@ -1,0 +1,191 @@
+"""What the state keeps of queues, and their limits. All of this is part of the stored format."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from dataclasses import dataclass, field
+from typing import Final, Literal, TypeAlias
+
+from msgspec import Struct
+
+SINCE: Final = 8
+"""The version of `ClusterState` that has queues and broadcasts."""
+
+NAME_LENGTH_MAX: Final = 500
+KEY_LENGTH_MAX: Final = 1024
+ERROR_LENGTH_MAX: Final = 500
+BODY_SIZE_BYTES_MAX: Final = 8 << 20
+PRIORITY_MAX: Final = 32767
+HELD_MAX: Final = 10_000
+"""Messages with one consumer."""
+QUEUES_MAX: Final = 10_000
+
+SIZE_BYTES_DEFAULT: Final = 64 << 20
+TOTAL_BYTES_DEFAULT: Final = 256 << 20
+MESSAGE_COST_BYTES: Final = 400
+"""About what Python needs for a message, beside its body and its key."""
+
+DEAD_MAX: Final = 10_000
+DEAD_BYTES_MAX: Final = 32 << 20
+"""Of the dead letters of all queues. Beyond either, the oldest one is dropped."""
+
+USUAL, SUSPECT, ALONE = LANES = range(3)
+"""A consumer holds only one message that is `SUSPECT`, and none beside one that must be `ALONE`.
+So a message that kills its consumers takes no other with it."""
+LANE_BY_LOSSES: Final = (USUAL, USUAL, SUSPECT, SUSPECT, ALONE)
+"""After one more loss, a message is a dead letter."""
+
+CLAIM_PREFIX: Final = "consumer/"
+
+_NUMBER_BITS: Final = 47
+
+Place: TypeAlias = Literal["waiting", "delayed", "dead"]
+Ending: TypeAlias = Literal["done", "retry", "return", "dead"]
+
+
+@dataclass(slots=True)
+class Message:
+    """A message that waits, is delayed, is held, or is dead.
+
+    Attributes:
+        number: higher for each later message.
+        key: merges later messages into it; empty once it was handed out.
+        since_ms: when it began to wait or died, by the leader's clock.
+        due_ns: when its delay ends, by the log's clock.
+        expires_ns: when it is dropped unless it is held; 0 for never.
+        times: how often it was handed out.
+        attempts: how many of those have ended with "retry" or "dead".
+        losses: how many have ended with the loss of its consumer.
+    """
+
+    number: int
+    queue: str
+    body: bytes
+    priority: int = 0
+    key: str = ""
+    since_ms: int = 0
+    due_ns: int = 0
+    expires_ns: int = 0
+    times: int = 0
+    attempts: int = 0
+    losses: int = 0
+    error: str = ""
+
+    @property
+    def cost(self) -> int:
+        """How much it counts towards the limits."""
+        return MESSAGE_COST_BYTES + len(self.body) + len(self.key)
+
+    @property
+    def rank(self) -> int:
+        """Lower for a message that is handed out earlier; see `number_in`."""
+        return (-self.priority << _NUMBER_BITS) + self.number
+
+
+def number_in(rank: int) -> int:
+    """Return the number of the message with a `Message.rank`."""
+    return rank & (1 << _NUMBER_BITS) - 1
+
+
+@dataclass(slots=True)
+class Queue:
+    """One queue. It exists while it has a message, a dead letter, a consumer or its own limit.
+
+    Attributes:
+        waiting: by their numbers, the one that has waited longest first.
+        delayed: by their numbers.
+        lanes: for each of `LANES`, a heap of ranks. It may have those of expired messages.
+        keys: the number of the message with each key.
+        idle: the consumers that may have room, the next one first.
+        held_max: how many messages all consumers together may hold; 0 for any number.
+        size_bytes: of the messages that wait, are delayed or are held.
+        size_bytes_max: 0 for the default.
+        done: like `failures` and `expired`, a count since the queue exists.
+    """
+
+    waiting: dict[int, Message] = field(default_factory=dict)
+    delayed: dict[int, Message] = field(default_factory=dict)
+    lanes: list[list[int]] = field(default_factory=lambda: [[] for _ in LANES])
+    keys: dict[str, int] = field(default_factory=dict)
+    idle: OrderedDict[str, None] = field(default_factory=OrderedDict)
+    consumers: int = 0
+    held: int = 0
+    held_max: int = 0
+    dead: int = 0
+    size_bytes: int = 0
+    size_bytes_max: int = 0
+    done: int = 0
+    failures: int = 0
+    expired: int = 0
+
+
+@dataclass(slots=True)
+class Consumer:
+    """A consumer. It exists as long as the claim that has its name.
+
+    Attributes:
+        fence: of that claim.
+        turn: of its latest `Work`.
+        queues: those that it wants.
+        limit: how many messages it may hold.
+        held: by the numbers of their deliveries, which rise.
+        last: the number of its latest delivery.
+        lane: the highest of the messages that it holds.
+    """
+
+    fence: int
+    turn: int = 0
+    queues: list[str] = field(default_factory=list)
+    limit: int = 0
+    held: dict[int, Message] = field(default_factory=dict)
+    last: int = 0
+    lane: int = USUAL
+
+    @property
+    def has_room(self) -> bool:
+        """Whether it may get another message."""
+        return len(self.held) < self.limit and self.lane != ALONE
+
+    @property
+    def open_lanes(self) -> range:
+        """The lanes from which it may get its next message."""
+        if not self.held:
+            return LANES
+        return range((ALONE, SUSPECT, USUAL)[self.lane])
+
+
+class Figures(Struct, frozen=True):
+    """One queue, for operators.
+
+    Attributes:
+        waiting: messages that are due, and that no consumer holds.
+        oldest_age: seconds for which the oldest of them has waited.
+        failures: deliveries that have failed, or whose consumer was lost.
+    """
+
+    name: str
+    waiting: int
+    delayed: int
+    held: int
+    dead: int
+    consumers: int
+    size_bytes: int
+    size_bytes_max: int
+    oldest_age: float | None
+    done: int
+    failures: int
+    expired: int
+
+
+class Peeked(Struct, frozen=True):
+    """One message, for operators. `body` is only the beginning of its `size_bytes`."""
+
+    number: int
+    state: Place
+    priority: int
+    attempts: int
+    losses: int
+    age: float
+    error: str
+    size_bytes: int
+    body: bytes

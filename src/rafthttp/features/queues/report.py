@@ -1,0 +1,101 @@
+"""Summarize the queues in one member's copy, for operators: names and figures.
+
+Bodies and the texts of errors are left out. This module has no clock and no network.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Iterator
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from rafthttp.features.feature import Family, shortened
+from rafthttp.features.queues.records import Figures
+from rafthttp.features.queues.state import QueueState
+
+LISTED_MAX: Final = 50
+"""These take less than 80 kB of JSON, which fits beside the jobs and the cache."""
+
+MEASURED_MAX: Final = 200
+"""How many queues have metrics of their own. Each name makes 11 series for Prometheus."""
+
+NEARLY_FULL: Final = 0.8
+"""The share of a limit from which the dashboard, `status` and the alerts warn."""
+
+
+class QueueSummary(Struct, frozen=True):
+    """The queues of a cluster.
+
+    Attributes:
+        total: how many there are.
+        waiting: the messages that wait for a consumer, in all queues.
+        dead: the dead letters of all queues.
+        unserved: how many queues have waiting messages and no consumer.
+        size_bytes: of the messages of all queues.
+        size_bytes_max: the limit for all queues together.
+        listed: the first 50: the nearly full ones, the unserved ones, those with dead letters, and
+            the rest; each the one with the oldest message first.
+    """
+
+    total: int
+    waiting: int
+    dead: int
+    unserved: int
+    size_bytes: int
+    size_bytes_max: int
+    listed: list[Figures]
+
+
+def summarize_queues(
+    state: QueueState, unix_now: float, listed_max: int = LISTED_MAX
+) -> QueueSummary:
+    """Return a summary of a bounded size. Call it on the node's event loop."""
+    queues = [state.figures_of(name, unix_now) for name in state.message_queues]
+    first = heapq.nsmallest(listed_max, queues, key=_rank)
+    return QueueSummary(
+        len(queues),
+        sum(one.waiting for one in queues),
+        sum(one.dead for one in queues),
+        sum(map(_is_unserved, queues)),
+        state.queued_bytes,
+        state.queued_bytes_limit,
+        [replace(one, name=shortened(one.name)) for one in first],
+    )
+
+
+def _is_unserved(one: Figures) -> bool:
+    return one.waiting > 0 and not one.consumers
+
+
+def _rank(one: Figures) -> tuple[bool, bool, bool, float, str]:
+    has_room = one.size_bytes < NEARLY_FULL * one.size_bytes_max
+    return has_room, not _is_unserved(one), not one.dead, -(one.oldest_age or 0), one.name
+
+
+def queue_metrics(state: QueueState, unix_now: float) -> Iterator[Family]:
+    """Yield the totals, and the figures of the 200 queues that rank first."""
+    summary = summarize_queues(state, unix_now, MEASURED_MAX)
+    for name, text, total in (
+        ("queues", "Queues that the cluster has.", summary.total),
+        ("queues_size_bytes", "The messages of all queues together.", summary.size_bytes),
+        ("queues_limit_bytes", "The limit for all queues together.", summary.size_bytes_max),
+    ):
+        yield Family(name, text, [[total]])
+    for name, text, field, is_counter in (
+        ("waiting_messages", "Messages that wait for a consumer.", "waiting", False),
+        ("delayed_messages", "Messages that are not due yet.", "delayed", False),
+        ("held_messages", "Messages that consumers hold.", "held", False),
+        ("dead_letters", "Failed messages that can be revived.", "dead", False),
+        ("consumers", "Consumers that want messages of this queue.", "consumers", False),
+        ("oldest_age_seconds", "The age of the oldest waiting message.", "oldest_age", False),
+        ("size_bytes", "What the messages count towards the limit.", "size_bytes", False),
+        ("limit_bytes", "The size beyond which messages are refused.", "size_bytes_max", False),
+        ("done", "Messages that consumers have finished.", "done", True),
+        ("failures", "Attempts that failed.", "failures", True),
+        ("expired", "Messages that expired before a consumer got them.", "expired", True),
+    ):
+        samples = [(one.name, getattr(one, field) or 0) for one in summary.listed]
+        yield Family(f"queue_{name}", text, samples, ["name"], is_counter)

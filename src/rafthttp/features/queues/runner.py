@@ -1,0 +1,188 @@
+"""`TaskRunner`: consumes the queues of this process's tasks, and calls each as a job is called."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final
+
+from rafthttp.features.jobs.call import JobCall
+from rafthttp.features.jobs.job import Job, is_async
+from rafthttp.features.jobs.runner import pause_after, short_error
+from rafthttp.features.locks.hold import Hold
+from rafthttp.features.locks.leases import Lease
+from rafthttp.features.locks.lock import Lock
+from rafthttp.features.queues import calls, records
+from rafthttp.features.queues.arguments import Signature
+from rafthttp.features.queues.consumer import Consumer, Delivery
+from rafthttp.raft.errors import one_line
+from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.tasks import post, start_task
+from rafthttp.state.builtin_client import ClusterClient
+
+_log: Final = logging.getLogger("rafthttp.queues")
+
+_FINISH_SECONDS: Final = 1.2
+"""How long a stop lets tasks go on before it cancels them. A member process has 2 s for its end."""
+_LEAVE_SECONDS: Final = 2.0
+"""How long it then waits for the cluster; more than an election takes."""
+
+_UNFIT_TIMES_MAX: Final = 65
+"""With its pauses, a message whose arguments do not fit waits an hour for another release."""
+
+
+@dataclass(frozen=True, slots=True)
+class Task:
+    """A function with the arguments of `Node.task`."""
+
+    function: Callable[..., Any]
+    signature: Signature
+    attempts: int
+    timeout: float
+    concurrency: int
+
+
+class TaskRunner:
+    """Runs the tasks of this process, from one start to the next stop.
+
+    Args:
+        declared: the tasks, by their queues.
+        cluster: has the table of the application's state machine.
+        tasks: owns the runs.
+        wrapped: see `Jobs.wrapped`.
+    """
+
+    def __init__(
+        self,
+        declared: Mapping[str, Task],
+        cluster: ClusterClient,
+        tasks: Supervisor,
+        wrapped: Callable[[Job], Job],
+    ) -> None:
+        self._declared, self._fsm, self._tasks, self._wrapped = (
+            declared,
+            cluster.fsm,
+            tasks,
+            wrapped,
+        )
+        self._consumer = Consumer(self._take)
+        self._runs: set[asyncio.Task[None]] = set()
+        self._is_stopping = False
+
+    async def run(self, ask: calls.Ask) -> None:
+        """Work until cancelled. Then end the runs, and return their messages."""
+        limits = {queue: task.concurrency for queue, task in self._declared.items()}
+        self._consumer.want(limits, min(sum(limits.values()), records.HELD_MAX))
+        consuming = start_task(self._consumer.run(ask, self._tasks.owner))
+        try:
+            await asyncio.shield(consuming)
+        finally:
+            try:
+                await self._end_runs()
+                self._consumer.leave()
+                await asyncio.wait([consuming], timeout=_LEAVE_SECONDS)
+            finally:
+                consuming.cancel()
+
+    async def _end_runs(self) -> None:
+        self._is_stopping = True
+        if self._runs:
+            self._consumer.want((), 0)
+            _, left = await asyncio.wait(self._runs, timeout=_FINISH_SECONDS)
+            for run in left:
+                run.cancel()
+            if left:
+                await asyncio.wait(left)
+
+    def _take(self, delivery: Delivery) -> None:
+        if self._is_stopping:
+            self._consumer.settle(delivery.number, "return")
+            return
+        task = self._declared[delivery.queue]
+        run = self._tasks.start(
+            f"runs the task {task.signature.name}", self._attempt(task, delivery)
+        )
+        self._runs.add(run)
+        run.add_done_callback(self._runs.discard)
+
+    async def _attempt(self, task: Task, delivery: Delivery) -> None:
+        try:
+            values = task.signature.read(delivery.body, self._fsm.rules.of[""].table)
+        except Exception as error:  # noqa: BLE001 - also of the application's annotations
+            self._put_off(task, delivery, error)
+            return
+        job, hold = self._wrapped(_job_of(task, values)), _endless_hold(delivery)
+        call = JobCall(job, Lock._of(hold), None)
+        try:
+            await call.run(self._tasks)
+        finally:
+            # Nothing can cancel a thread. Until it returns, the message must go to nobody else.
+            ended, loop = asyncio.Event(), asyncio.get_running_loop()
+            hold.give_back = partial(post, loop, ended.set)
+            try:
+                if not hold.leave():
+                    await ended.wait()
+            finally:
+                if not hold.threads:
+                    self._settle(task, delivery, job, call)
+
+    def _settle(self, task: Task, delivery: Delivery, job: Job, call: JobCall) -> None:
+        if call.ending is None or call.ending == "done":
+            self._consumer.settle(delivery.number, call.ending or "return")
+            return
+        attempt, error = delivery.attempts + 1, short_error(job, call) or ""
+        is_last, pause = attempt >= task.attempts, pause_after(attempt)
+        _log.error(
+            "the task %s %s in attempt %d of %d (message %d). %s",
+            job.name,
+            call.ending,
+            attempt,
+            task.attempts,
+            delivery.message,
+            _DEAD if is_last else f"It is tried again in {pause:g} s",
+            exc_info=call.error,
+        )
+        self._consumer.settle(delivery.number, "dead" if is_last else "retry", pause, error)
+
+    def _put_off(self, task: Task, delivery: Delivery, error: Exception) -> None:
+        is_last, pause = delivery.times >= _UNFIT_TIMES_MAX, pause_after(delivery.times)
+        if is_last or delivery.times == 1:
+            _log.error(
+                "the arguments of message %d do not fit the task %s of this release: %s. %s",
+                delivery.message,
+                task.signature.name,
+                one_line(str(error)),
+                _DEAD if is_last else "It waits for about an hour for a release that fits",
+            )
+        self._consumer.settle(delivery.number, "dead" if is_last else "return", pause, str(error))
+
+
+_DEAD: Final = "It is a dead letter now: `rafthttp queue revive` lets it run again"
+
+
+def _job_of(task: Task, values: tuple[Any, ...]) -> Job:
+    """Return a job that calls a task with these arguments."""
+    keywords = task.signature.method.signature.keywords
+    args = values[: len(values) - len(keywords)]
+    kwargs = dict(zip(keywords, values[len(args) :], strict=True))
+
+    def on_thread(_: Lock) -> object:
+        return task.function(*args, **kwargs)
+
+    async def on_loop(_: Lock) -> object:
+        return await task.function(*args, **kwargs)
+
+    function = on_loop if is_async(task.function) else on_thread
+    return Job(task.signature.name, function, None, math.inf, retry=True, timeout=task.timeout)
+
+
+def _endless_hold(delivery: Delivery) -> Hold:
+    """Return a hold that counts the threads of one run. A task goes on if its consumer is lost."""
+    hold = Hold(f"task/{delivery.number}", math.inf, None)
+    hold.lease = Lease(hold.name, "", delivery.number, math.inf, math.inf, math.inf, is_first=True)
+    hold.enter()
+    return hold

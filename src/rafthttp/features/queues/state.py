@@ -1,0 +1,249 @@
+"""`QueueState`: the commands of queues and broadcasts, as a part of `ClusterState`.
+
+A consumer is a claim of `Locks`, so the leader removes one that is not renewed. Time is that of the
+cache, so `LogClock` writes an entry when a message is due.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from rafthttp.features.locks.claims import CLAIMS_MAX, too_many_claims
+from rafthttp.features.queues import operations, records
+from rafthttp.features.queues.arguments import put_in_command
+from rafthttp.features.queues.dispatch import Dispatch
+from rafthttp.features.queues.operations import Limit, Publish, Purge, Put, Revive, Work
+from rafthttp.features.queues.records import Consumer, Figures, Message, Queue
+from rafthttp.features.queues.ring import Ring
+from rafthttp.raft.errors import QueueFullError, VersionError, one_line
+from rafthttp.state.machine import StateMachine, command
+from rafthttp.state.values.table import Table
+
+ANY_TOPIC = ("topic",)
+"""With a topic added, the key in `Turns` for the broadcasts of that topic."""
+
+
+class QueueState(Dispatch):
+    """The queues, their consumers, and the position of the broadcasts."""
+
+    __slots__ = ("_ring",)
+
+    quiet_commands = ("change_queues",)
+
+    last_broadcast: int
+    """Its log index."""
+
+    @command
+    def change_queues(self, least_ns: int, operation: bytes) -> bytes:
+        """Apply one of `operations.Change`, and return its answer."""
+        change = operations.decode_change(operation)
+        self.advance_clock(least_ns)
+        self._pass_time()
+        try:
+            return operations.answer_with(self._change(change))
+        except QueueFullError as error:
+            return operations.answer_with(None, str(error))
+
+    @command
+    def consume(self, least_ns: int, operation: bytes) -> bytes:
+        """Apply a `Join` or a `Work`, and return its answer. No overload holds it up."""
+        change = operations.decode_work(operation)
+        self.advance_clock(least_ns)
+        self._pass_time()
+        if isinstance(change, Work):
+            return operations.answer_with(self._work(change))
+        if change.consumer not in self.consumers:
+            if len(self.claims) >= CLAIMS_MAX:
+                return operations.answer_with(None, str(too_many_claims()))
+            fence, _ = self.acquire(change.consumer, change.owner, change.consumer, change.ttl)
+            self.consumers[change.consumer] = Consumer(fence)
+        return operations.answer_with(self.consumers[change.consumer].fence)
+
+    @command
+    def trim_cache(self, least_ns: int) -> None:
+        """Do what the cache does, and let messages become due or expire."""
+        super().trim_cache(least_ns)
+        self._pass_time()
+
+    def has_removal(self, now_ns: int) -> bool:
+        """Return whether `trim_cache` has work (`Expiring.has_removal`)."""
+        return (bool(self.timers) and self.timers[0][0] <= now_ns) or super().has_removal(now_ns)
+
+    def attach(self, application: StateMachine, table: Callable[[], Table]) -> None:
+        """Take the messages of `StateMachine.enqueue` (`FeatureState.attach`)."""
+        super().attach(application, table)
+        application._put = partial(self._put_for, application, table)
+
+    # -- reads
+
+    @property
+    def ring(self) -> Ring:
+        """The last broadcasts of this copy. It begins anew after a snapshot that has others."""
+        if not hasattr(self, "_ring") or self._ring.last != self.last_broadcast:
+            self._ring = Ring(self.last_broadcast)
+        return self._ring
+
+    @property
+    def queued_bytes_limit(self) -> int:
+        """The limit of all queues together."""
+        return self.queued_bytes_max or records.TOTAL_BYTES_DEFAULT
+
+    def consumer_of(self, name: str, fence: int) -> Consumer | None:
+        """Return a consumer, unless it is gone."""
+        consumer = self.consumers.get(name)
+        return consumer if consumer and consumer.fence == fence else None
+
+    def figures_of(self, name: str, unix_now: float) -> Figures:
+        """Return the figures of a queue that exists."""
+        queue = self.message_queues[name]
+        oldest = next(iter(queue.waiting.values()), None)
+        return Figures(
+            name,
+            len(queue.waiting),
+            len(queue.delayed),
+            queue.held,
+            queue.dead,
+            queue.consumers,
+            queue.size_bytes,
+            queue.size_bytes_max or records.SIZE_BYTES_DEFAULT,
+            oldest and max(unix_now - oldest.since_ms / 1000, 0.0),
+            queue.done,
+            queue.failures,
+            queue.expired,
+        )
+
+    def dead_letters_of(self, name: str) -> list[Message]:
+        """Return those of one queue, the oldest first."""
+        return [message for message in self.dead_letters.values() if message.queue == name]
+
+    # -- changes
+
+    def _change(self, change: operations.Change) -> int | None:
+        match change:
+            case Put():
+                return self._put_message(change, self.clock_ns, may_refuse=True)
+            case Publish(topic, body):
+                self._broadcast(topic, body)
+                return self.entry.index
+            case Purge(name, is_dead):
+                return self._purge(name, is_dead)
+            case Revive(name, numbers):
+                return self._revive(name, numbers)
+            case Limit("", size_bytes):
+                self.queued_bytes_max = size_bytes
+            case Limit(name, size_bytes):
+                self._queue(name).size_bytes_max = size_bytes
+                self._forget_unused(name)
+        return None
+
+    def _broadcast(self, topic: str, body: bytes) -> None:
+        self.ring.add(self.entry.index, topic, body)
+        self.last_broadcast = self.entry.index
+        self.turns.wake(ANY_TOPIC)
+        self.turns.hand_over((*ANY_TOPIC, topic))
+
+    def _put_for(
+        self, application: StateMachine, table: Callable[[], Table], *arguments: Any
+    ) -> int:
+        """Add a message in the entry that the application's command has."""
+        log = application._log
+        assert log is not None, "`StateMachine.enqueue` has checked"
+        if self._active_version < records.SINCE:
+            raise VersionError(
+                "self.enqueue is new, and not all members know it yet. Raise the `version` of the"
+                " state machine, and enqueue only where self.entry.version is at least that"
+            )
+        put = put_in_command(table(), *arguments)
+        # Without a sender's `least_ns`, the log's clock may be far behind.
+        now_ns = max(self.clock_ns, log.appended_at_ns or 0)
+        number: int = self._run(log, partial(self._put_message, may_refuse=False), (put, now_ns))
+        return number
+
+    def _put_message(self, put: Put, now_ns: int, *, may_refuse: bool) -> int:
+        queue = self.message_queues.get(put.queue)
+        if queue and put.key in queue.keys:
+            return queue.keys[put.key]
+        message = Message(self.last_message + 1, put.queue, put.body, put.priority, put.key)
+        message.due_ns = put.delay_ns and now_ns + put.delay_ns
+        message.expires_ns = 0 if put.expires_ns is None else now_ns + put.expires_ns
+        if may_refuse:
+            self._check_room(put.queue, message.cost, put.length_max)
+        self.last_message = message.number
+        self._admit(message)
+        self._offer([put.queue])
+        return message.number
+
+    def _check_room(self, name: str, size_bytes: int, length_max: int = 0) -> None:
+        queue = self.message_queues.get(name) or Queue()
+        limit = queue.size_bytes_max or records.SIZE_BYTES_DEFAULT
+        remedy = "Start consumers, or raise the limit with `rafthttp queue limit`"
+        if queue.size_bytes + size_bytes > limit:
+            cause = f"it would exceed its limit of {limit:,} bytes"
+        elif self.queued_bytes + size_bytes > self.queued_bytes_limit:
+            cause = f"all queues would exceed their limit of {self.queued_bytes_limit:,} bytes"
+        elif 0 < length_max <= len(queue.waiting) + len(queue.delayed):
+            cause, remedy = f"it has {length_max:,} messages", "Start consumers"
+        elif name not in self.message_queues and len(self.message_queues) >= records.QUEUES_MAX:
+            cause, remedy = f"there are {records.QUEUES_MAX:,} others", "Purge unused queues"
+        else:
+            return
+        raise QueueFullError(f"nothing was added to the queue {one_line(name)}: {cause}. {remedy}")
+
+    def _purge(self, name: str, is_dead: bool) -> int:
+        queue = self._queue(name)
+        if is_dead:
+            messages = [self._unbury(one.number) for one in self.dead_letters_of(name)]
+        else:
+            messages = [*queue.waiting.values(), *queue.delayed.values()]
+            queue.waiting, queue.delayed, queue.lanes = {}, {}, Queue().lanes
+            for message in messages:
+                self._drop(queue, message)
+        self._forget_unused(name)
+        return len(messages)
+
+    def _revive(self, name: str, numbers: list[int] | None) -> int:
+        chosen = None if numbers is None else set(numbers)
+        dead = [one for one in self.dead_letters_of(name) if chosen is None or one.number in chosen]
+        if dead:
+            self._check_room(name, sum(one.cost for one in dead))
+        for one in dead:
+            self._unbury(one.number)
+            self._admit(Message(one.number, name, one.body, one.priority))
+        self._offer([name])
+        return len(dead)
+
+    def _work(self, work: Work) -> int | None:
+        owner, consumer = work.consumer, self.consumer_of(work.consumer, work.fence)
+        if consumer is None:
+            return None
+        if work.turn > consumer.turn + 1:  # a backup was restored, and the consumer is ahead of it
+            self._remove(work.fence)
+            return None
+        self.renew([work.fence])
+        if work.turn <= consumer.turn:
+            return consumer.last
+        consumer.turn = work.turn
+        names = [self._end(consumer, *one) for one in work.settled if one[0] in consumer.held]
+        if work.leaves:
+            names += [self._end(consumer, one, "return") for one in list(consumer.held)]
+            self._remove(work.fence)
+        else:
+            names += [] if work.wish is None else self._want(owner, *work.wish)
+            for name in work.fetches:
+                if name in self.message_queues and len(consumer.held) < records.HELD_MAX:
+                    self._give_next(owner, [self.message_queues[name]])
+            self._fill(owner)
+        self._offer(dict.fromkeys(names))
+        return consumer.last
+
+    def _remove(self, fence: int) -> None:
+        """Remove a claim, and take back the messages of its consumer."""
+        owner = self.claims[fence].name
+        super()._remove(fence)
+        if consumer := self.consumer_of(owner, fence):
+            names = self._want(owner, {}, 0) + self._lose(consumer)
+            del self.consumers[owner]
+            self._offer(dict.fromkeys(names))
+            self.turns.hand_over(owner)

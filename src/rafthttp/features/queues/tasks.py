@@ -1,0 +1,114 @@
+"""`Tasks`: functions that run once for each message of their queue (`Node.task`)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, TypeVar, overload
+
+from rafthttp.features.jobs.job import check_name, check_not_generator, name_of, timeout_of
+from rafthttp.features.jobs.jobs import Jobs
+from rafthttp.features.queues import calls, records
+from rafthttp.features.queues.arguments import DECLARED, QUEUE_PREFIX, Signature
+from rafthttp.features.queues.runner import Task, TaskRunner
+from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.support.durations import Duration
+from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.state.builtin_client import ClusterClient
+
+_F = TypeVar("_F", bound=Callable[..., Any])
+
+
+class Tasks:
+    """The tasks of an application. `Node.task` is one of these, and is used as a decorator.
+
+    Args:
+        cluster: the state that has all queues; None for a node with an `FSM`.
+        jobs: decides in which processes they run, and from when to when.
+        ask: that of the node.
+    """
+
+    def __init__(self, cluster: ClusterClient | None, jobs: Jobs, ask: calls.Ask) -> None:
+        self._cluster, self._jobs, self._ask = cluster, jobs, ask
+        self._tasks: dict[str, Task] = {}
+        """By their queues."""
+
+    @overload
+    def __call__(self, function: _F, /) -> _F: ...
+
+    @overload
+    def __call__(
+        self,
+        *,
+        name: str | None = None,
+        attempts: int = 5,
+        timeout: Duration | None = None,
+        concurrency: int = 10,
+    ) -> Callable[[_F], _F]: ...
+
+    def __call__(
+        self,
+        function: Any = None,
+        *,
+        name: str | None = None,
+        attempts: int = 5,
+        timeout: Duration | None = None,
+        concurrency: int = 10,
+    ) -> Any:
+        """Declare a function that runs on some process of the cluster after each `enqueue`.
+
+            @node.task(attempts=3, timeout=30)
+            async def receipt(order: Order) -> None: ...
+
+        It runs where jobs run, and a plain `def` on a thread. Its arguments have the types that
+        those of a command may have. A run may be repeated after a crash, even if it was complete.
+
+        Whatever the function raises is logged. It is tried again after a pause that grows from a
+        second to a minute. After the last attempt, its message is a dead letter.
+
+        Args:
+            function: the function, for a decorator without arguments.
+            name: identifies the task, so it stays the same in later releases. By default it is the
+                name of the function.
+            attempts: how often it may fail.
+            timeout: the time after which an attempt is cancelled, and counts as failed.
+            concurrency: how many runs the whole cluster may have at a time.
+
+        Raises:
+            ConfigError: an argument is out of bounds, or the node has a task of this name.
+            TypeError: a parameter cannot be kept, the function is a generator, or the node has no
+                `StateMachine`.
+            RuntimeError: the node has started its jobs.
+        """
+        if self._cluster is None:
+            raise TypeError("tasks need a StateMachine; an FSM has no place for them in its log")
+        attempts = calls.checked_number(attempts, "attempts", 1)
+        concurrency = calls.checked_number(concurrency, "concurrency", 1, records.HELD_MAX)
+        seconds = timeout_of(timeout)
+
+        def declare(function: Any) -> Any:
+            own_name = name_of(function, "task") if name is None else name
+            check_name(own_name, "task")
+            check_not_generator(function, f"the task {own_name}")
+            if QUEUE_PREFIX + own_name in self._tasks:
+                raise ConfigError(f"there are two tasks {own_name}. Give each its own with name=")
+            signature = Signature(own_name, function)
+            with suppress(NameError):  # an annotation may name a class that is defined later
+                _ = signature.method
+            self._jobs.add_task(own_name, function, self._run)
+            task = Task(function, signature, attempts, seconds, concurrency)
+            self._tasks[QUEUE_PREFIX + own_name] = task
+            with suppress(AttributeError):  # a bound method is enqueued by its name
+                setattr(function, DECLARED, signature)
+            return function
+
+        return declare if function is None else declare(function)
+
+    def find(self, task: Callable[..., Any] | str) -> Callable[..., Any] | Signature | str:
+        """Return the signature for the name of a declared task, and anything else as it is."""
+        found = self._tasks.get(QUEUE_PREFIX + task) if isinstance(task, str) else None
+        return task if found is None else found.signature
+
+    async def _run(self, tasks: Supervisor) -> None:
+        assert self._cluster is not None, "only then can a task be declared"
+        await TaskRunner(self._tasks, self._cluster, tasks, self._jobs.wrapped).run(self._ask)

@@ -1,0 +1,29 @@
+"""`enqueued`: the tasks that the commands of a unit test have enqueued."""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from rafthttp.features.queues.arguments import QUEUE_PREFIX, put_in_command
+from rafthttp.state.machine import StateMachine
+
+
+class Enqueued(NamedTuple):
+    """One call of `self.enqueue`: the name of the task, and its arguments."""
+
+    task: str
+    args: tuple[Any, ...]
+    kwargs: dict[str, Any]
+
+
+def enqueued(machine: StateMachine) -> list[Enqueued]:
+    """Return what the commands of a state machine have enqueued, if no node runs it.
+
+    Raises:
+        TypeError: a node would have refused an argument.
+    """
+    table = machine._definition.table
+    return [
+        Enqueued(put_in_command(table, *one).queue.removeprefix(QUEUE_PREFIX), one[1], one[2])
+        for one in machine._enqueued
+    ]

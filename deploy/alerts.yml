@@ -205,3 +205,46 @@ groups:
         annotations:
           summary: "The cache's namespace {{ $labels.name }} of {{ $labels.job }} is full, and evicts keys before their time"
           description: Raise its size_max. Exclude the names of namespaces that may lose keys, such as those for pages.
+
+      - alert: RaftQueueMessageOld
+        expr: |
+          max by (job, name) (raft_queue_oldest_age_seconds and on (job, instance) raft_is_leader == 1) > 900
+          and max by (job, name) (raft_queue_consumers and on (job, instance) raft_is_leader == 1) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A message has waited over 15 minutes in the queue {{ $labels.name }} of {{ $labels.job }}"
+          description: Its consumers are too few, or hang. Exclude the names of queues for which long waits are normal.
+
+      - alert: RaftQueueHasNoConsumer
+        expr: |
+          max by (job, name) (raft_queue_waiting_messages and on (job, instance) raft_is_leader == 1) > 0
+          and max by (job, name) (raft_queue_consumers and on (job, instance) raft_is_leader == 1) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Messages wait in the queue {{ $labels.name }} of {{ $labels.job }}, which has no consumer"
+          description: Start a worker for this queue. If the queue is no longer used, run rafthttp queue purge.
+
+      - alert: RaftQueueHasDeadLetters
+        expr: max by (job, name) (raft_queue_dead_letters and on (job, instance) raft_is_leader == 1) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The queue {{ $labels.name }} of {{ $labels.job }} has dead letters"
+          description: Read their errors with rafthttp queue show --dead. Then revive or purge them.
+
+      - alert: RaftQueueNearlyFull
+        expr: max by (job, name) (raft_queue_size_bytes / raft_queue_limit_bytes and on (job, instance) raft_is_leader == 1) >= 0.8
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "The queue {{ $labels.name }} of {{ $labels.job }} has 80 % of its limit, beyond which it refuses messages"
+          description: Start more workers, or raise the limit with rafthttp queue limit.
+
+      - alert: RaftQueuesNearlyFull
+        expr: max by (job) (raft_queues_size_bytes / raft_queues_limit_bytes and on (job, instance) raft_is_leader == 1) >= 0.8
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "The queues of {{ $labels.job }} together have 80 % of their limit, beyond which all refuse messages"
+          description: Find the largest with rafthttp queue list. Start more workers, or raise the limit with rafthttp queue limit.

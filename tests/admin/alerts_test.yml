@@ -305,3 +305,89 @@ tests:
       - expr: count by (job) (ALERTS{alertname="RaftCacheEvicts",alertstate="firing"})
         eval_time: 1h
         exp_samples: [{labels: '{job="bad"}', value: 1}]
+
+  - name: RaftQueueMessageOld
+    interval: 1m
+    input_series:
+      - {series: 'raft_is_leader{job="bad",instance="a"}', values: '1x90'}
+      - {series: 'raft_is_leader{job="good",instance="a"}', values: '1x90'}
+      - {series: 'raft_is_leader{job="good",instance="stale"}', values: '0x90'}
+      - {series: 'raft_queue_oldest_age_seconds{job="bad",instance="a",name="x"}', values: '0+60x90'}
+      - {series: 'raft_queue_consumers{job="bad",instance="a",name="x"}', values: '1x90'}
+      - {series: 'raft_queue_oldest_age_seconds{job="good",instance="a",name="x"}', values: '800x90'}
+      - {series: 'raft_queue_consumers{job="good",instance="a",name="x"}', values: '1x90'}
+      - {series: 'raft_queue_oldest_age_seconds{job="good",instance="a",name="unserved"}', values: '0+60x90'}
+      - {series: 'raft_queue_consumers{job="good",instance="a",name="unserved"}', values: '0x90'}
+      - {series: 'raft_queue_oldest_age_seconds{job="good",instance="stale",name="x"}', values: '0+60x90'}
+      - {series: 'raft_queue_consumers{job="good",instance="stale",name="x"}', values: '1x90'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftQueueMessageOld",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
+  - name: RaftQueueHasNoConsumer
+    interval: 1m
+    input_series:
+      - {series: 'raft_is_leader{job="bad",instance="a"}', values: '1x90'}
+      - {series: 'raft_is_leader{job="good",instance="a"}', values: '1x90'}
+      - {series: 'raft_is_leader{job="good",instance="stale"}', values: '0x90'}
+      - {series: 'raft_queue_waiting_messages{job="bad",instance="a",name="x"}', values: '3x90'}
+      - {series: 'raft_queue_consumers{job="bad",instance="a",name="x"}', values: '0x90'}
+      - {series: 'raft_queue_waiting_messages{job="good",instance="a",name="restarts"}', values: '3x90'}
+      - {series: 'raft_queue_consumers{job="good",instance="a",name="restarts"}', values: '1x57 0x3'}
+      - {series: 'raft_queue_waiting_messages{job="good",instance="a",name="empty"}', values: '0x90'}
+      - {series: 'raft_queue_consumers{job="good",instance="a",name="empty"}', values: '0x90'}
+      - {series: 'raft_queue_waiting_messages{job="good",instance="stale",name="x"}', values: '3x90'}
+      - {series: 'raft_queue_consumers{job="good",instance="stale",name="x"}', values: '0x90'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftQueueHasNoConsumer",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
+  - name: RaftQueueHasDeadLetters
+    interval: 1m
+    input_series:
+      - {series: 'raft_is_leader{job="bad",instance="a"}', values: '1x90'}
+      - {series: 'raft_is_leader{job="good",instance="a"}', values: '1x90'}
+      - {series: 'raft_is_leader{job="good",instance="stale"}', values: '0x90'}
+      - {series: 'raft_queue_dead_letters{job="bad",instance="a",name="x"}', values: '0x58 1x30'}
+      - {series: 'raft_queue_dead_letters{job="good",instance="a",name="revived"}', values: '1x50 0x40'}
+      - {series: 'raft_queue_dead_letters{job="good",instance="stale",name="x"}', values: '1x90'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftQueueHasDeadLetters",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
+  - name: RaftQueueNearlyFull
+    interval: 1m
+    input_series:
+      - {series: 'raft_is_leader{job="bad",instance="a"}', values: '1x90'}
+      - {series: 'raft_is_leader{job="good",instance="a"}', values: '1x90'}
+      - {series: 'raft_is_leader{job="good",instance="stale"}', values: '0x90'}
+      - {series: 'raft_queue_size_bytes{job="bad",instance="a",name="x"}', values: '80x90'}
+      - {series: 'raft_queue_limit_bytes{job="bad",instance="a",name="x"}', values: '100x90'}
+      - {series: 'raft_queue_size_bytes{job="good",instance="a",name="x"}', values: '79x90'}
+      - {series: 'raft_queue_limit_bytes{job="good",instance="a",name="x"}', values: '100x90'}
+      - {series: 'raft_queue_size_bytes{job="good",instance="stale",name="x"}', values: '99x90'}
+      - {series: 'raft_queue_limit_bytes{job="good",instance="stale",name="x"}', values: '100x90'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftQueueNearlyFull",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
+  - name: RaftQueuesNearlyFull
+    interval: 1m
+    input_series:
+      - {series: 'raft_is_leader{job="bad",instance="a"}', values: '1x90'}
+      - {series: 'raft_is_leader{job="good",instance="a"}', values: '1x90'}
+      - {series: 'raft_is_leader{job="good",instance="stale"}', values: '0x90'}
+      - {series: 'raft_queues_size_bytes{job="bad",instance="a"}', values: '80x90'}
+      - {series: 'raft_queues_limit_bytes{job="bad",instance="a"}', values: '100x90'}
+      - {series: 'raft_queues_size_bytes{job="good",instance="a"}', values: '79x90'}
+      - {series: 'raft_queues_limit_bytes{job="good",instance="a"}', values: '100x90'}
+      - {series: 'raft_queues_size_bytes{job="good",instance="stale"}', values: '99x90'}
+      - {series: 'raft_queues_limit_bytes{job="good",instance="stale"}', values: '100x90'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftQueuesNearlyFull",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]

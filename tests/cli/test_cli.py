@@ -162,7 +162,7 @@ def test_help_names_the_commands(
     if "kv" in arguments:
         assert described == ["get", "put", "delete", "watch"]
     else:
-        assert described == [*(name for name in cli.COMMANDS if " " not in name), "kv"]
+        assert described == list(dict.fromkeys(name.split()[0] for name in cli.COMMANDS))
 
 
 @pytest.mark.parametrize("flag", ["-h", "--help"])

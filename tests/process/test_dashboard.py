@@ -209,6 +209,7 @@ import asyncio
 from fastapi import FastAPI
 from harness.servers.typed_nodes import Empty
 from rafthttp import Node
+from rafthttp.features.queues import calls
 
 node = Node(Empty, id="n1")
 app = node.mount(FastAPI())
@@ -241,6 +242,11 @@ async def overfill(names: list[str]):
             await cache.set(key, bytes(2000))
         await cache.get_many(["a", "b", "c"])
 
+@app.post("/queues")
+async def put(names: list[str]):
+    for name in names:
+        await node._ask(calls.put(name, b"<img src=x> a private body"))
+
 @app.delete("/claims")
 async def release():
     for task in tasks:
@@ -254,7 +260,7 @@ def assert_fits(page: Page, directory: Path, name: str) -> None:
         page.emulate_media(color_scheme=scheme)
         page.screenshot(path=directory / f"{name}-{width}.png", full_page=True)
         assert page.evaluate("document.documentElement.scrollWidth") == width
-        for card in ("#jobs", "#locks", "#cache"):
+        for card in ("#jobs", "#locks", "#cache", "#queues"):
             assert page.locator(card).evaluate("card => card.scrollWidth <= card.clientWidth")
 
 
@@ -307,6 +313,14 @@ def test_the_page_shows_jobs_and_locks_and_their_names_as_text(page: Page, tmp_p
         odd_row = page.locator("#cache tbody tr").filter(has_text="img")
         expect(odd_row.locator("span")).to_have_text([shown, "2", "4.4 kB", "2", "1", "1"])
         expect(odd_row.locator("small")).to_have_text(["of 5 kB", "66 % of reads"])
+        expect(page.locator("#queues")).to_be_hidden()
+        page.request.post(f"{url}/queues", data=[odd, odd, "W" * 500, "django/default"])
+        expect(page.locator("#queues h2")).to_contain_text("4 waiting in 3 queues, 0 dead letters")
+        odd_row = page.locator("#queues tbody tr.bad").filter(has_text="img")
+        expect(odd_row.locator("span")).to_have_text(
+            [shown, "no consumer", "0", "2", re.compile(r"\d m?s$"), re.compile(r"\d kB$")]
+        )
+        expect(page.locator("body")).not_to_contain_text("private")
         page.request.post(f"{url}/claims", data=list(map(str, range(10))) * 2)
         expect(page.locator("#locks h2")).to_contain_text("14 locks. The first 10 are shown")
         assert_fits(page, tmp_path, "odd-names")

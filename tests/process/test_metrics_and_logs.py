@@ -25,6 +25,7 @@ from harness.servers.ports import free_ports
 from harness.servers.processes import ServeCluster, ServeProcess, run_cli, serve_cluster
 from harness.waiting import wait_until
 from rafthttp import Client
+from rafthttp.features.queues import calls
 
 ROOT = Path(__file__).parents[2]
 REFERENCE = "docs/reference/metrics-and-logs.md"
@@ -51,10 +52,11 @@ def wait_for_line(cluster: ServeCluster, pattern: str) -> None:
     wait_until(lambda: re.search(pattern, cluster.logs()), f"a server logs {pattern!r}")
 
 
-def overfill_the_cache(cluster: ServeCluster) -> None:
+def use_the_cache_and_a_queue(cluster: ServeCluster) -> None:
     with Client([node.address for node in cluster.nodes], key_file=cluster.secret_file) as client:
         for key in "abc":
             client.cache.namespace("sessions", size_max=500).set(key, 1)
+        client._ask(calls.put("task/mail", b""))
 
 
 def installed(program: str) -> str:
@@ -89,7 +91,7 @@ def test_the_leader_has_exactly_the_documented_metrics(servers: ServeCluster) ->
             for name, kind, meaning, _ in documented
             if (node is leader or "Leader only" not in meaning) and "name" not in name
         }
-    # This service has no jobs, locks or cached keys; tests/admin has the metrics with their names.
+    # This service has no jobs, locks, queues or cached keys; other tests have the metrics by name.
     exported = [*values(servers, leader), *(row[0][5:] for row in documented if "name" in row[0])]
     for file in ("deploy/alerts.yml", "deploy/grafana.json"):
         named = set(re.findall(r"\braft_(\w+)", (ROOT / file).read_text()))
@@ -145,7 +147,7 @@ def prometheus(cluster: ServeCluster) -> Generator[str]:
 
 def test_prometheus_has_data_for_every_panel_of_grafana(servers: ServeCluster) -> None:
     panels = json.loads((ROOT / "deploy/grafana.json").read_text())["panels"]
-    overfill_the_cache(servers)
+    use_the_cache_and_a_queue(servers)
     with prometheus(servers) as url:
 
         def has_data(query: str) -> bool:
@@ -229,7 +231,7 @@ def test_a_bad_night_logs_every_documented_line(servers: ServeCluster) -> None:
                 servers,
                 "(?s)" + ".*".join(f'"{n.id}", "event": "snapshot_taken' for n in servers.nodes),
             )
-            overfill_the_cache(servers)
+            use_the_cache_and_a_queue(servers)
             wait_for_line(servers, "cache_evicts")
             lose_the_leader_and_its_data(servers)
             pause_and_restart_leaders(servers)

@@ -25,7 +25,7 @@ COMMANDS: Final = {
     "member": Command("commands.member", "Run your application's member, and its web server."),
     "dev": Command("commands.dev", "Run your application as several processes, to try failures."),
     "secret": Command("commands.secret", "Make a new random secret for the members of a cluster."),
-    "status": Command("commands.status", "Show the leader, servers, jobs, locks and cache."),
+    "status": Command("commands.status", "Show leader, servers, jobs, locks, cache and queues."),
     "transfer": Command("commands.members", "Let another voter lead."),
     "leave": Command("commands.members", "Make a running member leave its cluster."),
     "remove": Command("commands.members", "Remove a server that is lost for good."),
@@ -34,6 +34,11 @@ COMMANDS: Final = {
     "backup": Command("commands.backup", "Write one consistent state of a cluster to a file."),
     "restore": Command("commands.restore", "Begin a new cluster from a backup, on one server."),
     "inspect": Command("commands.inspect", "Check a backup, or the data of a stopped server."),
+    "queue list": Command("commands.queue", "Show the figures of each queue."),
+    "queue show": Command("commands.queue", "Show the messages or the dead letters of a queue."),
+    "queue revive": Command("commands.queue", "Put dead letters back into their queue."),
+    "queue purge": Command("commands.queue", "Remove the messages or the dead letters of a queue."),
+    "queue limit": Command("commands.queue", "Set the limit in bytes of one queue, or of all."),
     "serve": Command("service.serve", "Run one node of the key-value service."),
     "cluster": Command("service.cluster", "Start several nodes on this machine, until Ctrl-C."),
     "recover": Command("service.recover", "Change a stopped node's members, after most are lost."),
@@ -46,6 +51,7 @@ COMMANDS: Final = {
 
 _GROUPS: Final = {
     "": "Raft over the HTTP port your application already serves.",
+    "queue": "List queues and messages, revive dead letters, purge, and set limits.",
     "kv": "Read and write keys.",
 }
 

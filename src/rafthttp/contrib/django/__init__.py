@@ -1,4 +1,6 @@
-"""A cache back end for Django: `"BACKEND": "rafthttp.contrib.django.Cache"`."""
+"""Back ends for Django's cache and tasks: `rafthttp.contrib.django.Cache` and `.Tasks`."""
+
+from typing import TYPE_CHECKING
 
 try:
     from rafthttp.contrib.django.backend import Cache, MemoryCache
@@ -12,3 +14,15 @@ except ModuleNotFoundError as error:
     ) from error
 
 __all__ = ["Cache", "LockError", "LockNotOwnedError", "MemoryCache", "ignored_errors"]
+
+if TYPE_CHECKING:
+    from rafthttp.contrib.django.tasks_backend import Tasks as Tasks
+else:
+
+    def __getattr__(name: str) -> object:
+        """Import `Tasks` at its first use: the cache also works without `django.tasks`."""
+        if name != "Tasks":
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        from rafthttp.contrib.django.tasks_backend import Tasks
+
+        return Tasks

@@ -84,7 +84,7 @@ class Overview(Struct, frozen=True):
         leaders: the last 100 leaders, the newest first.
         jobs: from that server's copy of the state; None with an `FSM`.
         locks: likewise.
-        stale_warning: why `jobs`, `locks` and `cache` may be out of date, if they may.
+        stale_warning: why `jobs`, `locks`, `cache` and `queues` may be out of date, if they may.
         cache: from the same copy, with the hits and misses of all members.
         queues: from the same copy.
         features: the summaries of further features by name, as JSON has them. It is unset, and

@@ -1,0 +1,140 @@
+"""`rafthttp queue`: list the queues and their messages, revive dead letters, purge, set limits."""
+
+from __future__ import annotations
+
+import json
+from argparse import Namespace
+from collections.abc import Generator, Iterable
+from contextlib import contextmanager
+from typing import Any, Final
+
+from msgspec.structs import asdict
+
+from rafthttp import Client, Outcome, RaftError
+from rafthttp.cli.commands.members import add_member_options, member_url
+from rafthttp.cli.options import number, number_between, size_bytes
+from rafthttp.cli.output import CommandFailedError, ExitCode, duration_text, out, size_text, table
+from rafthttp.cli.parser import Parser
+from rafthttp.features.queues import calls
+from rafthttp.features.queues.terminal import queue_table
+
+_COLUMNS: Final = ("message", "state", "priority", "attempts", "losses", "age", "size", "error")
+
+
+def list_options(parser: Parser) -> None:
+    """Add the options."""
+    parser.argument("prefix", "PREFIX", "only the queues whose names begin so", required=False)
+    parser.switch("--json", "print a line of JSON for each queue")
+    add_member_options(parser)
+
+
+def list(options: Namespace) -> None:  # noqa: A001 - the table finds a command by its name
+    """Read the queues by name, page by page."""
+    queues: Any = []
+    with _client(options) as client:
+        after = ""
+        while page := client._ask(calls.figures(prefix=options.prefix or "", after=after)):
+            queues += map(asdict, page)
+            after = page[-1].name
+    _print(options, queues, queue_table(queues), "There is no such queue")
+
+
+def show_options(parser: Parser) -> None:
+    """Add the options."""
+    _add_queue(parser)
+    parser.switch("--dead", "show the dead letters instead")
+    parser.option("--count", "N", "how many to show", number_between(1, 1000), 20)
+    parser.switch("--json", "print a line of JSON for each message")
+
+
+def show(options: Namespace) -> None:
+    """Print messages with the beginnings of their bodies. No consumer notices it."""
+    with _client(options) as client:
+        found = client._ask(calls.peek(options.queue, dead=options.dead, count=options.count))
+    messages = [
+        asdict(one) | {"body": one.body.decode("utf-8", "backslashreplace")} for one in found
+    ]
+    lines = table((*_COLUMNS, "body"), [_row(one) for one in messages])
+    _print(options, messages, lines, f"{options.queue} has no {_kind(options)}")
+
+
+def _row(one: dict[str, Any]) -> tuple[object, ...]:
+    first = [one[key] for key in ("number", "state", "priority", "attempts", "losses")]
+    age, size = duration_text(one["age"]), size_text(one["size_bytes"])
+    return *first, age, size, one["error"] or None, one["body"]
+
+
+def revive_options(parser: Parser) -> None:
+    """Add the options."""
+    _add_queue(parser)
+    text = "only this dead letter, as `rafthttp queue show --dead` numbers it"
+    parser.option("--message", "N", text, lambda *given: [number(*given)], repeated=True)
+
+
+def revive(options: Namespace) -> None:
+    """Put dead letters back into their queue."""
+    with _client(options) as client:
+        count = client._ask(calls.revive(options.queue, options.message))
+    out(f"Revived dead letters of {options.queue}: {count:,}")
+    if count < len(set(options.message or ())):
+        raise CommandFailedError(f"the other numbers name no dead letter of {options.queue}")
+
+
+def purge_options(parser: Parser) -> None:
+    """Add the options."""
+    _add_queue(parser)
+    parser.switch("--dead", "remove the dead letters instead")
+
+
+def purge(options: Namespace) -> None:
+    """Remove messages for good. Those that consumers hold stay."""
+    with _client(options) as client:
+        count = client._ask(calls.purge(options.queue, dead=options.dead))
+    out(f"Removed {_kind(options)} of {options.queue}: {count:,}")
+
+
+def limit_options(parser: Parser) -> None:
+    """Add the options."""
+    parser.argument("size", "SIZE", "such as 128MiB; 0 is the default limit", size_bytes)
+    parser.argument("queue", "QUEUE", "without it, all queues together", required=False)
+    add_member_options(parser)
+
+
+def limit(options: Namespace) -> None:
+    """Set a limit. A lower one removes no message."""
+    with _client(options) as client:
+        client._ask(calls.limit(options.queue, options.size))
+    size = size_text(options.size) if options.size else "the default"
+    out(f"The limit of {options.queue or 'all queues together'} is {size}")
+
+
+def _add_queue(parser: Parser) -> None:
+    parser.argument("queue", "QUEUE", "its whole name, as `rafthttp queue list` shows it")
+    add_member_options(parser)
+
+
+def _kind(options: Namespace) -> str:
+    return "dead letters" if options.dead else "waiting or delayed messages"
+
+
+def _print(options: Namespace, items: Iterable[object], lines: Iterable[str], nothing: str) -> None:
+    """Print the items as JSON, or their table without the empty line before it."""
+    for line in map(json.dumps, items) if options.json else [*lines][1:] or [nothing]:
+        out(line)
+
+
+@contextmanager
+def _client(options: Namespace) -> Generator[Client]:
+    """Yield a client of the member at the URL. Members take its calls with any of their keys."""
+    url, tls = member_url(options)
+    path, key_file = url.path.rstrip("/") + options.path, options.secret_file
+    try:
+        with Client(
+            [url.netloc], key_file=key_file, tls=tls, path=path, timeout=options.timeout
+        ) as client:
+            yield client
+    except RaftError as error:
+        if error.outcome is Outcome.UNKNOWN:
+            text = f"{error}. The change may still be made: see `rafthttp queue list`"
+            raise CommandFailedError(text, ExitCode.OUTCOME_UNKNOWN) from None
+        raise

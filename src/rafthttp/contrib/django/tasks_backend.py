@@ -1,0 +1,197 @@
+"""`Tasks`: a back end of `django.tasks`, with messages in queues and results in the cache.
+
+A record is a `TaskResult` as JSON. A message has the first one, so an evicted result loses no task.
+
+Writes may arrive late, and a worker that was taken for lost may still write. So a result has three
+keys: one while it waits or runs, one for a failure and one for a success. A success counts before
+all others, and then the record of the latest delivery.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import re
+import time
+import uuid
+from datetime import datetime
+from typing import Any, Final, TypeAlias
+
+from django.core.exceptions import ImproperlyConfigured
+from django.utils import timezone
+from django.utils.module_loading import import_string
+
+from rafthttp.contrib.clients import caches_for
+from rafthttp.contrib.django.tasks_api import (
+    BaseTaskBackend,
+    TaskResultDoesNotExist,
+    base,
+    normalize_json,
+    signals,
+)
+from rafthttp.features.queues import calls
+from rafthttp.raft.errors import ConfigError, EntryTooLargeError, RaftError
+from rafthttp.raft.support.durations import seconds_of
+from rafthttp.state.expiring import TTL_SECONDS_MAX
+
+Record: TypeAlias = dict[str, Any]
+
+_log: Final = logging.getLogger("rafthttp.contrib.django")
+
+_CLIENT_OPTIONS: Final = {
+    **{name: name.lower() for name in ("KEY_FILE", "TLS", "PATH", "HEADERS")},
+    "CALL_TIMEOUT": "timeout",
+}
+_OPTIONS: Final = ("NAMESPACE", "RESULT_TTL", "RESULT_SIZE_MAX", *_CLIENT_OPTIONS)
+_MESSAGE_SIZE_BYTES_MAX: Final = 2 << 20
+"""Half of a value in the cache, so that the errors of a result always fit beside its arguments."""
+_ENDS: Final = ("FAILED", "SUCCESSFUL")
+_TIMES: Final = ("enqueued_at", "started_at", "last_attempted_at", "finished_at")
+
+
+class Tasks(BaseTaskBackend):
+    """Django's tasks, kept by the members of a cluster. `manage.py rafthttp_worker` runs them.
+
+        INSTALLED_APPS = [..., "rafthttp.contrib.django"]
+        TASKS = {"default": {"BACKEND": "rafthttp.contrib.django.Tasks"}}
+
+    `LOCATION` lists the members. Without it, they are found as the cache finds them.
+
+    `OPTIONS` may have these, in upper or lower case:
+
+    - `NAMESPACE`: keeps projects apart. The queue `mail` is `NAMESPACE/mail`, and the results are
+      in the cache's namespace `NAMESPACE/tasks`. It is `django`, or `django/ALIAS` for another
+      alias than `default`.
+    - `RESULT_TTL`: how long a result is kept after its last change; by default a day.
+    - `RESULT_SIZE_MAX`: beyond this size, at first 64 MiB, old results are evicted.
+    - `CALL_TIMEOUT`: the seconds for one call.
+    - `KEY_FILE`, `TLS`, `PATH` and `HEADERS`: the arguments of `Client`.
+
+    Raises:
+        ImproperlyConfigured: an option is unknown or not valid.
+    """
+
+    supports_defer = supports_async_task = supports_get_result = supports_priority = True
+
+    def __init__(self, alias: str, params: dict[str, Any]) -> None:
+        super().__init__(alias, params)
+        options = {str(name).upper(): value for name, value in self.options.items()}
+        default = "django" if alias == "default" else f"django/{alias}"
+        self._prefix = f"{options.get('NAMESPACE', default)}/"
+        try:
+            if unknown := ", ".join(name for name in options if name not in _OPTIONS):
+                raise ConfigError(f"there is no option {unknown}, only {', '.join(_OPTIONS)}")
+            self._ttl = seconds_of(options.get("RESULT_TTL", 86_400), "RESULT_TTL")
+            if not 0 < self._ttl <= TTL_SECONDS_MAX:
+                raise ConfigError(f"RESULT_TTL must be above 0, and at most {TTL_SECONDS_MAX} s")
+            given = {key: options[name] for name, key in _CLIENT_OPTIONS.items() if name in options}
+            self._cluster = caches_for(params.get("LOCATION"), **given)
+            self._results = self._cluster.blocking.namespace(
+                f"{self._prefix}tasks", size_max=options.get("RESULT_SIZE_MAX")
+            )
+        except (ConfigError, TypeError, OverflowError) as error:
+            raise ImproperlyConfigured(f"TASKS[{alias!r}]: {error}") from error
+
+    def enqueue(self, task: base.Task[..., Any], args: Any, kwargs: Any) -> base.TaskResult[Any]:
+        """Put a task into its queue at once, also within a transaction of the database.
+
+        Raises:
+            RaftError: its `outcome` says whether the task may still run.
+            QueueFullError: the queue has reached its limit. Nothing was done.
+            EntryTooLargeError: the arguments have more than 2 MiB as JSON. Nothing was done.
+            ImportError: a worker could not import the task by its function's name.
+        """
+        self.validate_task(task)
+        due = task.run_after
+        record: Record = {
+            "task": task.module_path,
+            "args": normalize_json(args),
+            "kwargs": normalize_json(kwargs),
+            "id": uuid.uuid4().hex,
+            "queue": task.queue_name,
+            "priority": int(task.priority),
+            "run_after": due and due.isoformat(),
+            "enqueued_at": timezone.now().isoformat(),
+            "status": "READY",
+            "delivery": 0,
+            "errors": [],
+            "worker_ids": [],
+        }
+        body = json.dumps(record).encode()
+        if len(body) > _MESSAGE_SIZE_BYTES_MAX:
+            raise EntryTooLargeError(
+                f"{task.module_path} was not enqueued: it has {len(body)} bytes with its arguments,"
+                f" and may have {_MESSAGE_SIZE_BYTES_MAX}"
+            )
+        result = self._result(json.loads(body))
+        delay = max(0.0, due.timestamp() - time.time()) if due else 0.0
+        queue = self._prefix + task.queue_name
+        self._cluster.ask(calls.put(queue, body, priority=record["priority"], delay=delay))
+        try:
+            self._results.add(result.id, body, min(delay + self._ttl, TTL_SECONDS_MAX))
+        except RaftError as error:  # if this raised, the caller would enqueue the task again
+            _log.warning(
+                "task %s is enqueued, but has no result until it runs: %s", result.id, error
+            )
+        signals.task_enqueued.send(type(self), task_result=result)
+        return result
+
+    def get_result(self, result_id: str) -> base.TaskResult[Any]:
+        """Return the current result of a task.
+
+        Raises:
+            TaskResultDoesNotExist: there is none, or it has expired or was evicted.
+            RaftError: the cluster did not answer.
+        """
+        is_id = re.fullmatch("[0-9a-f]{32}", str(result_id))
+        if not (record := is_id and self._load(str(result_id))):
+            raise TaskResultDoesNotExist(result_id)
+        return self._result(record)
+
+    def _load(self, result_id: str) -> Record | None:
+        found = self._results.get_many([result_id, *(f"{result_id}/{end}" for end in _ENDS)])
+        records = [json.loads(one) for one in found.values() if one and isinstance(one, bytes)]
+        return max(records, key=_rank, default=None)
+
+    def _save(self, record: Record) -> None:
+        key, body = record["id"], json.dumps(record).encode()
+        if record["status"] in _ENDS:  # no earlier record may outlast an evicted end
+            self._results.set_many({key: b"", f"{key}/{record['status']}": body}, self._ttl)
+        else:
+            self._results.set(key, body, self._ttl)
+
+    def _result(self, record: Record) -> base.TaskResult[Any]:
+        def moment(name: str) -> datetime | None:
+            return datetime.fromisoformat(record[name]) if record.get(name) else None
+
+        task = _import_task(record["task"]).using(
+            priority=record["priority"],
+            queue_name=record["queue"],
+            run_after=moment("run_after"),
+            backend=self.alias,
+        )
+        result: base.TaskResult[Any] = base.TaskResult(
+            task=task,
+            id=record["id"],
+            status=base.TaskResultStatus(record["status"]),
+            args=record["args"],
+            kwargs=record["kwargs"],
+            backend=self.alias,
+            errors=[base.TaskError(**one) for one in record["errors"]],
+            worker_ids=list(record["worker_ids"]),
+            **{name: moment(name) for name in _TIMES},
+        )
+        # Django has no other way for a back end to set it.
+        object.__setattr__(result, "_return_value", record.get("value"))
+        return result
+
+
+def _rank(record: Record) -> tuple[bool, int, bool]:
+    return record["status"] == "SUCCESSFUL", record["delivery"], record["status"] == "FAILED"
+
+
+def _import_task(path: str) -> base.Task[..., Any]:
+    task = None if "__main__" in path.split(".") else import_string(path)
+    if not isinstance(task, base.Task):
+        raise ImportError(f"{path!r} names no Task that a worker can import")
+    return task

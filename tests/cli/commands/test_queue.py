@@ -1,0 +1,121 @@
+"""`rafthttp queue` and the queues in `status`, with an application that has only a `Node`."""
+
+import asyncio
+import json
+import queue
+import re
+from contextlib import asynccontextmanager
+
+import pytest
+
+from harness.servers.typed_nodes import Empty, TypedNodes
+from harness.waiting import TIMEOUT_SECONDS
+from rafthttp import AsyncClient, QueueFullError, cli
+from rafthttp.features.queues import calls
+from rafthttp.features.queues.client import ClientConsumer
+from rafthttp.http import Role, new_secret, read_secrets, role_key, write_secret
+
+ODD, SHOWN = "<b>\n\x1b[2J\u202e", r"<b>\n\x1b[2J\u202e"
+
+
+class Operator:
+    def __init__(self, nodes, directory, capsys):
+        self.node, self.key_file, self._capsys = nodes.running[0], directory / "secret", capsys
+
+    async def run(self, *arguments, code=0):
+        """Return the lines of the output, with single spaces."""
+        at = "--url", self.node.address, "--secret-file", str(self.key_file)
+        assert await asyncio.to_thread(cli.run, [*arguments, *at]) == code
+        lines = "".join(self._capsys.readouterr()).removesuffix("\n").split("\n")
+        assert all(map(str.isprintable, lines))
+        return [" ".join(line.split()) for line in lines]
+
+    async def kill(self, name, count, error):
+        """Turn messages into dead letters."""
+        taken = queue.SimpleQueue()
+        async with AsyncClient([self.node.address], key_file=self.key_file) as client:
+            consumer = ClientConsumer(client, taken.put)
+            consumer.want([name], count)
+            for _ in range(count):
+                delivery = await asyncio.to_thread(taken.get, timeout=TIMEOUT_SECONDS)
+                consumer.settle(delivery.number, "dead", error=error)
+            await consumer.aclose()
+
+
+@asynccontextmanager
+async def operating(directory, capsys, size=1):
+    async with TypedNodes(directory, Empty, size) as nodes:
+        yield Operator(nodes, directory, capsys), nodes
+
+
+async def test_an_operator_reads_revives_and_purges_and_sees_only_text(tmp_path, capsys):
+    async with operating(tmp_path, capsys) as (operator, _):
+        run, node = operator.run, operator.node
+        assert await run("queue", "list") == ["There is no such queue"]
+        numbers = [await node._ask(calls.put(ODD, b"private\xff" + ODD.encode())) for _ in range(3)]
+        await operator.kill(ODD, 3, f"secret{ODD}")
+        await node._ask(calls.put("mail", b"x" * 300, priority=7))
+        await node._ask(calls.put("mail", b"", delay=3600))
+
+        _, odd, mail = await run("queue", "list")
+        assert odd == f"{SHOWN} 0 0 0 0 0 3 3 - 0 B of 67.1 MB dead letters"
+        assert re.fullmatch(r"mail 1 1 0 0 0 0 0 \S+ s 1.1 kB of 67.1 MB no consumer", mail)
+        status = await run("status")
+        assert (status[-2][:4], status[-1]) == ("mail", odd)
+        assert not re.search("private|secret", "".join(await run("status", "--json")))
+        assert [json.loads(one)["name"] for one in await run("queue", "list", "<", "--json")] == [
+            ODD
+        ]
+
+        _, letter = await run("queue", "show", ODD, "--dead", "--count=1")
+        assert letter.endswith(rf"secret{SHOWN} private\xff{SHOWN}")
+        first, second = map(json.loads, await run("queue", "show", "mail", "--json"))
+        assert (first["priority"], first["size_bytes"], first["body"]) == (7, 300, "x" * 200)
+        assert second["state"] == "delayed"
+        assert await run("queue", "show", "mail", "--dead") == ["mail has no dead letters"]
+
+        one = f"--message={numbers[0]}"
+        assert await run("queue", "revive", ODD, one) == [f"Revived dead letters of {SHOWN}: 1"]
+        assert "no dead letter" in (await run("queue", "revive", ODD, one, code=1))[1]
+        assert (await run("queue", "purge", ODD))[0].endswith(f"messages of {SHOWN}: 1")
+        assert (await run("queue", "revive", ODD))[0].endswith(": 2")
+        await operator.kill(ODD, 2, "")
+        assert await run("queue", "purge", ODD, "--dead") == [f"Removed dead letters of {SHOWN}: 2"]
+        assert len(await run("queue", "list")) == 2
+
+
+async def test_the_key_of_administrators_sets_limits_and_another_secret_does_not(tmp_path, capsys):
+    async with operating(tmp_path, capsys) as (operator, _):
+        run, put = operator.run, calls.put("mail", bytes(500))
+        (secret,) = read_secrets(operator.key_file)
+        operator.key_file = tmp_path / "admin"
+        write_secret(operator.key_file, role_key(secret, Role.ADMIN))
+        await operator.node._ask(put)
+        for which, text in ((["mail"], "nearly full; no consumer"), ([], "900 B of 1.0 kB.")):
+            assert (await run("queue", "limit", "1kB", *which))[0].endswith("is 1.0 kB")
+            async with asyncio.timeout(TIMEOUT_SECONDS):  # a member keeps its overview briefly
+                while not (await run("status"))[-1].endswith(text):
+                    pass
+            with pytest.raises(QueueFullError):
+                await operator.node._ask(put)
+            assert (await run("queue", "limit", "0", *which))[0].endswith("is the default")
+        await operator.node._ask(put)
+        for bad in (["limit", "-1"], ["limit", "1kB", ""], ["purge", ""], ["show", "\udcff"]):
+            assert len(await run("queue", *bad, code=1)) == 1
+        operator.key_file = tmp_path / "other"
+        write_secret(operator.key_file, new_secret())
+        assert "--secret-file" in (await run("queue", "purge", "mail", code=1))[0]
+
+
+@pytest.mark.slow
+async def test_the_list_has_all_pages_and_nothing_is_done_without_a_quorum(tmp_path, capsys):
+    async with operating(tmp_path, capsys, 3) as (operator, nodes):
+        names = [f"{number:04}" for number in range(1001)]
+        for start in range(0, len(names), 100):
+            puts = [calls.put(name, b"") for name in names[start : start + 100]]
+            await asyncio.gather(*map(operator.node._ask, puts))
+        assert [line[:4] for line in await operator.run("queue", "list")][1:] == names
+        assert (await operator.run("status"))[-1].startswith("These are 50 of 1,001 queues")
+        await nodes.stop(1)
+        await nodes.stop(2)
+        assert len(await operator.run("queue", "list", "--timeout=0.5", code=1)) == 1

@@ -1,0 +1,321 @@
+"""The back end of `django.tasks` and its worker, with a member in memory."""
+
+import asyncio
+import json
+import subprocess
+import sys
+import threading
+import uuid
+from contextlib import ExitStack, contextmanager
+from datetime import timedelta
+
+import pytest
+from django.conf import UserSettingsHolder, global_settings, settings
+from django.core.exceptions import ImproperlyConfigured
+from django.core.management import CommandError, call_command
+from django.utils import timezone
+
+from harness.waiting import TIMEOUT_SECONDS, wait_until
+from rafthttp import EntryTooLargeError, Outcome, QueueFullError, TimedOutError
+from rafthttp.contrib.django import Tasks, tasks_worker
+from rafthttp.contrib.django.management.commands.rafthttp_worker import Command
+from rafthttp.contrib.django.tasks_api import TaskResultDoesNotExist, base, signals, task_backends
+from rafthttp.contrib.django.tasks_worker import Worker
+from rafthttp.features.queues import calls
+
+THIS = sys.modules[__name__]
+runs = []
+gate = threading.Event()
+
+
+def echo(*args, **kwargs):
+    runs.append(args)
+    return args, kwargs
+
+
+async def doubled(number):
+    await asyncio.sleep(0)
+    return 2 * number
+
+
+def fails_once(context):
+    if context.attempt == 1:
+        raise ValueError("\x1b[2J\ud800" + "long" * 100_000)
+    return context.task_result.id
+
+
+def misbehaves(how):
+    return {"exit": sys.exit, "object": object, "large": lambda: "x" * (4 << 20)}[how]()
+
+
+def held():
+    runs.append("held")
+    assert gate.wait(TIMEOUT_SECONDS)
+
+
+def plain():
+    runs.append("plain")
+
+
+@pytest.fixture(autouse=True)
+def backend(monkeypatch):
+    """Give a test its own settings and namespace, and turn the functions above into tasks."""
+    before, settings._wrapped = settings._wrapped, UserSettingsHolder(global_settings)
+    settings.USE_TZ = True
+    default = {"BACKEND": "rafthttp.contrib.django.Tasks", "QUEUES": ["default", "mail"]}
+    default["OPTIONS"] = {"NAMESPACE": uuid.uuid4().hex}
+    aliases = {"default": default, "open": default | {"QUEUES": []}}
+    monkeypatch.setitem(vars(task_backends), "settings", aliases)
+    for function in (echo, doubled, fails_once, misbehaves, held):
+        task = base.task(takes_context=function is fails_once)(function)
+        monkeypatch.setattr(THIS, function.__name__, task)
+    runs.clear()
+    gate.clear()
+    yield task_backends["default"]
+    del task_backends["default"]
+    settings._wrapped = before
+
+
+@contextmanager
+def working(backend, queues=("default",), concurrency=1):
+    worker = Worker(backend, queues, concurrency)
+    thread = threading.Thread(target=worker.run)
+    thread.start()
+    try:
+        yield worker
+    finally:
+        worker.stop()
+        gate.set()
+        thread.join(TIMEOUT_SECONDS)
+    assert not thread.is_alive()
+
+
+def reaches(result, status):
+    wait_until(lambda: result.refresh() or result.status == status, status)
+    return result
+
+
+def ask(backend, call, *args, **options):
+    return backend._cluster.ask(call(f"{backend._prefix}default", *args, **options))
+
+
+def counts(backend):
+    """Return how many messages are waiting, delayed, held and dead."""
+    found = ask(backend, calls.figures)
+    return next(((one.waiting, one.delayed, one.held, one.dead) for one in found), (0, 0, 0, 0))
+
+
+def test_a_result_follows_its_task_and_signals_tell_of_each_step(backend):
+    seen = []
+
+    def note(sender, task_result, **_):
+        seen.append((sender, task_result.status))
+        if task_result.status != "READY":
+            raise RuntimeError("a receiver's error changes no outcome")
+
+    with ExitStack() as stack:
+        for signal in (signals.task_enqueued, signals.task_started, signals.task_finished):
+            signal.connect(note)
+            stack.callback(signal.disconnect, note)
+        result = echo.enqueue(1, (b"a", 2**70), key={"é": None})
+        assert echo.get_result(result.id) == result
+        assert (result.status, result.attempts, result.started_at) == ("READY", 0, None)
+        with working(backend) as worker:
+            reaches(result, "SUCCESSFUL")
+    assert result.return_value == [[1, ["a", 2**70]], {"key": {"é": None}}]
+    assert (result.worker_ids, result.errors) == ([worker.id], [])
+    assert result.enqueued_at <= result.started_at == result.last_attempted_at <= result.finished_at
+    assert seen == [(Tasks, "READY"), (Tasks, "RUNNING"), (Tasks, "SUCCESSFUL")]
+    assert counts(backend) == (0, 0, 0, 0)
+    for unknown in (uuid.uuid4().hex, f"{result.id}/SUCCESSFUL", "x" * 5000, 7):
+        with pytest.raises(TaskResultDoesNotExist):
+            backend.get_result(unknown)
+
+
+def test_a_coroutine_enqueues_a_coroutine(backend):
+    async def enqueue():
+        return await doubled.aget_result((await doubled.aenqueue(21)).id)
+
+    with working(backend):
+        assert reaches(asyncio.run(enqueue()), "SUCCESSFUL").return_value == 42
+
+
+def test_tasks_run_by_priority_in_their_own_queue_and_not_before_their_time(backend):
+    tomorrow = timezone.now() + timedelta(days=1)
+    later = echo.using(run_after=tomorrow, priority=100).enqueue("later")
+    mail = echo.using(queue_name="mail", priority=100).enqueue("mail")
+    last = echo.using(priority=-100, run_after=tomorrow - timedelta(days=2)).enqueue(-100)
+    for priority in (0, 100, 1):
+        echo.using(priority=priority).enqueue(priority)
+    with working(backend):
+        reaches(last, "SUCCESSFUL")
+    assert runs == [(100,), (1,), (0,), (-100,)]
+    assert counts(backend) == (0, 1, 0, 0)
+    assert backend.get_result(later.id).task.run_after == tomorrow
+    assert backend.get_result(mail.id).task.queue_name == "mail"
+
+
+def test_a_failed_task_is_a_dead_letter_that_runs_again_when_it_is_revived(backend, caplog):
+    with working(backend):
+        result = reaches(fails_once.enqueue(), "FAILED")
+        (letter,) = wait_until(lambda: ask(backend, calls.peek, dead=True))
+        assert letter.error.startswith(r"ValueError: \x1b[2J\ud800long")
+        assert ask(backend, calls.revive) == 1
+        assert reaches(result, "SUCCESSFUL").return_value == result.id
+    (error,) = result.errors
+    assert (result.attempts, error.exception_class) == (2, ValueError)
+    assert "in fails_once" in error.traceback
+    assert len(error.traceback) < 20_000
+    assert result.started_at < result.last_attempted_at
+    assert [one.exc_info[0] for one in caplog.records if one.exc_info] == [ValueError]
+    caplog.clear()  # a report could not encode its text
+
+
+@pytest.mark.parametrize(
+    ("how", "kind"), [("exit", SystemExit), ("object", TypeError), ("large", EntryTooLargeError)]
+)
+def test_an_exit_or_a_value_that_cannot_be_stored_fails_only_its_task(backend, how, kind):
+    with working(backend):
+        assert reaches(misbehaves.enqueue(how), "FAILED").errors[0].exception_class is kind
+        reaches(echo.enqueue(), "SUCCESSFUL")
+    assert counts(backend) == (0, 0, 0, 1)
+
+
+def test_a_refused_task_leaves_nothing_behind(backend):
+    with pytest.raises(TypeError):
+        echo.enqueue(object())
+    with pytest.raises(EntryTooLargeError, match="was not enqueued"):
+        echo.enqueue("x" * (2 << 20))
+    with pytest.raises(ImportError, match="names no Task"):
+        base.task(plain).enqueue()
+    ask(backend, calls.limit, 1000)
+    with pytest.raises(QueueFullError):
+        echo.enqueue("x" * 1000)
+    assert counts(backend) == (0, 0, 0, 0)
+
+
+def test_only_a_task_is_called_and_an_unknown_one_waits_for_a_release_that_has_it(
+    backend, monkeypatch
+):
+    record = backend._load(echo.enqueue().id)
+    ask(backend, calls.purge)
+    for path in (f"{__name__}.plain", "a_later_release.send", "rafthttp.__main__.main"):
+        ask(
+            backend, calls.put, json.dumps(record | {"task": path, "id": uuid.uuid4().hex}).encode()
+        )
+    ask(backend, calls.put, b"\xff no task")
+    monkeypatch.setattr(tasks_worker, "_UNKNOWN_SECONDS", 0.05)
+    with working(backend):
+        wait_until(lambda: counts(backend)[3] == 1)
+        assert runs == []
+        monkeypatch.setattr(THIS, "plain", base.task(plain))
+        wait_until(lambda: runs)
+    assert (runs, sum(counts(backend)[:2]), counts(backend)[3]) == (["plain"], 2, 1)
+    assert [one.attempts for one in ask(backend, calls.peek)] == [0, 0]
+
+
+def test_a_stopped_worker_finishes_its_tasks_and_takes_no_more(backend):
+    results = [held.enqueue() for _ in range(3)]
+    with working(backend, concurrency=2):
+        wait_until(lambda: len(runs) == 2)
+        assert counts(backend) == (1, 0, 2, 0)
+    assert [backend.get_result(one.id).status for one in results] == [*["SUCCESSFUL"] * 2, "READY"]
+    assert counts(backend) == (1, 0, 0, 0)
+
+
+def test_old_connections_are_closed_before_and_after_a_task(backend, monkeypatch):
+    monkeypatch.setattr(tasks_worker, "close_old_connections", lambda: runs.append("closed"))
+    with working(backend):
+        reaches(echo.enqueue(), "SUCCESSFUL")
+    assert runs == ["closed", (), "closed"]
+
+
+def test_no_late_write_undoes_the_end_of_a_task(backend):
+    result = echo.enqueue()
+    first = backend._load(result.id)
+    for status, delivery, shown in (
+        ("FAILED", 7, "FAILED"),
+        ("READY", 0, "FAILED"),
+        ("RUNNING", 5, "FAILED"),
+        ("RUNNING", 7, "FAILED"),
+        ("RUNNING", 9, "RUNNING"),  # it was revived
+        ("SUCCESSFUL", 9, "SUCCESSFUL"),
+        ("RUNNING", 11, "SUCCESSFUL"),
+        ("FAILED", 11, "SUCCESSFUL"),
+    ):
+        backend._save(first | {"status": status, "delivery": delivery})
+        assert backend.get_result(result.id).status == shown
+    with working(backend):
+        wait_until(lambda: counts(backend) == (0, 0, 0, 0))
+    assert runs == []
+
+
+def failing(function, times):
+    errors = [TimedOutError("no leader", outcome=Outcome.UNKNOWN)] * times
+
+    def call(*args):
+        if errors:
+            raise errors.pop()
+        return function(*args)
+
+    return call
+
+
+def test_a_task_runs_once_although_its_results_cannot_be_written_at_first(backend, monkeypatch):
+    monkeypatch.setattr(tasks_worker, "_PAUSE_SECONDS", 0)
+    for name in ("add", "set", "set_many"):
+        monkeypatch.setattr(backend._results, name, failing(getattr(backend._results, name), 2))
+    result = echo.enqueue()
+    with working(backend):
+        wait_until(lambda: counts(backend) == (0, 0, 0, 0))
+    assert (reaches(result, "SUCCESSFUL").attempts, runs) == (1, [()])
+
+
+def test_a_worker_that_stops_during_an_outage_leaves_its_task_in_the_queue(backend, monkeypatch):
+    monkeypatch.setattr(tasks_worker, "_STOP_SECONDS", -1)
+    monkeypatch.setattr(backend._results, "set_many", failing(None, 100))
+    held.enqueue()
+    with working(backend):
+        wait_until(lambda: runs)
+    assert counts(backend) == (1, 0, 0, 0)
+
+
+def test_each_alias_has_its_own_queues():
+    assert [Tasks(alias, {})._prefix for alias in ("default", "b")] == ["django/", "django/b/"]
+
+
+@pytest.mark.parametrize(
+    ("options", "text"),
+    [
+        ({"URL": ""}, "no option URL"),
+        ({"result_ttl": 0}, "RESULT_TTL"),
+        ({"RESULT_TTL": None}, "RESULT_TTL"),
+        ({"RESULT_SIZE_MAX": "much"}, "much"),
+        ({"CALL_TIMEOUT": 0}, "timeout"),
+    ],
+)
+def test_a_bad_option_is_named(options, text):
+    with pytest.raises(ImproperlyConfigured, match=text):
+        Tasks("default", {"OPTIONS": options})
+
+
+@pytest.mark.parametrize(
+    ("argument", "text"),
+    [
+        ("--backend=other", "TASKS has no 'other'"),
+        ("--backend=open", "give --queue"),
+        ("--queue=male", "lack male"),
+        ("--concurrency=0", "from 1"),
+    ],
+)
+def test_the_command_refuses_a_bad_argument(argument, text):
+    with pytest.raises(CommandError, match=text):
+        call_command(Command(), argument)
+
+
+@pytest.mark.slow
+def test_the_cache_needs_no_tasks():
+    code = "import sys; from rafthttp.contrib.django import *; print(*sys.modules)"
+    loaded = set(subprocess.check_output([sys.executable, "-c", code], text=True).split())
+    assert "rafthttp.contrib.django.backend" in loaded
+    assert loaded.isdisjoint({"django.tasks", "django_tasks"})

@@ -30,12 +30,13 @@ WORDS = NAMES | {name.removesuffix("s") for name in NAMES} | {"claims", "namespa
 # These have the same words, and are no features.
 OTHERS = re.compile(
     r"asyncio\.Lock|thread(ing\.|_)R?lock|functools import .*|@(lru_)?cache\b|cache: \"no-store\""
-    r"|Cache-Control|no-cache|allocate_lock|async methods of a cache",
+    r"|Cache-Control|no-cache|allocate_lock|async methods of a cache"
+    r"|admission\.queue_for|\bsize, queue\b|\bqueue\.(under_way|waiting)_bytes",
     re.IGNORECASE,
 )
 TYPED_PROPERTIES = {
-    "client/client.py": {"cache", "lock", "locks"},
-    "node/monitoring/overview.py": {"cache", "job", "jobs", "lock", "locks"},
+    "client/client.py": {"cache", "lock", "locks", "subscribe"},
+    "node/monitoring/overview.py": {"cache", "job", "jobs", "lock", "locks", "queues"},
 }
 
 

@@ -1,4 +1,4 @@
-"""The bytes that the cache, locks and jobs store and send. Other releases read them."""
+"""The bytes that the features store and send. Other releases read them."""
 
 import json
 from io import BytesIO
@@ -15,6 +15,7 @@ from rafthttp import Log, Node, StateMachine
 from rafthttp.features.cache.operations import UseCache
 from rafthttp.features.cache.requests import Requests
 from rafthttp.features.locks import requests as locks
+from rafthttp.features.queues import operations as queues
 from rafthttp.node.workers import questions, worker_parts
 from rafthttp.raft.types import LogType
 from rafthttp.state.builtin.state import ClusterState
@@ -49,15 +50,15 @@ def used_state(activation=None):
 
 
 def test_the_schema_has_its_digest_and_its_commands():
-    assert TypedFSM(StateMachine).digest.hex() == "363517cf513e95e9f05cc733f7f709e4"
-    names = """acquire activate begin begin_attempt change_cache compare declare end end_attempt
-        expire expire_all find_holders poll_clocks release renew report_clock rewind_cache
-        trim_cache withdraw"""
+    assert TypedFSM(StateMachine).digest.hex() == "0a435f3d720a3cfb1aabc6ef5bc8fa35"
+    names = """acquire activate begin begin_attempt change_cache change_queues compare consume
+        declare end end_attempt expire expire_all find_holders poll_clocks release renew
+        report_clock rewind_cache trim_cache withdraw"""
     assert sorted(ClusterState._define().commands()) == [f"raft.{one}" for one in names.split()]
 
 
 def test_a_snapshot_has_its_bytes():
-    assert crc32(snapshot_of(used_state())) == 0x3DE3AEC1
+    assert crc32(snapshot_of(used_state())) == 0xDCE3D20B
 
 
 def test_a_snapshot_of_version_6_is_restored():
@@ -85,6 +86,21 @@ def test_a_snapshot_of_version_6_is_restored():
         (locks.RenewAll([7]), ["renewall", [7]]),
         (locks.Wait([7], 0.5), ["wait", [7], 0.5]),
         (locks.Look("a", 7, True), ["look", "a", 7, True]),
+        (queues.UseQueues(b"op", None, False), ["usequeues", b"op", None, False, None]),
+        (queues.Put("q", b"b", -1, 2, None, "k", 3), ["put", "q", b"b", -1, 2, None, "k", 3]),
+        (queues.Publish("t", b"b"), ["publish", "t", b"b"]),
+        (queues.Purge("q", True), ["purge", "q", True]),
+        (queues.Revive("q", [1]), ["revive", "q", [1]]),
+        (queues.Limit("q", 1), ["limit", "q", 1]),
+        (queues.Join("c", "n1", 1.0), ["join", "c", "n1", 1.0]),
+        (
+            queues.Work("c", 1, 2, ({"q": 3}, 4), [(5, "done", 6, "e")], ["r"], False),
+            ["work", "c", 1, 2, [{"q": 3}, 4], [[5, "done", 6, "e"]], ["r"], False],
+        ),
+        (queues.Receive("c", 1, 2), ["receive", "c", 1, 2]),
+        (queues.Listen(["t"], 1), ["listen", ["t"], 1]),
+        (queues.Count(None, "p", "a"), ["count", None, "p", "a"]),
+        (queues.Peek("q", True, 1), ["peek", "q", True, 1]),
     ],
 )
 def test_a_request_of_a_client_has_its_bytes(request_, plain):
@@ -128,11 +144,14 @@ async def test_a_report_and_an_overview_have_their_fields():
         b'"locks":{"held":1,"awaited":0,"waiters":0,"listed":[]},'
         b'"stale_warning":null,'
         b'"cache":{"total":1,"keys":1,"size_bytes":209,"evictions":0,"listed":[{"name":"default",'
-        b'"keys":1,"size_bytes":209,"size_bytes_max":67108864,"hits":1,"misses":0,"evictions":0}]}}'
+        b'"keys":1,"size_bytes":209,"size_bytes_max":67108864,"hits":1,"misses":0,"evictions":0}]},'
+        b'"queues":{"total":0,"waiting":0,"dead":0,"unserved":0,"size_bytes":0,'
+        b'"size_bytes_max":268435456,"listed":[]}}'
     )
 
 
 async def test_an_overview_of_an_fsm_has_the_same_fields():
     async with Node(EmptyFSM()) as node:
         overview = msgspec.json.encode(await node.overview())
-    assert overview.endswith(b'],"jobs":null,"locks":null,"stale_warning":null,"cache":null}')
+    assert overview.endswith(b',"locks":null,"stale_warning":null,"cache":null,"queues":null}')
+    assert b'],"jobs":null,"locks"' in overview

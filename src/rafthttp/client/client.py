@@ -19,9 +19,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, Self, TypeVar
 
 from rafthttp.client import direct
-from rafthttp.client.background import Background
+from rafthttp.client.background import Background, Part
 from rafthttp.client.feature_call import SendableUse
 from rafthttp.client.invocation import Invocation, Sendable
+from rafthttp.client.sender import Sender
 from rafthttp.client.settings import ClientSettings
 from rafthttp.features.cache.handles import AsyncCache, Cache
 from rafthttp.features.cache.own_writes import OwnWrites
@@ -45,7 +46,7 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 R = TypeVar("R")
 
-_PARTS: Final = [locks.LocksOfClient, queues.QueuesOfClient]
+_PARTS: Final[list[Callable[[Sender], Part]]] = [locks.LocksOfClient, queues.QueuesOfClient]
 """Of the features that keep something in a client between two calls."""
 
 

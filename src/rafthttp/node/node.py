@@ -209,9 +209,10 @@ class Node(Generic[M]):
             carrier=carrier,
             timeout=timeout,
         )
-        self.job: Final = Jobs(None if self._typed is None else self._typed.cluster, self._lock_job)
+        cluster = None if self._typed is None else self._typed.cluster
+        self.job: Final = Jobs(cluster, self._lock_job)
         """Declares a function that runs on one process of the cluster at a time."""
-        self.task: Final = Tasks(self._typed and self._typed.cluster, self.job, self._ask)
+        self.task: Final = Tasks(cluster, self.job, self._ask)
         """Declares a function that runs on some process of the cluster after each `enqueue`."""
         self.cache: Final = AsyncCache(self._use)
         """Keys that expire, which all members share. It needs a node without an `FSM`."""

@@ -111,7 +111,8 @@ def check_name(name: object, kind: str = "job") -> None:
         raise TypeError(f"the name of a {kind} is {name!r:.100}; it must be a text")
     if not 0 < len(name) <= NAME_LENGTH_MAX:
         raise ConfigError(
-            f"the name of a {kind} has {len(name):,} characters, not 1 to {NAME_LENGTH_MAX}"
+            f"the name of a {kind} has {len(name):,} characters; it must have 1 to"
+            f" {NAME_LENGTH_MAX}"
         )
     if not name.isprintable():
         raise ConfigError(f"the name of a {kind} is {name!r}; all its characters must be printable")

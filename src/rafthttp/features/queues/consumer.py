@@ -150,7 +150,7 @@ class Consumer:
         insist = Insisting(ask, f"{owner}: a consumer of queues cannot reach the cluster")
         while not self._leaves:
             self._life = life = Life(records.CLAIM_PREFIX + os.urandom(12).hex())
-            joining = start_task(insist(calls.Call(Join(life.name, owner, self._ttl), int)))
+            joining = start_task(insist(calls.Call[int](Join(life.name, owner, self._ttl), int)))
             leaving = start_task(self._requests.until(lambda: self._leaves))
             try:
                 await asyncio.wait([joining, leaving], return_when=asyncio.FIRST_COMPLETED)
@@ -193,7 +193,7 @@ class Consumer:
             new, leaves = None if wish is known else wish, leaves and is_all
             work = Work(life.name, life.fence, turn, new, settled, fetches, leaves)
             sent = read_clock()
-            handed = await insist(calls.Call(work, int))
+            handed = await insist(calls.Call[int | None](work, int))
             if leaves:
                 return
             if handed is None:

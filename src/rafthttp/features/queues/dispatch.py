@@ -158,10 +158,9 @@ class Dispatch(Locks, CacheState):
             return
         queues = [self.message_queues[name] for name in consumer.queues]
         busy = [queue for queue in queues if queue.waiting]
-        while self._give_next(owner, busy):
-            if not consumer.has_room:
-                return
-        for queue in queues:
+        while self.consumers[owner].has_room and self._give_next(owner, busy):
+            pass
+        for queue in queues if self.consumers[owner].has_room else ():
             queue.idle[owner] = None
 
     def _first(self, queue: Queue, lane: int) -> int | None:

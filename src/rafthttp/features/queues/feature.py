@@ -81,12 +81,12 @@ class QueueFeature(Feature):
                 return operations.answer_with(await self._receive(operation, seconds))
             case Listen():
                 return operations.answer_with(await self._listen(operation, seconds))
-            case Count() | Peek():
+            case Count():
                 await cluster.read_index(timeout=seconds)
-                is_count = isinstance(operation, Count)
-                return operations.answer_with(
-                    self._count(operation) if is_count else self._peek(operation)
-                )
+                return operations.answer_with(self._count(operation))
+            case Peek():
+                await cluster.read_index(timeout=seconds)
+                return operations.answer_with(self._peek(operation))
             case Join() | Work():
                 with urgently():
                     return await self._change(QueueState.consume, operation, seconds, number)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any
+from typing import Any, ClassVar
 
 from rafthttp.features.locks.claims import CLAIMS_MAX, too_many_claims
 from rafthttp.features.queues import operations, records
@@ -30,7 +30,7 @@ class QueueState(Dispatch):
 
     __slots__ = ("_ring",)
 
-    quiet_commands = ("change_queues",)
+    quiet_commands: ClassVar[Any] = ("change_queues",)
 
     last_broadcast: int
     """Its log index."""
@@ -81,9 +81,10 @@ class QueueState(Dispatch):
     @property
     def ring(self) -> Ring:
         """The last broadcasts of this copy. It begins anew after a snapshot that has others."""
-        if not hasattr(self, "_ring") or self._ring.last != self.last_broadcast:
-            self._ring = Ring(self.last_broadcast)
-        return self._ring
+        ring: Ring | None = getattr(self, "_ring", None)
+        if ring is None or ring.last != self.last_broadcast:
+            self._ring = ring = Ring(self.last_broadcast)
+        return ring
 
     @property
     def queued_bytes_limit(self) -> int:
@@ -108,7 +109,7 @@ class QueueState(Dispatch):
             queue.consumers,
             queue.size_bytes,
             queue.size_bytes_max or records.SIZE_BYTES_DEFAULT,
-            oldest and max(unix_now - oldest.since_ms / 1000, 0.0),
+            None if oldest is None else max(unix_now - oldest.since_ms / 1000, 0.0),
             queue.done,
             queue.failures,
             queue.expired,

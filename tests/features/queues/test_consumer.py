@@ -1,0 +1,80 @@
+"""`ClientConsumer`: what it holds, what it writes, and how it goes on after it was lost."""
+
+from contextlib import asynccontextmanager
+
+from harness.waiting import until
+from rafthttp import AsyncClient, Node
+from rafthttp.features.locks import turns
+from rafthttp.features.queues import calls
+from rafthttp.features.queues.client import ClientConsumer
+from rafthttp.state.builtin.state import ClusterState
+
+
+@asynccontextmanager
+async def consuming():
+    async with Node() as node, AsyncClient(node) as client:
+        got, losses = [], []
+        consumer = ClientConsumer(client, got.append, lambda: losses.append(1))
+        yield node, consumer, got, losses
+        await consumer.aclose()
+
+
+async def figures(node):
+    return (await node._ask(calls.figures("q")))[0]
+
+
+async def test_a_flush_has_passed_on_all_that_was_handed_out():
+    async with consuming() as (node, consumer, got, _):
+        for body in (b"1" * (3 << 20), b"2", b"3", b"4"):
+            await node._ask(calls.put("q", body))
+        consumer.want(["q"], 2)
+        consumer.fetch("q")
+        consumer.fetch("empty")
+        await consumer.aflush()
+        assert [one.body[:1] for one in got] == [b"1", b"2"]
+        consumer.settle(got[0].number, "done")
+        await consumer.aclose()
+        now = await figures(node)
+        assert (now.waiting, now.done, now.failures, now.consumers) == (3, 1, 0, 0)
+
+
+async def test_a_lost_consumer_joins_again_and_its_old_deliveries_count_for_nothing(caplog):
+    async with consuming() as (node, consumer, got, losses):
+        cluster = node._typed.cluster
+        consumer.want(["q"], 1)
+        await node._ask(calls.put("q", b"1"))
+        await until(lambda: got, "the delivery")
+        ((fence, claim),) = cluster.state.claims.items()
+        assert await cluster.call_within(5, ClusterState.expire, fence, claim.renewed)
+        await until(lambda: len(got) == 2, "the second delivery")
+        assert [(one.is_lost, one.losses, one.times) for one in got] == [
+            (True, 0, 1),
+            (False, 1, 2),
+        ]
+        consumer.settle(got[0].number, "done")
+        await consumer.aflush()
+        assert (losses, (await figures(node)).held) == ([1], 1)
+        assert "the cluster has removed a consumer" in caplog.text
+
+
+async def test_many_ends_go_in_few_entries():
+    async with consuming() as (node, consumer, got, _):
+        for _ in range(100):
+            await node._ask(calls.put("q", b""))
+        consumer.want(["q"], 100)
+        await consumer.aflush()
+        before = node._typed.cluster.applied_index
+        for one in got:
+            consumer.settle(one.number, "done")
+        await consumer.aflush()
+        assert (await figures(node)).done == 100
+        assert node._typed.cluster.applied_index - before < 50
+
+
+async def test_a_consumer_without_a_place_to_wait_still_gets_messages(monkeypatch):
+    async with consuming() as (node, consumer, got, _):
+        monkeypatch.setattr(turns, "_WAITING_MAX", 0)
+        consumer.want(["q"], 1)
+        await consumer.aflush()
+        await node._ask(calls.put("q", b"1"))
+        await until(lambda: got, "the delivery")

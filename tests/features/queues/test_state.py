@@ -1,0 +1,302 @@
+"""The rules by which messages wait, are handed out, come back and die."""
+
+import random
+from collections import Counter
+from io import BytesIO
+
+import pytest
+
+from rafthttp import Log, QueueFullError, StateMachine
+from rafthttp.features.queues import calls, records, ring
+from rafthttp.features.queues.operations import Join, Work
+from rafthttp.raft.types import LogType
+from rafthttp.state.builtin.state import ClusterState
+from rafthttp.state.replica.fsm import TypedFSM
+
+
+class Copy:
+    """One copy of the state, whose clock the test moves."""
+
+    def __init__(self):
+        self.fsm, self.index, self.now_ns, self.turns = TypedFSM(StateMachine), 0, 10**18, Counter()
+        self._apply(self.fsm.activation())
+
+    @property
+    def state(self):
+        return self.fsm.cluster
+
+    def _apply(self, entry):
+        self.index += 1
+        return self.fsm.apply(
+            Log(self.index, 1, LogType.COMMAND, entry, appended_at_ns=self.now_ns)
+        )
+
+    def run(self, command, *args):
+        method, entry = self.fsm.encode(command, args, {})
+        return self.fsm.result(method, self._apply(entry))
+
+    def ask(self, call, command=ClusterState.change_queues):
+        return call.result(self.run(command, self.now_ns, call.data))
+
+    def put(self, body, queue="q", **options):
+        return self.ask(calls.put(queue, body, **options))
+
+    def join(self, name, limit=0, queues=("q",), held_max=0):
+        self.ask(calls.Call(Join(f"consumer/{name}", "n1", 10.0), int), ClusterState.consume)
+        self.turns[name] = 0
+        self.work(name, wish=(dict.fromkeys(queues, held_max), limit))
+
+    def consumer(self, name):
+        return self.state.consumers[f"consumer/{name}"]
+
+    def work(self, name, *settled, wish=None, fetches=(), leaves=False, step=1):
+        self.turns[name] += step
+        fence, turn = self.consumer(name).fence, self.turns[name]
+        work = Work(f"consumer/{name}", fence, turn, wish, list(settled), list(fetches), leaves)
+        return self.ask(calls.Call(work, int), ClusterState.consume)
+
+    def settle(self, name, ending="done", pause=0):
+        self.work(name, *((one, ending, pause * 10**9, "") for one in self.consumer(name).held))
+
+    def lose(self, name):
+        fence = self.consumer(name).fence
+        assert self.run(ClusterState.expire, fence, self.state.claims[fence].renewed)
+
+    def held(self, name):
+        return [message.body for message in self.consumer(name).held.values()]
+
+    def wait(self, seconds):
+        self.now_ns += int(seconds * 1e9)
+        while self.state.has_removal(self.now_ns):
+            self.run(*self.state.removal(self.now_ns)[:1], self.now_ns)
+
+    def figures(self, queue="q"):
+        return self.state.figures_of(queue, self.now_ns / 1e9)
+
+    def snapshot(self):
+        self.fsm.snapshot().persist(sink := BytesIO())
+        return sink.getvalue()
+
+    def restart(self):
+        data, self.fsm = self.snapshot(), TypedFSM(StateMachine)
+        self.fsm.restore(BytesIO(data))
+
+
+@pytest.fixture
+def copy():
+    return Copy()
+
+
+def test_the_highest_priority_comes_first_and_then_the_oldest_of_all_queues(copy):
+    for body, queue, priority in [(b"c", "q", 0), (b"d", "r", 0), (b"e", "q", -9), (b"a", "r", 7)]:
+        copy.put(body, queue, priority=priority)
+    copy.put(b"b", priority=7)
+    copy.join("x", 9, ["q", "r"])
+    assert copy.held("x") == [b"a", b"b", b"c", b"d", b"e"]
+
+
+def test_consumers_take_turns_up_to_their_limits(copy):
+    copy.join("x", 1)
+    copy.join("y", 3)
+    for body in (b"1", b"2", b"3", b"4", b"5"):
+        copy.put(body)
+    assert (copy.held("x"), copy.held("y")) == ([b"1"], [b"2", b"3", b"4"])
+    copy.settle("x")
+    assert copy.held("x") == [b"5"]
+
+
+def test_the_limit_of_a_queue_counts_for_all_its_consumers(copy):
+    copy.join("x", 5, held_max=2)
+    copy.join("y", 5, held_max=2)
+    for _ in range(5):
+        copy.put(b"")
+    assert (copy.figures().held, copy.figures().waiting) == (2, 3)
+    copy.work("x", wish=({}, 0))
+    copy.settle("x")
+    assert len(copy.held("y")) == 2
+
+
+def test_a_message_is_not_early_and_does_not_outlive_its_expiry(copy):
+    copy.put(b"late", delay=60)
+    copy.put(b"short", expires=30)
+    copy.put(b"never", delay=60, expires=59)
+    copy.wait(59.9)
+    copy.join("x", 9)
+    assert (copy.held("x"), copy.figures().expired) == ([], 2)
+    copy.wait(0.1)
+    assert copy.held("x") == [b"late"]
+
+
+def test_a_held_message_does_not_expire(copy):
+    copy.join("x", 1)
+    copy.put(b"a", expires=1)
+    copy.wait(5)
+    assert copy.held("x") == [b"a"]
+
+
+def test_a_key_merges_messages_until_one_is_handed_out(copy):
+    first = copy.put(b"1", key="k")
+    assert copy.put(b"2", key="k") == first != copy.put(b"3", "other", key="k")
+    copy.join("x", 1)
+    assert copy.put(b"4", key="k") != first
+    copy.settle("x")
+    assert copy.held("x") == [b"4"]
+
+
+def test_a_full_queue_refuses_and_evicts_nothing(copy):
+    copy.ask(calls.limit("q", 1000))
+    copy.ask(calls.limit(None, 1500))
+    first = copy.put(b"a" * 500, key="k")
+    with pytest.raises(QueueFullError, match="its limit of 1,000 bytes"):
+        copy.put(b"")
+    assert copy.put(b"", key="k") == first
+    copy.put(b"", "r")
+    with pytest.raises(QueueFullError, match="all queues would exceed"):
+        copy.put(b"", "s")
+    assert list(copy.state.message_queues) == ["q", "r"]
+    assert copy.ask(calls.purge("q")) == 1
+    with pytest.raises(QueueFullError, match="it has 1 messages"):
+        copy.put(b"", "r", length_max=1)
+
+
+def test_a_returned_message_keeps_its_place_and_a_retry_waits(copy):
+    copy.put(b"1")
+    copy.put(b"2")
+    copy.join("x", 1)
+    copy.settle("x", "return")
+    assert copy.held("x") == [b"1"]
+    copy.settle("x", "retry", pause=5)
+    copy.settle("x")
+    assert (copy.held("x"), copy.figures().delayed) == ([], 1)
+    copy.wait(5)
+    (message,) = copy.consumer("x").held.values()
+    assert (message.body, message.times, message.attempts) == (b"1", 3, 1)
+
+
+def test_a_repeated_work_changes_nothing_and_one_from_after_a_backup_ends_the_consumer(copy):
+    copy.put(b"1")
+    copy.put(b"2")
+    copy.join("x")
+    assert copy.work("x", fetches=["q"]) == copy.work("x", fetches=["q"], step=0)
+    assert copy.held("x") == [b"1"]
+    assert copy.work("x", step=2) is None
+    assert (copy.figures().waiting, copy.state.claims) == (2, {})
+
+
+@pytest.mark.parametrize("killers", [1, 2, 12])
+def test_messages_that_kill_their_consumers_take_no_other_with_them(copy, killers):
+    bodies = [b"kill"] * killers + [b"good"] * 20
+    random.Random(killers).shuffle(bodies)
+    for body in bodies:
+        copy.put(body)
+    copy.join("x", 8)
+    while copy.held("x"):
+        if b"kill" in copy.held("x"):
+            copy.lose("x")
+            copy.join("x", 8)
+        else:
+            copy.settle("x")
+    assert [one.body for one in copy.state.dead_letters.values()] == [b"kill"] * killers
+    assert copy.figures().done == 20
+
+
+def test_dead_letters_are_bounded_revived_and_purged(copy, monkeypatch):
+    monkeypatch.setattr(records, "DEAD_MAX", 3)
+    copy.join("x", 9)
+    numbers = [copy.put(b"%d" % one) for one in range(4)]
+    copy.settle("x", "dead")
+    assert list(copy.state.dead_letters) == numbers[1:]
+    assert copy.ask(calls.revive("other")) == 0
+    assert copy.ask(calls.revive("q", numbers[:2])) == 1
+    assert copy.held("x") == [b"1"]
+    assert copy.ask(calls.purge("q", dead=True)) == 2
+    assert copy.state.dead_bytes == 0
+
+
+def test_expired_and_finished_messages_leave_nothing_behind(copy):
+    copy.put(b"stays", priority=1)
+    copy.join("x", 1, ["r"])
+    for _ in range(300):
+        copy.put(b"", expires=1)
+        copy.put(b"", "r", delay=9999, expires=99999)
+        copy.ask(calls.purge("r"))
+        copy.wait(1)
+    assert len(copy.state.timers) + len(copy.state.message_queues["q"].lanes[0]) < 200
+
+
+def test_a_snapshot_is_a_gap_only_for_those_behind_its_last_broadcast(copy):
+    first = copy.ask(calls.publish("a", b"1"))
+    second = copy.ask(calls.publish("a", b"2"))
+    assert copy.state.ring.after(first, {"a"}).broadcasts == [(second, "a", b"2")]
+    copy.put(b"")
+    copy.restart()
+    assert copy.state.ring.after(first, {"a"}) == ring.Heard(second, second, {}, [])
+
+
+def test_a_busy_topic_causes_no_gap_in_another(copy, monkeypatch):
+    monkeypatch.setattr(ring, "BROADCASTS_MAX", 2)
+    indexes = [copy.ask(calls.publish("busy", b"")) for _ in range(5)]
+    assert copy.state.ring.after(0, {"quiet"}) == ring.Heard(indexes[-1], 0, {}, [])
+    assert copy.state.ring.after(0, None).dropped == {"busy": indexes[2]}
+
+
+def check(state):
+    """Assert that the counts are right, and that no consumer could get another message."""
+    held = [one for consumer in state.consumers.values() for one in consumer.held.values()]
+    for name, queue in state.message_queues.items():
+        own = [one for one in held if one.queue == name]
+        free = [*queue.waiting.values(), *queue.delayed.values()]
+        wanting = [one for one in state.consumers.values() if name in one.queues]
+        assert (queue.held, queue.consumers) == (len(own), len(wanting))
+        assert queue.size_bytes == sum(one.cost for one in own + free)
+        assert queue.keys == {one.key: one.number for one in free if one.key}
+        assert queue.dead == len(state.dead_letters_of(name))
+        assert queue.size_bytes or queue.dead or queue.consumers
+        assert all(one.due_ns > state.clock_ns for one in queue.delayed.values())
+        assert not any(0 < one.expires_ns <= state.clock_ns for one in free)
+        lanes = {records.LANE_BY_LOSSES[one.losses] for one in queue.waiting.values()}
+        if not 0 < queue.held_max <= queue.held:
+            assert not any(one.has_room and lanes & set(one.open_lanes) for one in wanting)
+    assert state.queued_bytes == sum(one.size_bytes for one in state.message_queues.values())
+    assert len(held) == len({one.number for one in held})
+    return {one.number for one in held} | {
+        number for one in state.message_queues.values() for number in (*one.waiting, *one.delayed)
+    }
+
+
+def play(seed, *, restarts):
+    rng, copy, owed = random.Random(seed), Copy(), set()
+    for step in range(400):
+        name, queue, choice = rng.choice("xyz"), rng.choice("qr"), rng.random()
+        wanted = rng.sample("qr", rng.randrange(3))
+        if choice < 0.3:
+            options = {"priority": rng.randrange(3), "delay": rng.choice([0, 0, 3])}
+            if rng.random() < 0.2:
+                copy.put(b"", "r", expires=rng.randrange(5), **options)
+            else:
+                owed.add(copy.put(b"", queue, key=rng.choice([None, "a", "b"]), **options))
+        elif choice < 0.4:
+            copy.wait(1)
+        elif choice < 0.43:
+            copy.ask(calls.revive(queue))
+        elif f"consumer/{name}" not in copy.state.consumers:
+            copy.join(name, rng.randrange(4), wanted, rng.choice([0, 0, 2]))
+        elif choice < 0.65:
+            copy.lose(name)
+        elif choice < 0.68:
+            copy.work(name, leaves=True)
+        elif choice < 0.76:
+            copy.work(name, wish=(dict.fromkeys(wanted, 0), rng.randrange(4)), fetches=[queue])
+        elif held := copy.consumer(name).held:
+            number, ending = rng.choice(list(held)), rng.choice(["done", "retry", "return", "dead"])
+            owed -= {held[number].number} if ending == "done" else set()
+            copy.work(name, (number, ending, rng.choice([0, 10**9]), ""))
+        assert owed <= check(copy.state) | set(copy.state.dead_letters)
+        if restarts and step % 50 == 0:
+            copy.restart()
+    return vars(copy.state)
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_random_commands_lose_no_message_leave_none_waiting_and_survive_restarts(seed):
+    assert play(seed, restarts=True) == play(seed, restarts=False)

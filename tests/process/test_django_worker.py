@@ -8,6 +8,8 @@ from contextlib import ExitStack
 
 import pytest
 
+from harness.hosts import DJANGO, Hosts, gunicorn
+from harness.hosts.servers import supervised
 from harness.servers.processes import run_cli
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
@@ -116,3 +118,25 @@ def test_a_worker_goes_on_after_it_was_taken_for_lost_and_after_all_members_rest
     worker.terminate()
     assert worker.wait(TIMEOUT_SECONDS) == 0
     assert site.results(ids) == ["SUCCESSFUL/1"] * 2
+
+
+def test_a_worker_and_an_operator_find_the_member_on_a_host_of_rafthttp_member(tmp_path):
+    server = supervised(gunicorn(app=DJANGO, workers=1), listens=True)
+    with Hosts(tmp_path, server, size=1) as (host,):
+        (host.code / "shop.py").write_text(TASKS)
+        host.edit("django_settings.py", "SECRET_KEY", f"{SETTINGS}SECRET_KEY")
+        enqueued = host.run("manage.py", "shell", "-c", "import shop; shop.held.enqueue()")
+        assert enqueued.returncode == 0, enqueued.stderr
+        line = [sys.executable, "manage.py", "rafthttp_worker"]
+
+        def queue(*words):
+            return host.run("-m", "rafthttp", "queue", *words, "--url", host.address).stdout
+
+        with subprocess.Popen(line, cwd=host.code, env=host.environment()) as worker:
+            try:
+                wait_until(lambda: "TypeError: held()" in queue("show", "django/default", "--dead"))
+                assert queue("revive", "django/default").endswith(": 1\n")
+                wait_until(lambda: '"failures": 2' in queue("list", "--json"))
+            finally:
+                worker.terminate()
+        assert worker.returncode == 0

@@ -115,6 +115,9 @@ def test_a_cluster_with_mutual_tls_reloads_its_certificates(
     shown = run_cli("status", "--url", url, *files.options)
     assert shown.returncode == 0, shown.stderr
     assert leader.id in shown.stdout
+    secret = "--secret-file", str(cluster.secret_file)
+    limited = run_cli("queue", "limit", "1MB", "--url", url, *secret, *files.options)
+    assert limited.returncode == 0, limited.stderr
 
     stranger = run_cli("status", "--url", url, "--tls-ca", str(files.ca), "--timeout", "1")
     assert stranger.returncode == 1

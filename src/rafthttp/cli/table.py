@@ -100,5 +100,7 @@ def _group_parser(group: str) -> Parser:
         module, summary = COMMANDS[first]
         mark = " *" if module.startswith("service.") else ""
         lines.append(f"  {word:<10}{_GROUPS.get(word, summary)}{mark}")
-    parser.epilog = "\n".join([*lines, "", f"* needs the packages of the service: {INSTALL}"])
+    if any(line.endswith("*") for line in lines):
+        lines += ["", f"* needs the packages of the service: {INSTALL}"]
+    parser.epilog = "\n".join(lines)
     return parser

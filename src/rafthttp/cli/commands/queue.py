@@ -19,6 +19,9 @@ from rafthttp.features.queues import calls
 from rafthttp.features.queues.terminal import queue_table
 
 _COLUMNS: Final = ("message", "state", "priority", "attempts", "losses", "age", "size", "error")
+_ADVICE_TO_CLIENTS: Final = (
+    "make one with `rafthttp secret --client`, and set RAFTHTTP_CLIENT_KEY_FILE"
+)
 
 
 def list_options(parser: Parser) -> None:
@@ -137,4 +140,5 @@ def _client(options: Namespace) -> Generator[Client]:
         if error.outcome is Outcome.UNKNOWN:
             text = f"{error}. The change may still be made: see `rafthttp queue list`"
             raise CommandFailedError(text, ExitCode.OUTCOME_UNKNOWN) from None
-        raise
+        advice = "give the members' secret with --secret-file FILE"
+        raise CommandFailedError(str(error).replace(_ADVICE_TO_CLIENTS, advice)) from None

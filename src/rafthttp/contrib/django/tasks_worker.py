@@ -19,7 +19,8 @@ from django.utils import timezone
 
 from rafthttp.contrib.django.tasks_api import base, normalize_json, signals
 from rafthttp.contrib.django.tasks_backend import Record, Tasks
-from rafthttp.features.queues.client import ClientConsumer, Delivery
+from rafthttp.features.queues.client import ClientConsumer
+from rafthttp.features.queues.consumer import Delivery
 from rafthttp.raft.errors import EntryTooLargeError, RaftError, describe_error, one_line
 
 _T = TypeVar("_T")
@@ -101,8 +102,8 @@ class Worker:
         record |= {"started_at": record.get("started_at", now), "last_attempted_at": now}
         record["worker_ids"].append(self.id)
         self._insist(lambda: backend._save(record))
-        if delivery.is_lost:
-            return settle(delivery.number, "return")
+        if delivery.is_lost:  # during an outage
+            return settle(delivery.number, "return")  # type: ignore[unreachable]
         close_old_connections()
         try:
             failure = self._call(record)

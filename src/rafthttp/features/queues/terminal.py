@@ -28,7 +28,7 @@ def queue_table(queues: Iterable[dict[str, Any]]) -> Iterator[str]:
 
 
 def _row(one: dict[str, Any]) -> list[object]:
-    trouble = (
+    trouble: tuple[Any, ...] = (
         _is_nearly_full(one) and "nearly full",
         one["waiting"] and not one["consumers"] and "no consumer",
         one["dead"] and "dead letters",

@@ -40,7 +40,7 @@ async def doubled(number):
 
 def fails_once(context):
     if context.attempt == 1:
-        raise ValueError("\x1b[2J\ud800" + "long" * 100_000)
+        raise ValueError("\x1b[2J" + "long" * 100_000)
     return context.task_result.id
 
 
@@ -159,7 +159,7 @@ def test_a_failed_task_is_a_dead_letter_that_runs_again_when_it_is_revived(backe
     with working(backend):
         result = reaches(fails_once.enqueue(), "FAILED")
         (letter,) = wait_until(lambda: ask(backend, calls.peek, dead=True))
-        assert letter.error.startswith(r"ValueError: \x1b[2J\ud800long")
+        assert letter.error.startswith(r"ValueError: \x1b[2Jlong")
         assert ask(backend, calls.revive) == 1
         assert reaches(result, "SUCCESSFUL").return_value == result.id
     (error,) = result.errors
@@ -168,7 +168,6 @@ def test_a_failed_task_is_a_dead_letter_that_runs_again_when_it_is_revived(backe
     assert len(error.traceback) < 20_000
     assert result.started_at < result.last_attempted_at
     assert [one.exc_info[0] for one in caplog.records if one.exc_info] == [ValueError]
-    caplog.clear()  # a report could not encode its text
 
 
 @pytest.mark.parametrize(

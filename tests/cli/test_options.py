@@ -16,6 +16,7 @@ NEEDED = {
     "migrate": ["~/x", "~/x"],
     **{name: ["~/x"] for name in ("backup", "inspect", "secret")},
     **{name: ["x"] for name in ("dev", "member", "remove", "kv get", "kv put", "kv delete")},
+    **{f"queue {word}": ["1"] for word in ("show", "revive", "purge", "limit")},
 }
 
 

@@ -10,6 +10,7 @@ from dataclasses import replace
 from datetime import timedelta
 from functools import partial
 from importlib import import_module
+from typing import Any
 
 import pytest
 from starlette.applications import Starlette
@@ -29,6 +30,7 @@ from rafthttp import (
     Server,
     StateMachine,
     TimedOutError,
+    command,
 )
 from rafthttp.http import Administrator, Handler, Layer, dial_tcp, new_secret
 from rafthttp.http.membership import ChangeKind
@@ -43,7 +45,7 @@ from rafthttp.raft import (
     Transport,
 )
 from rafthttp.raft.transport.memory import MemoryStreamLayer
-from rafthttp.testing import Cluster, TestCluster
+from rafthttp.testing import Cluster, TestCluster, enqueued
 
 PACKAGES = ("rafthttp", "rafthttp.raft", "rafthttp.http", "rafthttp.testing")
 
@@ -76,6 +78,7 @@ def public_functions():
             if inspect.isclass(value) and method[0] != "_" and f"{name}.{method}" not in SEAMS:
                 yield f"{name}.{method}", function
     yield "Node.job", Node(Empty).job
+    yield "Node.task", Node(Empty).task
 
 
 def durations():
@@ -91,6 +94,20 @@ def durations():
 
 class Empty(StateMachine):
     pass
+
+
+class InCommand(StateMachine):
+    @command
+    def run(self, arguments: dict[str, Any]) -> None:
+        self.enqueue("other", **arguments)
+
+
+class Enqueuing:
+    """Calls `StateMachine.enqueue` where it may be called."""
+
+    def enqueue(self, task, /, **kwargs):
+        (machine := InCommand()).run(kwargs)
+        enqueued(machine)
 
 
 class Nothing(FSM):
@@ -122,6 +139,7 @@ def required_arguments(nobody):
     return {
         **dict.fromkeys(("address", "member", "members", "target", "local_address"), nobody),
         **dict.fromkeys(("server_id", "source_id", "peer_id", "to", "name", "op", "key"), "other"),
+        "task": "other",
         **dict.fromkeys(("data", "body", "value"), b""),
         **dict.fromkeys(("heartbeat_timeout", "election_timeout", "snapshot_interval"), 1),
         **dict.fromkeys(("trailing_logs", "snapshot_threshold"), 1),
@@ -147,7 +165,9 @@ async def owner_of(name, method, nobody, stack):
     match name:
         case "Node":
             node = Node(Nothing() if method in ("apply", "open_session") else Empty)
-            return node if method == "job" else await enter(node)
+            return node if method in ("job", "task") else await enter(node)
+        case "StateMachine":
+            return Enqueuing()
         case "Raft":
             return await (await enter(Cluster(Nothing, 1))).leader()
         case "Cluster":
@@ -232,9 +252,11 @@ async def test_a_duration_may_be_a_timedelta_or_a_text(name, parameter, tmp_path
         required = {
             one.name: known[one.name]
             for one in inspect.signature(function).parameters.values()
-            if one.default is one.empty and one.name not in (parameter, "member_ids")
+            if one.default is one.empty
+            and one.name not in (parameter, "member_ids", "args", "kwargs")
         }
-        call = partial(function, **required)
+        by_position = [required.pop("task")] if "task" in required else []
+        call = partial(function, *by_position, **required)
         with pytest.raises(ConfigError, match=rf"^{parameter} is 'soon'; it must be"):
             await use(call(**{parameter: "soon"}), method)
         for duration in (timedelta(milliseconds=20), "20ms"):

@@ -13,7 +13,8 @@ from typing import Final
 from tools.pythons import ROOT
 
 PROJECT: Final = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
-EXTRAS: Final = ("server", "speed", "aiohttp", "cachelib", "django", "limits", "test-quick")
+_ADAPTERS: Final = ("aiohttp", "cachelib", "celery", "channels", "django", "limits")
+EXTRAS: Final = ("server", "speed", *_ADAPTERS, "test-quick")
 # Only the tests use these, so they get their newest versions. Each is the beginning of a name.
 TEST_TOOLS: Final = ("hatch", "pytest", "hypothesis", "trustme", "apsw", "typer", "rich")
 

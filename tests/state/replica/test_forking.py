@@ -55,7 +55,7 @@ class Seats(StateMachine):
 @pytest.fixture(autouse=True)
 def children(monkeypatch, caplog):
     """The ids of the forked processes. `COUNT` bookings are a large state."""
-    monkeypatch.setattr(object_graphs, "_LARGE_SIZE_BYTES", 70_000)
+    monkeypatch.setattr(object_graphs, "_LARGE_SIZE_BYTES", 100_000)
     # The snapshot after the first activation may come so late that it forks, too.
     monkeypatch.setattr(SnapshotTimes, "_has_new_rules", lambda _: False)
     started, start = [], child_process._start
@@ -241,7 +241,7 @@ def test_forks_become_rare_while_each_child_stalls(monkeypatch):
     monkeypatch.setattr(forking, "ChildProcess", Child)
     forker, forked = forking.Forker(), []
     for number in range(15):  # noqa: B007 - `Child` reads it
-        if snapshot := forker.capture(lambda: None, [bytes(100_000)]):
+        if snapshot := forker.capture(lambda: None, [bytes(200_000)]):
             with suppress(CaptureLostError):
                 snapshot.persist(io.BytesIO())
     assert forked == [0, 2, 5, 10, 11, 13]

@@ -61,12 +61,12 @@ def checked_name(name: object) -> str:
     raise ConfigError("the name of a namespace is empty")
 
 
-def checked_size(size: int | str) -> int:
+def checked_size(size: int | str, name: str = "size_max") -> int:
     """Return the bytes of a namespace's limit, or raise `TypeError` or `ConfigError`."""
-    count = parse_size(size, "size_max") if isinstance(size, str) else checked_integer(size)
+    count = parse_size(size, name) if isinstance(size, str) else checked_integer(size)
     if not records.KEY_COST_BYTES < count <= records.INTEGER_MAX:
         raise ConfigError(
-            f"size_max is {size!r:.100}; it must be the bytes for all keys of the namespace, such"
+            f"{name} is {size!r:.100}; it must be the bytes for all keys of the namespace, such"
             f" as '256MiB'. Each key counts as at least {records.KEY_COST_BYTES} bytes"
         )
     return count

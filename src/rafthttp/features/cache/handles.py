@@ -137,6 +137,12 @@ class Cache:
         """Remove all keys of this namespace."""
         self._run(self._requests.clear())
 
+    def _announce(self, key: str, value: bytes, ttl: Duration | None) -> None:
+        self._run(self._requests.announce(key, value, ttl))
+
+    def _append(self, key: str, name: str, value: Value, ttl: Duration | None, room: int) -> int:
+        return self._run(self._requests.append(key, name, value, ttl, room))
+
 
 class AsyncCache:
     """`Cache` for `await`, with the same arguments: `Node.cache` and `AsyncClient.cache`."""

@@ -10,6 +10,7 @@ and set the class's `since` to it. Then add its request to `requests.py`, and it
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Collection
 from typing import Annotated, Any, ClassVar, Final, TypeAlias
 
@@ -26,8 +27,10 @@ from rafthttp.features.cache.records import (
     NAME_LENGTH_MAX,
     NEVER,
     OPERATION_SIZE_BYTES_MAX,
+    TEXT,
     VALUE_AT,
     VALUE_SIZE_BYTES_MAX,
+    cost_of,
     deadline_of,
     integer_value,
 )
@@ -37,6 +40,7 @@ from rafthttp.raft.errors import EntryTooLargeError, OverloadedError
 from rafthttp.state.expiring import TTL_SECONDS_MAX
 
 _TTL_NS_MAX: Final = TTL_SECONDS_MAX * 10**9
+_BODY_BYTES_MAX: Final = 4096
 
 _Name: TypeAlias = Annotated[str, Meta(min_length=1, max_length=NAME_LENGTH_MAX)]
 _Key: TypeAlias = Annotated[str, Meta(max_length=KEY_LENGTH_MAX)]
@@ -182,7 +186,68 @@ class Hit(_Change):
         return fits
 
 
-Change: TypeAlias = Store | Increase | Touch | Delete | Clear | Hit
+class Announce(Store):
+    """Store values, and broadcast each to `topic_of` its key, for those who wait for it."""
+
+    since: ClassVar[int] = 8
+
+    def broadcasts(self) -> list[tuple[str, bytes]]:
+        """Return the topics and bodies. That of a large value is empty: listeners read the key."""
+        return [
+            (topic_of(self.namespace, key), value[1:] if len(value) <= _BODY_BYTES_MAX else b"")
+            for key, value in self.values.items()
+        ]
+
+
+class Append(_Change):
+    """Add an item to a list, unless it has one of that name. The result is the list's length.
+
+    The list's key has its length, `list_keys` have the keys of the items, and those the values.
+    It is refused if the namespace would exceed `room_bytes` or its limit, so it evicts nothing.
+    """
+
+    key: _Key
+    name: _Key
+    value: _Value
+    ttl_ns: _Ttl
+    room_bytes: _Count
+
+    since: ClassVar[int] = 8
+
+    def apply(self, space: Namespace, now_ns: int) -> int:
+        """Change a namespace, and return the result."""
+        record, item = space.find(self.key, now_ns), f"{self.key}={self.name}"
+        if record is not None and not record.startswith(INTEGER, VALUE_AT):
+            raise TypeError(f"the value of {self.key!r} is no list; nothing was changed")
+        length = 0 if record is None else int.from_bytes(record[VALUE_AT + 1 :], signed=True)
+        if space.find(item, now_ns) is not None:
+            return length
+        values = {
+            self.key: integer_value(length + 1),
+            f"{self.key}#{length}": TEXT + item.encode(),
+            item: self.value,
+        }
+        size = space.size_bytes + sum(cost_of(key, len(one)) for key, one in values.items())
+        if size > (room := min(self.room_bytes, space.size_bytes_max)):
+            raise EntryTooLargeError(
+                f"the namespace would have {size} bytes, with room for {room}; nothing was changed"
+            )
+        until = _deadline(self.ttl_ns, now_ns)
+        space.write([(key, one, until) for key, one in values.items()], now_ns)
+        return length + 1
+
+
+def topic_of(namespace: str, key: str) -> str:
+    """Return the topic to which `Announce` broadcasts a key's values."""
+    return "cache/" + hashlib.blake2s(encode((namespace, key)), digest_size=16).hexdigest()
+
+
+def list_keys(key: str, length: int) -> list[str]:
+    """Return the keys whose values name the items that `Append` has added to a list."""
+    return [f"{key}#{place}" for place in range(length)]
+
+
+Change: TypeAlias = Store | Increase | Touch | Delete | Clear | Hit | Announce | Append
 Operation: TypeAlias = Get | Scan | Change
 
 
@@ -212,7 +277,7 @@ def keys_of(change: Change) -> Collection[str]:
         return change.amounts
     if isinstance(change, Touch | Delete):
         return change.keys
-    return (change.key,) if isinstance(change, Hit) else ()
+    return (change.key,) if isinstance(change, Hit | Append) else ()
 
 
 def encode_result(result: object) -> bytes:

@@ -116,6 +116,19 @@ class Requests:
     def _store(self, values: dict[str, bytes], ttl: Duration | None, replaces: bool) -> Change:
         return operations.Store(self.name, self.size_bytes_max, values, ttl_ns_of(ttl), replaces)
 
+    def announce(self, key: str, value: bytes, ttl: Duration | None) -> Request[bool]:
+        """Return the request that stores and broadcasts one value."""
+        values, size = {checked_key(key): arguments.encode_value(value)}, self.size_bytes_max
+        return Request(operations.Announce(self.name, size, values, ttl_ns_of(ttl), True), any)
+
+    def append(
+        self, key: str, name: str, value: Value, ttl: Duration | None, room_bytes: int
+    ) -> Request[int]:
+        """Return the request that adds an item to a list."""
+        checked_key(f"{key}={name:20}")  # as long as the longest key that it writes
+        fields = key, name, arguments.encode_value(value), ttl_ns_of(ttl), room_bytes
+        return Request(operations.Append(self.name, self.size_bytes_max, *fields), int)
+
     def incr(self, key: str, amount: int, ttl: Duration | None, creates: bool) -> Request[int]:
         """Return the request that adds to one integer."""
         amounts = {checked_key(key): checked_integer(amount)}

@@ -81,6 +81,9 @@ class CacheState(Expiring, FeatureState):
             answer = operations.encode_refusal(error)
         else:
             answer = operations.encode_result(result)
+            if type(change) is operations.Announce:
+                for topic, body in change.broadcasts():
+                    self._broadcast(topic, body)
             if is_by_size:
                 space.written_ns = now_ns
             if space.pool and (growth := space.size_bytes - size_bytes):
@@ -88,6 +91,10 @@ class CacheState(Expiring, FeatureState):
                 if growth > 0 and self.pool_bytes[space.pool] > space.size_bytes_max:
                     self._make_room(space, change, growth, now_ns)
         return with_index(answer, entry.index) if is_by_size else answer
+
+    def _broadcast(self, topic: str, body: bytes) -> None:
+        """Publish in this entry. `QueueState` does."""
+        raise NotImplementedError
 
     def _count(self, space: Namespace, growth: int) -> None:
         if space.pool and growth and (size := self.pool_bytes.pop(space.pool, 0) + growth):

@@ -1,0 +1,25 @@
+"""Celery's result back end on a member in memory."""
+
+import pytest
+from celery import Celery
+
+from rafthttp import Client, Node
+from rafthttp.contrib import clients
+
+
+@pytest.fixture
+def member(monkeypatch):
+    """A client of the member that `rafthttp://` finds."""
+    monkeypatch.setattr(clients, "_shared", [])
+    with Node() as node, Client(node) as client:
+        monkeypatch.setattr(clients, "find_members", lambda *_: node)
+        yield client
+        for caches in clients._shared:
+            caches._clients.blocking.close()
+
+
+def app_with(url="rafthttp://", **settings):
+    """Return an application whose broker is in memory."""
+    app = Celery(broker="memory://", backend=url, set_as_current=False, fixups=[])
+    app.conf.update(settings)
+    return app

@@ -1,0 +1,267 @@
+"""`Backend`: Celery's result back end for `rafthttp://`."""
+
+from __future__ import annotations
+
+import logging
+import math
+import time
+from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import closing, suppress
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from celery import exceptions, signature, states
+from celery.result import GroupResult
+from kombu.exceptions import EncodeError, OperationalError
+from kombu.utils.functional import retry_over_time
+
+from rafthttp.contrib.celery.chords import Chords, read_all
+from rafthttp.contrib.celery.urls import cluster_of, prefix_of
+from rafthttp.contrib.celery.watch import Watch
+from rafthttp.features.cache.arguments import checked_size
+from rafthttp.raft.errors import EntryTooLargeError, LockLostError, RaftError
+from rafthttp.state.sessions.attempts import NoAccessError
+
+if TYPE_CHECKING:  # the stubs lack most of it
+    KeyValueStoreBackend = Any
+else:
+    from celery.backends.base import KeyValueStoreBackend
+
+_T = TypeVar("_T")
+
+_log: Final = logging.getLogger("rafthttp.contrib")
+
+_RETRY_POLICY: Final = {
+    "max_retries": 300,
+    "interval_start": 0,
+    "interval_step": 1,
+    "interval_max": 1,
+}
+_CHORD_SECONDS_MIN: Final = 7 * 86400
+"""A chord's keys are not renewed, so a short `result_expires` would end a long chord."""
+
+
+class Backend(KeyValueStoreBackend):  # type: ignore[misc]
+    """Keeps results in the cache, where they expire and can be evicted. Chords cannot be.
+
+    `result_backend_transport_options` takes `size_max` for the results, `chords_size_max` for the
+    parts of unfinished chords, Celery's `retry_policy` and `global_keyprefix`, and the options of
+    `Client`.
+
+    Raises:
+        ConfigError: the URL or an option is not valid.
+    """
+
+    key_t = str
+    supports_autoexpire = supports_native_join = supports_result_compression = True
+
+    def __init__(self, app: Any, url: str | None = None, **settings: Any) -> None:
+        super().__init__(app=app, url=url or "rafthttp://", **settings)
+        options = app.conf.result_backend_transport_options or {}
+        self.retry_policy = _RETRY_POLICY | options.get("retry_policy", {})
+        self._cluster, self._prefix = cluster_of(url, options), prefix_of(url)
+        self._name = f"{self._prefix}results"
+        self._results = self._cluster.blocking.namespace(
+            self._name, size_max=options.get("size_max")
+        )
+        ttl = self.prepare_expires(app.conf.get("result_chord_expires"))
+        self._chords = Chords(
+            self._cluster,
+            f"{self._prefix}chords",
+            checked_size(options.get("chords_size_max", "256MiB"), "chords_size_max"),
+            max(ttl, _CHORD_SECONDS_MIN) if ttl else None,
+        )
+
+    def __reduce__(self, args: tuple[Any, ...] = (), kwargs: dict[str, Any] | None = None) -> Any:
+        return super().__reduce__(
+            args, {**(kwargs or {}), "url": self.url, "expires": self.expires}
+        )
+
+    def as_uri(self, include_password: bool = False) -> str:
+        """Return the URL, which has no secret."""
+        return str(self.url)
+
+    def exception_safe_to_retry(self, exc: BaseException) -> bool:
+        """Return whether an error may end with an outage."""
+        return isinstance(exc, RaftError) and not isinstance(
+            exc, EntryTooLargeError | NoAccessError
+        )
+
+    def _patiently(self, function: Callable[..., _T], *args: Any, **kwargs: Any) -> _T:
+        """Repeat a call by `retry_policy`. Celery acknowledges a task even if the call fails."""
+
+        def pause(error: Exception, pauses: Iterator[float], retries: int) -> float:
+            if not (isinstance(error, OperationalError) or self.exception_safe_to_retry(error)):
+                raise error
+            if not retries:
+                _log.warning("Celery's result back end will repeat a call that failed: %s", error)
+            return next(pauses)
+
+        errors = RaftError, OperationalError
+        return retry_over_time(function, errors, args, kwargs, pause, **self.retry_policy)
+
+    # -- results
+
+    def get(self, key: str) -> Any:
+        """Return a stored value, or None."""
+        return self._results.get(key)
+
+    def mget(self, keys: list[str]) -> dict[str, Any]:
+        """Return the values of those keys that exist."""
+        return read_all(self._results, keys)
+
+    def set(self, key: str, value: str | bytes) -> None:
+        """Store a value, and wake those who wait for it."""
+        try:
+            self._results._announce(
+                key, value.encode() if isinstance(value, str) else value, self.expires or None
+            )
+        except EntryTooLargeError as error:
+            raise EncodeError(f"the result cannot be stored: {error}") from error  # the task fails
+
+    def delete(self, key: str) -> None:
+        """Remove a value."""
+        self._results.delete(key)
+
+    def store_result(self, *args: Any, **kwargs: Any) -> Any:
+        """Store the state of a task, and wait out an outage."""
+        return self._patiently(super().store_result, *args, **kwargs)
+
+    # -- waiting
+
+    def get_many(
+        self,
+        task_ids: Iterable[str],
+        timeout: float | None = None,
+        interval: float | None = 0.5,
+        no_ack: bool = True,
+        on_message: Callable[[Any], object] | None = None,
+        on_interval: Callable[[], object] | None = None,
+        max_iterations: int | None = None,
+        READY_STATES: Collection[str] = states.READY_STATES,  # noqa: N803 - Celery's name
+    ) -> Iterator[tuple[str, Any]]:
+        """Yield the id and the record of each task when it is ready, also after an outage.
+
+        Raises:
+            celery.exceptions.TimeoutError: some were not ready in time.
+        """
+        ids = {self.get_key_for_task(one): one for one in task_ids}
+        interval, seen, rounds = interval or 0.5, dict[str, bytes](), 0
+        due = (now := time.monotonic()) + interval
+        ends = math.inf if timeout is None else now + timeout
+        with closing(Watch(self._cluster, self._name, ids)) as watch:
+            while watch.keys:
+                changes, failure = [], None
+                try:
+                    if now >= due:
+                        due, rounds = now + interval, rounds + 1
+                        if on_interval is not None:
+                            on_interval()
+                    changes = watch.changes(min(due, ends) - now)
+                except RaftError as error:
+                    if not self.exception_safe_to_retry(failure := error):
+                        raise
+                    time.sleep(max(min(due, ends) - time.monotonic(), 0))
+                for key, value in changes:
+                    if key in watch.keys and seen.get(key) != value:
+                        seen[key], meta = value, self.decode_result(value)
+                        if on_message is not None:
+                            on_message(meta)
+                        if meta["status"] in READY_STATES:
+                            watch.drop(key)
+                            yield ids[key], meta
+                if max_iterations and rounds + 1 >= max_iterations:
+                    return
+                if (now := time.monotonic()) >= ends and watch.keys:
+                    raise exceptions.TimeoutError("The operation timed out.") from failure
+
+    def wait_for(self, task_id: str, *args: Any, **options: Any) -> Any:
+        """Return the record of a task once it is ready."""
+        [(_, meta)] = self.get_many([task_id], *args, **options)
+        return meta
+
+    def wait_for_pending(
+        self, result: Any, *, callback: Any = None, propagate: bool = True, **options: Any
+    ) -> Any:
+        """Carry out `AsyncResult.get`. Celery's own method refuses `on_message`."""
+        if options.get("on_message") is not None:
+            self.wait_for(result.id, **options)
+        options["on_message"] = None
+        return super().wait_for_pending(result, callback=callback, propagate=propagate, **options)
+
+    # -- chords
+
+    def set_chord_size(self, group_id: str, chord_size: int) -> None:
+        """Note how many parts a chord has."""
+        self._chords.set_size(self.get_key_for_chord(group_id), chord_size)
+
+    def apply_chord(self, header_result_args: tuple[str, Any], body: Any, **_: Any) -> None:
+        """Note the shape of a header with nested groups. A lazy header is not consumed."""
+        group_id, results = header_result_args
+        if type(results) is list and any(isinstance(one, GroupResult) for one in results):
+            self._chords.set_shape(
+                self.get_key_for_chord(group_id), self.encode(_shape_of(results))
+            )
+
+    def add_to_chord(self, chord_id: str, result: Any) -> None:
+        """Let a chord wait for one more task."""
+        self._patiently(self._chords.expect, self.get_key_for_chord(chord_id), result.id)
+
+    def on_chord_part_return(self, request: Any, state: str, result: Any, **_: Any) -> None:
+        """Keep a part, and send the callback if it is the last.
+
+        The chord is removed only afterwards. If the worker dies, its part runs again, and finds
+        the chord complete.
+        """
+        if not (request.group and request.id):
+            return
+        chord = self.get_key_for_chord(request.group)
+
+        def add(state: str, result: Any, must_fit: bool) -> None:
+            part = [request.group_index, request.id, state, self.encode_result(result, state)]
+            self._patiently(
+                self._chords.add, chord, request.id, self.encode(part), must_fit=must_fit
+            )
+
+        try:
+            add(state, result, True)
+        except EntryTooLargeError as error:
+            text = f"the chord has no room for this result (see chords_size_max): {error}"
+            add(states.FAILURE, exceptions.ChordError(text), False)
+        self._patiently(self._finish, chord, request.chord)
+
+    def _finish(self, chord: str, body: Any) -> None:
+        if not self._chords.is_complete(chord):
+            return
+        with suppress(LockLostError), self._cluster.client.lock(f"{self._prefix}{chord}"):
+            if not self._chords.is_complete(chord):
+                return
+            callback, (parts, shape) = signature(body, app=self.app), self._chords.read(chord)
+            try:
+                self._patiently(callback.delay, self._join(parts, shape))
+            except Exception as error:  # noqa: BLE001 - it is the result of the callback
+                _log.exception("the chord %r has failed, and its callback does not run", chord)
+                if not isinstance(failure := error, exceptions.ChordError):
+                    failure = exceptions.ChordError(f"Callback error: {error!r}")
+                self.chord_error_from_stack(callback, failure)
+            self._patiently(self._chords.remove, chord)
+
+    def _join(self, encoded: list[Any], shape: Any) -> list[Any]:
+        """Return the argument of the callback, or raise `ChordError`."""
+        if None in encoded:
+            raise exceptions.ChordError("Some parts have expired; raise result_chord_expires")
+        parts = sorted(map(self.decode, encoded), key=lambda one: (one[0] is None, one[0]))
+        values = {}
+        for _, task_id, state, value in parts:
+            values[task_id] = self.meta_from_decoded({"status": state, "result": value})["result"]
+            if state in states.PROPAGATE_STATES:
+                cause = values[task_id]
+                raise exceptions.ChordError(f"Dependency {task_id} raised {cause!r}") from cause
+
+        def fill(shape: Any) -> Any:
+            return values[shape] if isinstance(shape, str) else [fill(one) for one in shape]
+
+        return list(values.values()) if shape is None else list(fill(self.decode(shape)))
+
+
+def _shape_of(results: Iterable[Any]) -> list[Any]:
+    return [_shape_of(one) if isinstance(one, GroupResult) else one.id for one in results]

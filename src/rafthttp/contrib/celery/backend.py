@@ -6,7 +6,7 @@ import logging
 import math
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator
-from contextlib import closing, suppress
+from contextlib import closing
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from celery import exceptions, signature, states
@@ -18,7 +18,7 @@ from rafthttp.contrib.celery.chords import Chords, read_all
 from rafthttp.contrib.celery.urls import cluster_of, prefix_of
 from rafthttp.contrib.celery.watch import Watch
 from rafthttp.features.cache.arguments import checked_size
-from rafthttp.raft.errors import EntryTooLargeError, LockLostError, RaftError
+from rafthttp.raft.errors import EntryTooLargeError, RaftError
 from rafthttp.state.sessions.attempts import NoAccessError
 
 if TYPE_CHECKING:  # the stubs lack most of it
@@ -97,7 +97,7 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
             return next(pauses)
 
         errors = RaftError, OperationalError
-        return retry_over_time(function, errors, args, kwargs, pause, **self.retry_policy)
+        return retry_over_time(function, errors, args, kwargs, pause, **self.retry_policy)  # type: ignore[arg-type]
 
     # -- results
 
@@ -232,7 +232,7 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
     def _finish(self, chord: str, body: Any) -> None:
         if not self._chords.is_complete(chord):
             return
-        with suppress(LockLostError), self._cluster.client.lock(f"{self._prefix}{chord}"):
+        with self._cluster.client.lock(f"{self._prefix}{chord}"):
             if not self._chords.is_complete(chord):
                 return
             callback, (parts, shape) = signature(body, app=self.app), self._chords.read(chord)

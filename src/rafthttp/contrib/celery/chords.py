@@ -88,10 +88,10 @@ class Chords:
 
     def remove(self, chord: str) -> None:
         """Remove all keys of a chord, its size first."""
-        keys = [f"{chord}/{one}" for one in ("size", "shape", "parts", "added")]
-        for name in keys[2:]:
+        keys = [f"{chord}/size", f"{chord}/shape"]
+        for name in f"{chord}/parts", f"{chord}/added":
             places, members = self._keys_of(name)
-            keys += members + places
+            keys += [*members, *places, name]  # so a repetition finds those that are left
         for at in range(0, len(keys), _BATCH):
             self._cache.delete_many(keys[at : at + _BATCH])
 

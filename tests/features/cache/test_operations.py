@@ -1,0 +1,46 @@
+"""The operations that Celery's result back end uses, on copies that apply one log."""
+
+import pytest
+
+from harness.cache_copies import Copies, contents
+from rafthttp import EntryTooLargeError
+from rafthttp.features.cache.operations import list_keys, topic_of
+from rafthttp.features.cache.requests import Requests
+
+
+def test_their_bytes_and_topics_stay_as_logs_have_them():
+    assert (
+        Requests("n").announce("k", b"v", None).data
+        == b"\x96\xa8announce\xa1n\x00\x81\xa1k\xc4\x02bv\xc0\xc3"
+    )
+    assert (
+        Requests("n").append("k", "a", b"v", None, 9).data
+        == b"\x98\xa6append\xa1n\x00\xa1k\xa1a\xc4\x02bv\xc0\t"
+    )
+    assert topic_of("n", "k") == "cache/eb317748ab1468cc9bfa58f362916f3d"
+
+
+def test_one_entry_stores_and_broadcasts_a_value():
+    copies = Copies()
+    copies.cache.set("quiet", b"1")
+    copies.cache._announce("k", b"small", 10)
+    copies.cache._announce("k", b"x" * 5000, 10)
+    with pytest.raises(EntryTooLargeError):
+        copies.cache.namespace("other", size_max=300)._announce("k", b"x" * 300, 10)
+    topic = topic_of("default", "k")
+    assert copies.state.ring.after(0, None).broadcasts == [(3, topic, b"small"), (4, topic, b"")]
+    assert (copies.cache.get("k"), copies.cache.ttl("k")) == (b"x" * 5000, 10)
+
+
+def test_a_list_has_each_name_once_and_evicts_nothing():
+    copies = Copies()
+    cache = copies.cache.namespace("lists", size_max=2000)
+    lengths = [cache._append("k", name, place, None, 10**6) for place, name in enumerate("aba")]
+    assert lengths == [1, 2, 2]
+    for size, room in (1, 1000), (1000, 10**6):
+        with pytest.raises(EntryTooLargeError):
+            cache._append("k", "c", "x" * size, None, room)
+    assert [cache.get(cache.get(place)) for place in list_keys("k", cache.get("k"))] == [0, 1]
+    with pytest.raises(TypeError, match="no list"):
+        cache._append("k#0", "a", 1, None, 10**6)
+    assert contents(copies.members[0]) == contents(copies.members[1])

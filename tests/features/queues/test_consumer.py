@@ -2,11 +2,14 @@
 
 from contextlib import asynccontextmanager
 
+import pytest
+
 from harness.waiting import until
-from rafthttp import AsyncClient, Node
+from rafthttp import AsyncClient, Node, TimedOutError
 from rafthttp.features.locks import turns
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.client import ClientConsumer
+from rafthttp.features.queues.feature import QueueFeature
 from rafthttp.state.builtin.state import ClusterState
 
 
@@ -78,3 +81,24 @@ async def test_a_consumer_without_a_place_to_wait_still_gets_messages(monkeypatc
         await consumer.aflush()
         await node._ask(calls.put("q", b"1"))
         await until(lambda: got, "the delivery")
+
+
+@pytest.mark.slow
+async def test_a_consumer_that_can_write_but_not_read_gives_its_messages_back(monkeypatch):
+    async def fail(*_):
+        raise TimedOutError("this member gets no entries")
+
+    got, losses = [], []
+    async with Node() as node, AsyncClient(node, timeout=0.2) as client:
+        consumer = ClientConsumer(client, got.append, lambda: losses.append(1), ttl=2)
+        with monkeypatch.context() as patch:
+            patch.setattr(QueueFeature, "_receive", fail)
+            consumer.want(["q"], 1)
+            await consumer.aflush(10)
+            patch.setattr(QueueFeature, "_listen", fail)
+            await node._ask(calls.put("q", b"1"))
+            await until(lambda: losses, "the consumer leaves")
+            now = await figures(node)
+            assert (now.waiting, now.consumers, now.failures) == (1, 0, 0)
+        await until(lambda: got, "the delivery")
+        await consumer.aclose()

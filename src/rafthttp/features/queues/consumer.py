@@ -2,7 +2,8 @@
 
 It sends one `Work` at a time, with all that has gathered meanwhile, and repeats it until a leader
 answers. Unlike a lock, it never gives up by itself: only the cluster ends it, so an outage repeats
-no task. While its lease has run out, it passes on no message.
+no task. While its lease has run out, it passes on no message. If it can write but not
+read, it leaves, or it would hold messages for ever that it cannot get.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from rafthttp.features.locks.claims import check_ttl, read_clock
 from rafthttp.features.locks.leases import RELIED_ON, RENEWALS
 from rafthttp.features.queues import calls, records
 from rafthttp.features.queues.insisting import Insisting
-from rafthttp.features.queues.operations import Join, Receive, Received, Settled, Wish, Work
+from rafthttp.features.queues.operations import Join, Listen, Receive, Received, Settled, Wish, Work
 from rafthttp.raft.support.durations import Duration
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.state.replica.waiters import Waiters
@@ -45,6 +46,7 @@ class Life:
         valid_until: until when no other consumer has its messages, by `read_clock`.
         handed: the number of the latest delivery that a `Work` has reported.
         taken: that of the latest one that was passed on.
+        deaf_seconds: for how long it has been renewed without getting a delivery that it holds.
     """
 
     name: str
@@ -52,6 +54,7 @@ class Life:
     valid_until: float = -math.inf
     handed: int = 0
     taken: int = 0
+    deaf_seconds: float = 0.0
     is_lost: bool = False
 
 
@@ -150,7 +153,7 @@ class Consumer:
         insist = Insisting(ask, f"{owner}: a consumer of queues cannot reach the cluster")
         while not self._leaves:
             self._life = life = Life(records.CLAIM_PREFIX + os.urandom(12).hex())
-            joining = start_task(insist(calls.Call[int](Join(life.name, owner, self._ttl), int)))
+            joining = start_task(self._join(insist, life.name, owner))
             leaving = start_task(self._requests.until(lambda: self._leaves))
             try:
                 await asyncio.wait([joining, leaving], return_when=asyncio.FIRST_COMPLETED)
@@ -160,8 +163,9 @@ class Consumer:
                 return
             except _LostError:
                 _log.warning(
-                    "%s: the cluster has removed a consumer of queues, because it was silent for"
-                    " %g s or a backup was restored. Its tasks may run again. It joins again now",
+                    "%s: the cluster has removed a consumer of queues, because it was silent or"
+                    " got no messages for %g s, or a backup was restored. Its tasks may run again."
+                    " It joins again now",
                     owner,
                     self._ttl,
                 )
@@ -172,6 +176,11 @@ class Consumer:
                 self._progress.wake()
             if self._on_lost is not None:
                 self._on_lost()
+
+    async def _join(self, insist: Insisting, name: str, owner: str) -> int:
+        # A process that can write but not read would only keep messages from the others.
+        await insist(calls.Call[Any](Listen(None, None), Any))
+        return await insist(calls.Call[int](Join(name, owner, self._ttl), int))
 
     async def _live(self, insist: Insisting, life: Life) -> None:
         try:
@@ -185,21 +194,25 @@ class Consumer:
             raise _LostError
 
     async def _send(self, insist: Insisting, life: Life) -> None:
-        turn, known = 0, None
+        turn, known, before = 0, None, read_clock()
         while True:
             turn, asked, leaves, wish = turn + 1, self._requests.changes, self._leaves, self._wish
             settled, fetches = _first_of(self._settled), _first_of(self._fetches)
             is_all = max(len(settled), len(fetches)) < _BATCH_MAX
             new, leaves = None if wish is known else wish, leaves and is_all
-            work = Work(life.name, life.fence, turn, new, settled, fetches, leaves)
+            if is_deaf := life.deaf_seconds >= self._ttl:
+                life.valid_until, life.is_lost = -math.inf, True
+            work = Work(life.name, life.fence, turn, new, settled, fetches, leaves or is_deaf)
             sent = read_clock()
             handed = await insist(calls.Call[int | None](work, int))
             if leaves:
                 return
-            if handed is None:
+            if handed is None or is_deaf:
                 self._fetches.extend(fetches)
                 raise _LostError
-            known = wish
+            if life.taken < life.handed:
+                life.deaf_seconds += min(sent - before, self._ttl / RENEWALS)
+            known, before = wish, sent
             life.valid_until, life.handed = sent + RELIED_ON * self._ttl, handed
             self._sent = asked if is_all else self._sent
             self._progress.wake()
@@ -219,7 +232,7 @@ class Consumer:
                 raise _LostError
             for one in found:
                 await self._progress.until(lambda: read_clock() < life.valid_until)
-                life.taken = one[0]
+                life.taken, life.deaf_seconds = one[0], 0.0
                 if not self._leaves:
                     self._take(Delivery(*one, life))  # type: ignore[call-arg]  # it has seven
             self._progress.wake()

@@ -7,6 +7,18 @@
 The import is needed because kombu has no entry point for transports.
 """
 
+from typing import Any
+
+from celery.signals import worker_init
 from kombu.transport import TRANSPORT_ALIASES
 
 TRANSPORT_ALIASES["rafthttp"] = f"{__name__}.transport:Transport"
+
+
+@worker_init.connect
+def _adapt_worker(sender: Any, **_: Any) -> None:
+    with sender.app.connection_for_read() as connection:  # it does not connect
+        if connection.transport.driver_type == "rafthttp":
+            from rafthttp.contrib.celery.worker import adapt
+
+            adapt(sender)

@@ -1,0 +1,40 @@
+"""Pass messages from the client's thread to the thread or greenlet that drains a connection."""
+
+from __future__ import annotations
+
+import socket
+from contextlib import suppress
+
+
+class Bell:
+    """A socket that is readable from `ring` until `silence`, for an event loop and for `wait`."""
+
+    def __init__(self) -> None:
+        self.reader, self._writer = socket.socketpair()
+        self._writer.setblocking(False)
+        self._is_rung = False
+
+    def ring(self) -> None:
+        """Make the socket readable. Any thread may call this, also after `close`."""
+        if not self._is_rung:
+            self._is_rung = True
+            with suppress(OSError):
+                self._writer.send(b"!")
+
+    def silence(self) -> None:
+        """Undo `ring`. The caller must look for messages afterwards."""
+        self.reader.setblocking(False)
+        with suppress(BlockingIOError):
+            self.reader.recv(4096)
+        self._is_rung = False
+
+    def wait(self, timeout: float | None) -> None:
+        """Wait until the socket is readable, or the time is over. Other greenlets run."""
+        self.reader.settimeout(timeout)
+        with suppress(TimeoutError):
+            self.reader.recv(1, socket.MSG_PEEK)
+
+    def close(self) -> None:
+        """Close both ends."""
+        self.reader.close()
+        self._writer.close()

@@ -1,0 +1,291 @@
+"""A channel of kombu: it declares, publishes and consumes. Each has one consumer of the cluster."""
+
+from __future__ import annotations
+
+import itertools
+import logging
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
+
+from kombu.exceptions import OperationalError
+from kombu.transport import virtual
+
+from rafthttp.contrib.celery.messages import Message, encode, put_options
+from rafthttp.contrib.celery.routes import Binding, PrivateQueue, is_of_celery
+from rafthttp.features.queues import calls
+from rafthttp.features.queues.client import ClientConsumer
+from rafthttp.features.queues.consumer import Delivery
+from rafthttp.raft.errors import Outcome, QueueFullError, RaftError
+from rafthttp.raft.transport.bounded_log import BoundedLog
+
+_log: Final = BoundedLog(logging.getLogger("rafthttp.contrib.celery"))
+_PREFETCH_MAX: Final = 10_000
+_CANCEL_SECONDS: Final = 2.0
+_TRANSIENT: Final = 1
+"""A `delivery_mode`."""
+
+
+class _Reader(NamedTuple):
+    tag: str
+    no_ack: bool
+    callback: Callable[[Message], object]
+
+
+class Channel(virtual.Channel):
+    """The base class only keeps the declared exchanges; the cluster does the rest.
+
+    Attributes:
+        lowest_priority_first: a transport option; the order of Redis.
+        deliveries_max: a transport option; a message that is requeued so often is a dead letter.
+        consumer_ttl: a transport option; the seconds after which a silent worker loses its tasks.
+    """
+
+    from_transport_options = ("lowest_priority_first", "deliveries_max", "consumer_ttl")
+    lowest_priority_first = False
+    deliveries_max = 10
+    consumer_ttl = 10.0
+    do_restore = False
+    connection: Any
+
+    def __init__(self, connection: Any, **options: Any) -> None:
+        super().__init__(connection, **options)
+        self._cluster, self._prefix = connection.cluster, connection.prefix
+        self._bindings, self._private = connection.bindings, connection.private_queues
+        self._auto_delete: set[str] = set()
+        self._readers: dict[str, _Reader] = {}
+        self._consumer: ClientConsumer | None = None
+        self._arrived: deque[Delivery] = deque()
+        self._held: dict[str, Message] = {}
+        self._tags = map(str, itertools.count(1))
+
+    def queue_declare(self, queue: Any = None, passive: bool = False, **options: Any) -> Any:
+        """Return the name and the length of a queue. Queues exist without a declaration."""
+        declared = super().queue_declare(queue, passive, **options)
+        if options.get("auto_delete"):
+            self._auto_delete.add(declared.queue)
+        return declared
+
+    def queue_bind(
+        self, queue: str, exchange: Any = None, routing_key: str = "", *_: Any, **__: Any
+    ) -> None:
+        """Give a queue the messages of an exchange that match a key."""
+        binding = self._binding(queue, exchange, routing_key)
+        if not binding.is_private(auto_delete=queue in self._auto_delete):
+            return self._bindings.add(binding)  # type: ignore[no-any-return]
+        if queue not in self._private:
+            ring = self.connection.bell.ring
+            self._private[queue] = PrivateQueue(self._cluster, self._prefix, ring)
+        self._private[queue].add(binding)
+
+    def queue_unbind(
+        self, queue: str, exchange: Any = None, routing_key: str = "", *_: Any, **__: Any
+    ) -> None:
+        """Undo `queue_bind`."""
+        binding = self._binding(queue, exchange, routing_key)
+        if queue in self._private:
+            self._private[queue].bindings.discard(binding)
+        else:
+            self._bindings.remove(binding)
+
+    def _binding(self, queue: str, exchange: str | None, key: str | None) -> Binding:
+        exchange = exchange or "amq.direct"
+        return Binding(exchange, self.typeof(exchange).type, key or "", queue)
+
+    def queue_delete(
+        self, queue: str, if_unused: bool = False, if_empty: bool = False, **_: Any
+    ) -> None:
+        """Remove a queue's waiting messages, and the bindings that this connection has declared."""
+        self._auto_delete.discard(queue)
+        if queue in self._private:
+            self._private.pop(queue).close()
+        elif not (if_empty and self._size(queue)):
+            for binding in [one for one in self._bindings.own if one.queue == queue]:
+                self._bindings.remove(binding)
+            self._purge(queue)
+
+    def _size(self, queue: str) -> int:
+        if queue in self._private:
+            return len(self._private[queue].arrived)
+        return sum(one.waiting for one in self._cluster.ask(calls.figures(self._prefix + queue)))
+
+    def _purge(self, queue: str) -> int:
+        return int(self._cluster.ask(calls.purge(self._prefix + queue)))
+
+    def basic_publish(self, message: Any, exchange: str, routing_key: str, **_: Any) -> None:
+        """Put a message into its queues, and return once a quorum has stored it.
+
+        Raises:
+            RaftError: nothing was done. kombu repeats the call after this error.
+            OperationalError: repeating the call is useless, or might double the message.
+        """
+        message["properties"]["delivery_info"].update(exchange=exchange, routing_key=routing_key)
+        body = encode(message)
+        queues = self._route(message, exchange, routing_key) if exchange else [routing_key]
+        options = put_options(message, lowest_first=self.lowest_priority_first)
+        steps: list[Any] = [calls.put(self._prefix + queue, body, **options) for queue in queues]
+        if exchange and (not queues or self.typeof(exchange).type == "fanout"):
+            steps.append(calls.publish(self._prefix + exchange, body))
+        for done, step in enumerate(steps):
+            try:
+                self._cluster.ask(step)
+            except RaftError as error:
+                if done:
+                    raise OperationalError(f"only {queues[:done]} have it: {error}") from error
+                if error.outcome is Outcome.UNKNOWN or isinstance(error, QueueFullError):
+                    raise OperationalError(str(error)) from error
+                raise
+
+    def _route(self, message: Any, exchange: str, key: str) -> list[str]:
+        if is_of_celery(exchange):
+            return []
+        queues = sorted({one.queue for one in self._bindings.of(exchange) if one.matches(key)})
+        task = message["headers"].get("task")
+        is_kept = task or message["properties"].get("delivery_mode") != _TRANSIENT
+        if not queues and is_kept and self.typeof(exchange).type != "fanout":
+            text = "no queue is bound to the exchange %r with the key %r, so %s is dropped"
+            _log.warning(text, exchange, key, f"the task {task!r}" if task else "a message")
+        return queues
+
+    def basic_consume(
+        self, queue: str, no_ack: bool, callback: Any, consumer_tag: str, **_: Any
+    ) -> None:
+        """Pass the messages of a queue to a callback, from `drain_events` or the event loop."""
+        self._readers[queue] = _Reader(consumer_tag, no_ack, callback)
+        self._want()
+        self.connection.bell.ring()
+
+    def basic_cancel(self, consumer_tag: str) -> None:
+        """Undo `basic_consume`, and return the messages that the callback has not got yet."""
+        self._readers = {k: one for k, one in self._readers.items() if one.tag != consumer_tag}
+        self._want()
+        if self._consumer is not None:
+            with suppress(RaftError):  # `close` and `deliver` return those that arrive later
+                self._consumer.flush(_CANCEL_SECONDS)
+            for delivery in self._arrived.copy():
+                if self._queue_of(delivery) not in self._readers:
+                    self._arrived.remove(delivery)
+                    self._consumer.settle(delivery.number, "return")
+
+    def basic_qos(
+        self, prefetch_size: int = 0, prefetch_count: int = 0, apply_global: bool = False
+    ) -> None:
+        """Set how many messages the channel may hold."""
+        self.qos.prefetch_count = prefetch_count
+        self._want()
+
+    def _want(self) -> None:
+        queues = [self._prefix + one for one in self._readers if one not in self._private]
+        if queues or self._consumer is not None:
+            limit = min(self.qos.prefetch_count or _PREFETCH_MAX, _PREFETCH_MAX)
+            self._joined().want(queues, limit)
+
+    def _joined(self) -> ClientConsumer:
+        if self._consumer is None:
+            arrived, ring = self._arrived, self.connection.bell.ring
+
+            def take(delivery: Delivery) -> None:
+                arrived.append(delivery)
+                ring()
+
+            client, on_lost = self._cluster.client, self.connection.on_lost
+            self._consumer = ClientConsumer(client, take, on_lost, ttl=self.consumer_ttl)
+        return self._consumer
+
+    def _queue_of(self, delivery: Delivery) -> str:
+        return delivery.queue.removeprefix(self._prefix)
+
+    def deliver_broadcast(self) -> bool:
+        """Pass one broadcast to its callback, and return whether there was one."""
+        for queue, reader in self._readers.items():
+            if queue in self._private and (message := self._next_broadcast(queue)):
+                reader.callback(message)
+                return True
+        return False
+
+    def _next_broadcast(self, queue: str) -> Message | None:
+        private = self._private[queue]
+        while private.arrived:
+            try:
+                if (body := private.arrived.popleft()) is None:
+                    raise ValueError("this process fell behind, or a member has restarted")
+                message = Message(body, self, next(self._tags), None)
+            except ValueError as error:
+                _log.warning("the queue %r has missed messages: %s", queue, error)
+                continue
+            route = message.delivery_info
+            if private.accepts(route.get("exchange"), route.get("routing_key") or ""):
+                return message
+        return None
+
+    def deliver(self) -> bool:
+        """Pass one message of a queue to its callback, and return whether there was one."""
+        while self._arrived:
+            delivery = self._arrived.popleft()
+            if (reader := self._readers.get(self._queue_of(delivery))) is None:
+                self._joined().settle(delivery.number, "return")
+            elif message := self._open(delivery, no_ack=reader.no_ack):
+                reader.callback(message)
+                return True
+        return False
+
+    def _open(self, delivery: Delivery, *, no_ack: bool) -> Message | None:
+        if delivery.is_lost:
+            return None
+        try:
+            message = Message(delivery.body, self, tag := next(self._tags), delivery)
+        except ValueError as error:
+            _log.warning("a message of %r is now a dead letter: %s", delivery.queue, error)
+            self._joined().settle(delivery.number, "dead", error=str(error))
+            return None
+        self._held[tag] = message
+        if no_ack:
+            self.basic_ack(tag)
+        return message
+
+    def basic_get(self, queue: str, no_ack: bool = False, **_: Any) -> Message | None:
+        """Return the next message of a queue, if one waits."""
+        if queue in self._private:
+            return self._next_broadcast(queue)
+        if not any(self._queue_of(one) == queue for one in self._arrived.copy()):
+            self._joined().fetch(self._prefix + queue)
+            self._joined().flush()
+        for delivery in self._arrived.copy():
+            if self._queue_of(delivery) == queue:
+                self._arrived.remove(delivery)
+                return self._open(delivery, no_ack=no_ack) or self.basic_get(queue, no_ack)
+        return None
+
+    def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:
+        """Remove a message from its queue. This does not wait for the cluster."""
+        self._settle(delivery_tag, "done")
+
+    def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:
+        """Return a message to its place in the queue, or make it a dead letter."""
+        self._settle(delivery_tag, "retry" if requeue else "dead")
+
+    def basic_recover(self, requeue: bool = False) -> None:
+        """Return all unacknowledged messages to their queues."""
+        for tag in list(self._held):
+            self._settle(tag, "return")
+
+    def _settle(self, tag: str, outcome: Any) -> None:
+        message = self._held.pop(tag, None)
+        if message is None or (delivery := message.delivery) is None or self._consumer is None:
+            return
+        error = ""
+        if outcome == "dead":
+            error = "a worker rejected it, for example because it does not know the task"
+        elif outcome == "retry" and delivery.attempts + 1 >= self.deliveries_max:
+            outcome, error = "dead", f"workers requeued it {delivery.attempts + 1} times"
+        self._consumer.settle(delivery.number, outcome, error=error)
+
+    def close(self) -> None:
+        """Send the last acknowledgements, and return all other messages to their queues."""
+        super().close()
+        consumer, self._consumer, self._readers = self._consumer, None, {}
+        self._arrived.clear()
+        self._held.clear()
+        if consumer is not None:
+            consumer.close()

@@ -1,0 +1,64 @@
+"""kombu's messages as bytes: a line of JSON with the headers and properties, and then the body."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from typing import Any
+
+from kombu.transport import virtual
+from kombu.utils.encoding import str_to_bytes
+from kombu.utils.json import dumps, loads
+
+from rafthttp.features.queues.consumer import Delivery
+from rafthttp.features.queues.records import PRIORITY_MAX
+
+
+class Message(virtual.Message):
+    """A received message.
+
+    Attributes:
+        delivery: None for a broadcast.
+
+    Raises:
+        ValueError: the bytes are not those of `encode`.
+    """
+
+    def __init__(self, data: bytes, channel: Any, tag: str, delivery: Delivery | None) -> None:
+        self.delivery = delivery
+        head, _, body = data.partition(b"\n")
+        try:
+            payload = loads(head)
+            properties = payload["properties"]
+            properties["delivery_tag"] = tag
+            properties["delivery_info"]["redelivered"] = delivery is not None and delivery.times > 1
+            super().__init__({**payload, "body": body}, channel)
+        except (ValueError, TypeError, LookupError, AttributeError) as error:
+            raise ValueError(f"it is no message of kombu: {error!r:.200}") from None
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether it is back in its queue, so that another worker may have it."""
+        return self.delivery is not None and (self.delivery.is_lost or self.channel.closed)
+
+
+def encode(message: dict[str, Any]) -> bytes:
+    """Return the bytes of a message. The headers come first, so that operators see the task."""
+    head = {"headers": message["headers"], **message}
+    body: bytes = str_to_bytes(head.pop("body") or b"")
+    return b"%b\n%b" % (dumps(head).encode(), body)
+
+
+def put_options(message: dict[str, Any], *, lowest_first: bool) -> dict[str, Any]:
+    """Return the priority, delay and expiry of a message, as arguments of `calls.put`."""
+    headers, properties = message["headers"], message["properties"]
+    priority = max(-PRIORITY_MAX, min(int(properties["priority"] or 0), PRIORITY_MAX))
+    options: dict[str, Any] = {"priority": -priority if lowest_first else priority}
+    if "task" not in headers:
+        if (milliseconds := properties.get("expiration")) is not None:
+            options["expires"] = max(int(milliseconds), 1) / 1000
+    # A worker discards an expired task. If the queue did, its result would be pending for ever.
+    elif eta := headers.get("eta"):
+        due = datetime.fromisoformat(eta) if isinstance(eta, str) else eta
+        due = due if due.tzinfo else due.replace(tzinfo=UTC)  # as a worker reads it
+        options["delay"] = max((due - datetime.now(UTC)).total_seconds(), 0)
+    return options

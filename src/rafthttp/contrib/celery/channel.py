@@ -73,7 +73,8 @@ class Channel(virtual.Channel):
         """Give a queue the messages of an exchange that match a key."""
         binding = self._binding(queue, exchange, routing_key)
         if not binding.is_private(auto_delete=queue in self._auto_delete):
-            return self._bindings.add(binding)  # type: ignore[no-any-return]
+            self._bindings.add(binding)
+            return
         if queue not in self._private:
             ring = self.connection.bell.ring
             self._private[queue] = PrivateQueue(self._cluster, self._prefix, ring)

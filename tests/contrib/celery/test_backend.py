@@ -114,6 +114,17 @@ def test_a_waiter_learns_that_an_earlier_task_of_its_chain_has_failed(reads):
         assert isinstance(waiter.exception(), KeyError)
 
 
+def test_a_waiter_for_a_failed_chord_gets_the_error_of_its_part(reads):
+    app = app_with()
+    callback = app.AsyncResult("b", parent=app.GroupResult("g", [app.AsyncResult("a")]))
+    with ThreadPoolExecutor() as threads:
+        waiter = threads.submit(callback.get, **NO_POLL)
+        wait_until(lambda: reads, "it waits")
+        app.backend.mark_as_failure("a", KeyError())
+        app.backend.mark_as_failure("b", exceptions.ChordError())
+        assert isinstance(waiter.exception(), KeyError)
+
+
 def test_writes_and_waits_go_on_after_an_outage(monkeypatch):
     policy = {"max_retries": 2, "interval_step": 0, "interval_max": 0}
     app, run = app_with(result_backend_transport_options={"retry_policy": policy}), Cache._run

@@ -177,6 +177,8 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
     def wait_for(self, task_id: str, *args: Any, **options: Any) -> Any:
         """Return the record of a task once it is ready."""
         [(_, meta)] = self.get_many([task_id], *args, **options)
+        if meta["status"] in states.PROPAGATE_STATES and (check := options.get("on_interval")):
+            check()  # as with Redis, `get` raises the error of a chord's part, not the `ChordError`
         return meta
 
     def wait_for_pending(

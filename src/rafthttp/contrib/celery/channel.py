@@ -92,7 +92,7 @@ class Channel(virtual.Channel):
 
     def _binding(self, queue: str, exchange: str | None, key: str | None) -> Binding:
         exchange = exchange or "amq.direct"
-        return Binding(exchange, self.typeof(exchange).type, key or "", queue)
+        return Binding(exchange, str(self.typeof(exchange).type), key or "", queue)
 
     def queue_delete(
         self, queue: str, if_unused: bool = False, if_empty: bool = False, **_: Any
@@ -150,12 +150,13 @@ class Channel(virtual.Channel):
         return queues
 
     def basic_consume(
-        self, queue: str, no_ack: bool, callback: Any, consumer_tag: str, **_: Any
-    ) -> None:
+        self, queue: str, no_ack: bool, callback: Any, consumer_tag: Any, **_: Any
+    ) -> str:
         """Pass the messages of a queue to a callback, from `drain_events` or the event loop."""
         self._readers[queue] = _Reader(consumer_tag, no_ack, callback)
         self._want()
         self.connection.bell.ring()
+        return str(consumer_tag)
 
     def basic_cancel(self, consumer_tag: str) -> None:
         """Undo `basic_consume`, and return the messages that the callback has not got yet."""

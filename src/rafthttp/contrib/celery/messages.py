@@ -23,6 +23,8 @@ class Message(virtual.Message):
         ValueError: the bytes are not those of `encode`.
     """
 
+    channel: Any
+
     def __init__(self, data: bytes, channel: Any, tag: str, delivery: Delivery | None) -> None:
         self.delivery = delivery
         head, _, body = data.partition(b"\n")

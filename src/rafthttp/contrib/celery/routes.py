@@ -14,7 +14,7 @@ import json
 import re
 from collections import deque
 from collections.abc import Callable
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from kombu.transport.virtual.exchange import STANDARD_EXCHANGE_TYPES
 
@@ -44,7 +44,7 @@ class Binding(NamedTuple):
     def matches(self, routing_key: str) -> bool:
         """Return whether the queue gets a message with this key."""
         kind = _TYPES[self.kind]
-        row = kind.prepare_bind(self.queue, self.exchange, self.key, None)
+        row: Any = kind.prepare_bind(self.queue, self.exchange, self.key, None)
         return bool(kind.lookup([row], self.exchange, routing_key, None))
 
     def is_private(self, *, auto_delete: bool) -> bool:

@@ -92,7 +92,7 @@ class Transport(virtual.Transport):
         self._loop = loop
         loop.add_reader(self.bell.reader, self._deliver_one)
 
-    def drain_events(self, connection: Any, timeout: float | None = None) -> None:
+    def drain_events(self, connection: Any, timeout: float | None = None, **_: Any) -> None:
         """Deliver one message, or raise `TimeoutError`."""
         end = None if timeout is None else time.monotonic() + timeout
         while not self._deliver_one():

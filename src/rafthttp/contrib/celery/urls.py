@@ -40,7 +40,8 @@ def prefix_of(url: str | None) -> str:
 
 
 def _parse(url: str | None) -> tuple[list[str], str]:
-    members, apps = [], set()
+    members: list[str] = []
+    apps: set[str] = set()
     for entry in split_list(url or (), "Celery's URL"):
         if not (parts := _ENTRY.fullmatch(entry.removeprefix(_SCHEME))):
             shown = re.sub(r"(?<=//).*@|^[^/]*@|(?<=\?).*", "...", entry)

@@ -1,6 +1,6 @@
 # `make docs` builds and serves the site. tools/docs.py first collects the pages in build/pages.
 site_name: raft-http
-site_description: Shared state, locks and scheduled jobs for Python web applications
+site_description: Shared state, locks, jobs and queues for Python web applications
 docs_dir: build/pages
 site_dir: build/site
 
@@ -64,8 +64,12 @@ nav:
       - how-to/building/use-workers.md
       - how-to/building/use-a-client.md
       - how-to/building/run-a-job.md
-      - how-to/building/replace-redis.md
+      - how-to/building/run-a-task.md
+      - how-to/building/broadcast.md
       - how-to/building/coming-from-redis.md
+      - how-to/building/replace-redis.md
+      - how-to/building/use-celery.md
+      - how-to/building/use-django-tasks.md
       - how-to/building/retry-safely.md
       - how-to/building/test-your-application.md
       - how-to/building/release-a-change.md
@@ -80,6 +84,7 @@ nav:
           - how-to/operating/proxies.md
       - Run:
           - how-to/operating/monitor.md
+          - how-to/operating/queues.md
           - how-to/operating/restart-one-by-one.md
           - how-to/operating/upgrade.md
           - how-to/operating/back-up.md
@@ -123,6 +128,7 @@ nav:
       - reference/values.md
       - reference/locks-and-jobs.md
       - reference/cache.md
+      - reference/queues.md
       - reference/workers.md
       - Session format: reference/sessions.md
       - reference/formats.md

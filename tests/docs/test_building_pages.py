@@ -9,12 +9,14 @@ from harness.pages import ROOT, Terminal, assert_shows, block, run_python
 from harness.waiting import wait_until
 from rafthttp import Node, StateMachine, command
 
+BROADCAST = "docs/how-to/building/broadcast.md"
 CLIENT = "docs/how-to/building/use-a-client.md"
 JOB = "docs/how-to/building/run-a-job.md"
 LOCK = "docs/how-to/building/take-a-lock.md"
 RELEASE = "docs/how-to/building/release-a-change.md"
 RETRY = "docs/how-to/building/retry-safely.md"
 STATE = "docs/how-to/building/share-state.md"
+TASK = "docs/how-to/building/run-a-task.md"
 TESTS = "docs/how-to/building/test-your-application.md"
 WORKERS = "docs/how-to/building/use-workers.md"
 CACHE = "docs/how-to/building/replace-redis.md"
@@ -34,7 +36,9 @@ def follow(directory, program, console):
     assert output == shown
 
 
-@pytest.mark.parametrize("page", [CACHE, CLIENT, JOB, LOCK, RELEASE, RETRY, STATE, TESTS, WORKERS])
+@pytest.mark.parametrize(
+    "page", [BROADCAST, CACHE, CLIENT, JOB, LOCK, RELEASE, RETRY, STATE, TASK, TESTS, WORKERS]
+)
 def test_a_page_begins_with_a_program_and_its_output_and_has_no_bold_text(page):
     text = (ROOT / page).read_text("utf-8")
     assert re.findall(r"(?m)^```(\w+)", text.partition("\n## ")[0])[:2] == ["python", "console"]
@@ -60,6 +64,12 @@ class TestPrograms:
 
     def test_one_task_at_a_time_sends_the_invoice(self, tmp_path):
         follow(tmp_path, block(LOCK, "send_invoice"), block(LOCK, "$ python"))
+
+    def test_an_order_gets_its_receipt(self, tmp_path):
+        follow(tmp_path, block(TASK, "class Shop"), block(TASK, "$ python"))
+
+    def test_a_subscriber_gets_a_broadcast(self, tmp_path):
+        follow(tmp_path, block(BROADCAST, "asyncio.run"), block(BROADCAST, "$ python"))
 
     def test_the_workers_share_a_count(self, tmp_path):
         follow(tmp_path, block(WORKERS, "workers=True"), block(WORKERS, "$ uvicorn"))

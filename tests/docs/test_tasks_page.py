@@ -47,8 +47,9 @@ def started_in(module):
             text = "".join(
                 part.value if isinstance(part, ast.Constant) else "NAME" for part in parts
             )
-            # The probes know only the supervisor of the node, and jobs have their own.
+            # The probes know only the supervisor of the node, and jobs and tasks have their own.
             is_probed = not call.keywords and "shared.tasks.keep" not in ast.unparse(call.func)
+            is_probed &= text != "runs tasks"
             yield text, effects[method[1]] if is_probed else "restart"
 
 
@@ -57,12 +58,12 @@ def test_the_page_lists_exactly_the_tasks_that_the_code_gives_to_a_supervisor():
     for path in (ROOT / "src/rafthttp").rglob("*.py"):
         if "tasks." in (source := path.read_text()):
             started = dict(started_in(ast.parse(source)))
-            is_of_client = path.parent.name in ("client", "contrib") or path.match(
-                "locks/remote_claims.py"
+            is_of_client = bool({"client", "contrib"} & set(path.parts[-3:])) or any(
+                map(path.match, ("locks/remote_claims.py", "queues/client.py"))
             )
             if not is_of_client:
                 of_node |= started
-            if is_of_client or path.match("locks/keeper.py"):
+            if is_of_client or any(map(path.match, ("locks/keeper.py", "queues/listeners.py"))):
                 of_client |= started
     listed = rows("Tasks of a node")
     assert {name: effect for name, (_, effect) in listed.items()} == of_node

@@ -1,0 +1,158 @@
+"""The pages about tasks, broadcasts and queues, block by block."""
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from harness.pages import ROOT, Terminal, assert_shows, block, run_python
+from harness.waiting import until, wait_until
+from rafthttp import MissedBroadcastsError, Node
+from rafthttp.features.queues import calls, records, ring
+
+BROADCAST = "docs/how-to/building/broadcast.md"
+CELERY = "docs/how-to/building/use-celery.md"
+DJANGO = "docs/how-to/building/use-django-tasks.md"
+OPERATING = "docs/how-to/operating/queues.md"
+TASK = "docs/how-to/building/run-a-task.md"
+
+FAILING_SITE = """
+from fastapi import FastAPI
+from rafthttp import Node
+
+node = Node()
+app = node.mount(FastAPI())
+
+@node.task(attempts=1)
+async def receipt() -> None:
+    raise ConnectionError("no mail server")
+
+@app.post("/")
+async def order() -> None:
+    await node.enqueue(receipt)
+"""
+
+DJANGO_TASKS = """
+try:
+    from django.tasks import task
+except ImportError:
+    from django_tasks import task
+
+@task
+def double(number):
+    print("doubled", 2 * number, flush=True)
+"""
+
+
+async def test_a_message_with_options_is_delayed_and_takes_a_second_one_with_its_key():
+    node = Node()
+
+    @node.task
+    async def receipt(item: str) -> None: ...
+
+    async with node:
+        await run_python(block(TASK, "delay=60") * 2, node=node, receipt=receipt)
+        (message,) = await node._ask(calls.peek("task/receipt"))
+    assert (message.state, message.priority) == ("delayed", 5)
+
+
+async def test_a_slow_subscriber_is_told_of_its_gap_and_goes_on(monkeypatch):
+    monkeypatch.setattr(ring, "BROADCASTS_MAX", 1)
+    sent, subscriptions, resume = [], [], asyncio.Event()
+
+    async def send_text(text):
+        sent.append(text)
+        await resume.wait()
+
+    def subscribe(topic):
+        subscriptions.append(node.subscribe(topic))
+        return subscriptions[0]
+
+    async with Node() as node, node.subscribe("room/1") as witness:
+        names = {
+            "node": SimpleNamespace(subscribe=subscribe),
+            "websocket": SimpleNamespace(send_text=send_text),
+            "MissedBroadcastsError": MissedBroadcastsError,
+        }
+        page = asyncio.create_task(run_python(block(BROADCAST, "Please reload"), **names))
+        await until(lambda: subscriptions and subscriptions[0].index is not None)
+        for text in ("first", "missed", "last"):
+            await node.publish("room/1", text)
+            assert await anext(witness) == text
+            await until(lambda: sent)
+        resume.set()
+        await until(lambda: "last" in sent)
+    await page
+    assert sent == ["first", "Please reload.", "last"]
+
+
+def test_the_reference_has_the_limits_of_the_code():
+    text = (ROOT / "docs/reference/queues.md").read_text("utf-8")
+    for shown in (
+        f"| one queue | {records.SIZE_BYTES_DEFAULT >> 20} MiB",
+        f"| all queues | {records.TOTAL_BYTES_DEFAULT >> 20} MiB, in {records.QUEUES_MAX:,} queues",
+        f"| {records.BODY_SIZE_BYTES_MAX >> 20} MiB",
+        f"and {records.MESSAGE_COST_BYTES} bytes",
+        f"{records.DEAD_MAX:,} or {records.DEAD_BYTES_MAX >> 20} MiB",
+        f"{ring.BROADCASTS_MAX:,} broadcasts or {ring.SIZE_BYTES_MAX >> 20} MiB",
+        f"±{records.PRIORITY_MAX:,}",
+    ):
+        assert shown in text
+
+
+@pytest.mark.slow
+@pytest.mark.process
+def test_an_operator_revives_a_dead_letter_and_makes_room(tmp_path):
+    (tmp_path / "shop.py").write_text(FAILING_SITE)
+    with Terminal(tmp_path) as terminal:
+        terminal.environment["RAFTHTTP_URL"] = terminal.local("http://127.0.0.1:8000")
+        terminal.run("$ RAFTHTTP_ADDRESS=127.0.0.1:8000 uvicorn shop:app")
+        terminal.ready("127.0.0.1:8000", path="/raft/healthz")
+        terminal.run("$ curl --fail -X POST http://127.0.0.1:8000/")
+        wait_until(lambda: '"dead": 1' in terminal.run("$ rafthttp queue list --json"))
+        terminal.run(block(OPERATING, "queue list"))
+        terminal.run(block(OPERATING, "queue revive"))
+        assert "134.2 MB" in terminal.run(block(OPERATING, "queue limit"))
+
+
+@pytest.mark.slow
+@pytest.mark.process
+def test_a_worker_of_a_new_django_project_runs_a_task(tmp_path):
+    with Terminal(tmp_path) as terminal:
+        terminal.run("$ django-admin startproject shop .")
+        with (tmp_path / "shop/settings.py").open("a") as file:
+            file.write(block(DJANGO, "TASKS"))
+        (tmp_path / "shop/tasks.py").write_text(DJANGO_TASKS)
+        start_member(terminal)
+        command, shown = block(DJANGO, "rafthttp_worker").split("\n", 1)
+        worker = terminal.start(command.removeprefix("$ "))
+        enqueue = "from shop.tasks import double; double.enqueue(21)"
+        terminal.run(f"$ python manage.py shell -c '{enqueue}'")
+        worker.wait_for("doubled 42")
+        assert_shows(shown, worker.output())
+        worker.stop()
+        assert worker.process.returncode == 0
+
+
+@pytest.mark.slow
+@pytest.mark.process
+def test_a_celery_worker_returns_a_result(tmp_path):
+    (tmp_path / "tasks.py").write_text(block(CELERY, "task_acks_late"))
+    command, call = block(CELERY, "$ celery").split("\n", 1)
+    with Terminal(tmp_path) as terminal:
+        for name in [one for one in terminal.environment if one.startswith("CELERY_")]:
+            del terminal.environment[name]  # they would override the page's URLs
+        start_member(terminal)
+        terminal.start(command.removeprefix("$ "))
+        assert terminal.run(call).splitlines()[-1] == "5"
+
+
+def start_member(terminal):
+    """Start a member, and name it to all later commands."""
+    (terminal.directory / "member.py").write_text("from rafthttp import Node\nnode = Node()\n")
+    terminal.environment["RAFTHTTP_MEMBERS"] = address = terminal.local("127.0.0.1:8101")
+    terminal.start(
+        f"RAFTHTTP_ADDRESS={address} RAFTHTTP_DATA_DIR=~/data"
+        f" rafthttp member member:node --listen {address}"
+    )
+    terminal.ready("127.0.0.1:8101")

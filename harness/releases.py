@@ -35,6 +35,9 @@ LAST_WITHOUT_CACHE: Final = "5f45420ef9bfa886b2cacff57db714454c0530c0"
 LAST_WITH_FORMAT_2: Final = "222706da52933751deb05a08ed2649458bbd2bbf"
 """Release 0.3, the last that stores no checksums. It has the cache, workers and adapters."""
 
+LAST_WITHOUT_QUEUES: Final = "d62f220dda6e414d25406a7e7b320604c50cda56"
+"""The last commit with version 7 of `ClusterState`, which has no queues."""
+
 NUMBERS: Final = {FIRST: "0.1", LAST_WITH_FORMAT_1: "0.2", LAST_WITH_FORMAT_2: "0.3"}
 """The number of each release, by its commit."""
 

@@ -82,6 +82,11 @@ class Caches:
         """The blocking client for the members that are known now."""
         return self._current().blocking
 
+    @property
+    def async_client(self) -> AsyncClient:
+        """The same for coroutines, which may run on the event loop of the node."""
+        return self._current().on_loop
+
     def ask(self, call: Decoding[_T]) -> _T:
         """Return the result of a call of a queue or a broadcast. It fails at once in an outage."""
         with never_definite():

@@ -1,0 +1,243 @@
+"""`Inboxes`: the channels from `new_channel` of one process, with their messages and groups."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import secrets
+from collections import deque
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from time import monotonic
+from typing import Final, Literal
+
+import msgspec
+
+from rafthttp.client.connection import wake
+from rafthttp.raft.support.green_threads import thread_lock
+from rafthttp.raft.transport.bounded_log import BoundedLog
+
+log: Final = BoundedLog(logging.getLogger("rafthttp.contrib.channels"))
+
+BURST_SECONDS: Final = 0.5
+"""For so long, a reader that has kept up may exceed its capacity. After a failover, the messages of
+several seconds arrive at once."""
+_SWEEP_SECONDS_MAX: Final = 10.0
+
+
+class Broadcast(msgspec.Struct, array_like=True):
+    """An entry of the layer's topic. Its sender recognises it by `receipt`."""
+
+    kind: Literal["send", "group_send", "group_add", "group_discard", "flush"]
+    group: str = ""
+    channel: str = ""
+    body: bytes = b""
+    receipt: bytes = b""
+
+
+_decode: Final = msgspec.msgpack.Decoder(Broadcast).decode
+
+
+@dataclass(slots=True)
+class _Inbox:
+    """The unread messages of a channel, each with its deadline. `burst` of them do not count."""
+
+    capacity: int
+    messages: deque[tuple[float, bytes]] = field(default_factory=deque)
+    readers: list[asyncio.Future[None]] = field(default_factory=list)
+    read_at: float = -math.inf
+    burst_until: float = -math.inf
+    burst: int = 0
+
+    def add(self, body: bytes, now: float, expiry: float) -> bool:
+        """Add a message if it fits, and return whether it does."""
+        if not self.messages:
+            self.read_at = now if self.readers else self.read_at
+            self.burst, self.burst_until = 0, self.read_at + BURST_SECONDS
+        self.burst += now < self.burst_until
+        if fits := len(self.messages) < self.capacity + self.burst:
+            self.messages.append((now + expiry, body))
+        return fits
+
+    def expire(self, now: float) -> int:
+        """Remove the expired messages, and return their number."""
+        before = len(self.messages)
+        while self.messages and self.messages[0][0] <= now:
+            self.messages.popleft()
+        return before - len(self.messages)
+
+
+class Inboxes:
+    """The client's thread calls `hear`, and any event loop the other methods.
+
+    Attributes:
+        receipts: the broadcasts of this process that it has not heard yet.
+    """
+
+    def __init__(self, expiry: float, group_expiry: float, capacity: Callable[[str], int]) -> None:
+        self._expiry, self._group_expiry, self._capacity = expiry, group_expiry, capacity
+        self._mark = f".{secrets.token_hex(8)}!"
+        self._mutex = thread_lock()
+        self._inboxes: dict[str, _Inbox] = {}
+        self._groups: dict[str, dict[str, float]] = {}
+        """The channels of each group, with the end of their membership."""
+        self._swept_at = monotonic()
+        self.receipts: dict[bytes, asyncio.Future[None]] = {}
+
+    def new_name(self, prefix: str) -> str:
+        """Return a name with a non-local part of its own, and so with its own capacity."""
+        token = secrets.token_hex(8)
+        return f"{prefix.removesuffix('.')}.{token}{self._mark}{token}"
+
+    def has(self, channel: str) -> bool:
+        """Return whether a channel belongs to this process."""
+        return self._mark in channel
+
+    def is_full(self, channel: str) -> bool:
+        """Return whether a channel of this process has reached its capacity."""
+        with self._mutex:
+            inbox, now = self._inboxes.get(_non_local(channel)), monotonic()
+            if inbox is None or len(inbox.messages) < inbox.capacity:
+                return False
+            self._expire(channel, inbox, now)
+            return len(inbox.messages) >= inbox.capacity
+
+    async def receive(self, channel: str) -> bytes:
+        """Wait for a message. No `await` follows its removal, so a cancellation loses none."""
+        while True:
+            with self._mutex:
+                inbox, now = self._inbox(channel), monotonic()
+                inbox.read_at = now
+                self._expire(channel, inbox, now)
+                if inbox.messages:
+                    return inbox.messages.popleft()[1]
+                inbox.readers.append(woken := asyncio.get_running_loop().create_future())
+            try:
+                await woken
+            finally:
+                with self._mutex:
+                    inbox.readers.remove(woken)
+                    if not (inbox.readers or inbox.messages):
+                        del self._inboxes[_non_local(channel)]
+
+    def hear(self, encoded: bytes | None) -> None:
+        """Take a broadcast, or the notice of a gap."""
+        if encoded is None:
+            log.warning(
+                "The channel layer of this process has missed messages: the members no longer have"
+                " them. It was cut off or too slow, or a member has restarted"
+            )
+            return
+        try:
+            broadcast = _decode(encoded)
+        except msgspec.DecodeError as error:
+            log.warning("The channel layer drops a message that it cannot read: %r", str(error))
+        else:
+            self.apply(broadcast)
+
+    def apply(self, broadcast: Broadcast) -> None:
+        """Do what a broadcast means for this process."""
+        kind, group, channel = broadcast.kind, broadcast.group, broadcast.channel
+        woken: list[asyncio.Future[None]] = []
+        with self._mutex:
+            now = monotonic()
+            if now >= self._swept_at + min(self._expiry, _SWEEP_SECONDS_MAX):
+                self._sweep(now)
+            if kind == "group_send":
+                woken = self._deliver(self._members(group, now), broadcast.body, now)
+            elif kind == "send" and self.has(channel):
+                woken = self._deliver([channel], broadcast.body, now)
+            elif kind == "group_add" and self.has(channel):
+                self._groups.setdefault(group, {})[channel] = now + self._group_expiry
+            elif kind == "group_discard":
+                self._discard(group, channel)
+            elif kind == "flush":
+                self._groups.clear()
+                for inbox in self._inboxes.values():
+                    inbox.messages.clear()
+        if (receipt := self.receipts.get(broadcast.receipt)) is not None:
+            woken.append(receipt)
+        wake_from_thread(woken)
+
+    def _inbox(self, channel: str) -> _Inbox:
+        if (inbox := self._inboxes.get(name := _non_local(channel))) is None:
+            inbox = self._inboxes[name] = _Inbox(self._capacity(channel))
+        return inbox
+
+    def _deliver(self, channels: list[str], body: bytes, now: float) -> list[asyncio.Future[None]]:
+        woken: list[asyncio.Future[None]] = []
+        for channel in channels:
+            inbox = self._inbox(channel)
+            if not inbox.messages:
+                woken += inbox.readers
+            if not inbox.add(body, now, self._expiry):
+                warn_of_full(channel)
+        return woken
+
+    def _expire(self, channel: str, inbox: _Inbox, now: float) -> None:
+        if count := inbox.expire(now):
+            text = "The channel %r has lost %d messages, which were unread for %g s (`expiry`)"
+            log.warning(text, channel, count, self._expiry)
+
+    def _members(self, group: str, now: float) -> list[str]:
+        """Return the channels of a group, after removing those whose time is over."""
+        for channel in [one for one, end in self._groups.get(group, {}).items() if end <= now]:
+            text = "The channel %r leaves the group %r, %g s after `group_add` (`group_expiry`)"
+            log.warning(text, channel, group, self._group_expiry)
+            self._discard(group, channel)
+        return list(self._groups.get(group, ()))
+
+    def _discard(self, group: str, channel: str) -> None:
+        channels = self._groups.get(group, {})
+        channels.pop(channel, None)
+        if not channels:
+            self._groups.pop(group, None)
+
+    def _sweep(self, now: float) -> None:
+        """Forget what closed sockets have left. Their last messages are not worth a warning."""
+        self._swept_at, abandoned = now, set()
+        for name, inbox in list(self._inboxes.items()):
+            if not inbox.readers and inbox.read_at + self._expiry <= now:
+                if inbox.expire(now):
+                    abandoned.add(name)
+                if not inbox.messages:
+                    del self._inboxes[name]
+        for group in list(self._groups):
+            for channel in self._members(group, now):
+                if abandoned and _non_local(channel) in abandoned:
+                    log.warning(
+                        "The channel %r leaves the group %r, because it has not read its messages"
+                        " for %g s. Its consumer is stuck, or has ended without `group_discard`",
+                        *(channel, group, self._expiry),
+                    )
+                    self._discard(group, channel)
+
+
+def warn_of_full(channel: str) -> None:
+    """Log that a message was dropped."""
+    log.warning(
+        "The channel %r is full, so a message for it is dropped. Its consumer is too slow or has"
+        " ended. For bursts, raise `capacity`",
+        channel,
+    )
+
+
+def wake_from_thread(futures: Iterable[asyncio.Future[None]]) -> None:
+    """End the waits for futures, with one call for each event loop."""
+    by_loop: dict[asyncio.AbstractEventLoop, list[asyncio.Future[None]]] = {}
+    for future in futures:
+        by_loop.setdefault(future.get_loop(), []).append(future)
+    for loop, own in by_loop.items():
+        with suppress(RuntimeError):  # the loop has ended
+            loop.call_soon_threadsafe(_wake_all, own)
+
+
+def _wake_all(futures: list[asyncio.Future[None]]) -> None:
+    for future in futures:
+        wake(future)
+
+
+def _non_local(channel: str) -> str:
+    return channel[: channel.index("!") + 1]

@@ -186,11 +186,13 @@ async def test_closed_sockets_leave_nothing_behind(later, caplog):
         await layer.group_send("room", message(1))
         await layer.group_discard("room", tidy)
         assert await numbers(layer, alive, 1) == [1]
-        waiting = asyncio.create_task(layer.receive(alive))
+        for warnings in ([], [True]):  # one expired message does not end a membership
+            later(61)
+            await layer.group_send("room", message(2))
+            assert await numbers(layer, alive, 1) == [2]
+            assert [careless in line for line in caplog.messages] == warnings
         later(61)
-        await layer.group_send("room", message(2))
-        assert await waiting == message(2)
-        assert [careless in line for line in caplog.messages] == [True]
+        await layer.group_discard("room", tidy)
         later(61)
         await layer.group_discard("room", alive)
         left = layer._process.inboxes

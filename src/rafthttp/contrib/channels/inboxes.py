@@ -48,6 +48,8 @@ class _Inbox:
     messages: deque[tuple[float, bytes]] = field(default_factory=deque)
     readers: list[asyncio.Future[None]] = field(default_factory=list)
     read_at: float = -math.inf
+    abandoned_at: float = math.inf
+    """When it leaves its groups, unless it is read before."""
     burst_until: float = -math.inf
     burst: int = 0
 
@@ -109,7 +111,7 @@ class Inboxes:
         while True:
             with self._mutex:
                 inbox, now = self._inbox(channel), monotonic()
-                inbox.read_at = now
+                inbox.read_at, inbox.abandoned_at = now, math.inf
                 self._expire(channel, inbox, now)
                 if inbox.messages:
                     return inbox.messages.popleft()[1]
@@ -199,18 +201,22 @@ class Inboxes:
         """Forget what closed sockets have left. Their last messages are not worth a warning."""
         self._swept_at, abandoned = now, set()
         for name, inbox in list(self._inboxes.items()):
-            if not inbox.readers and inbox.read_at + self._expiry <= now:
-                if inbox.expire(now):
-                    abandoned.add(name)
-                if not inbox.messages:
-                    del self._inboxes[name]
+            if inbox.readers or now < inbox.read_at + self._expiry:
+                continue
+            if inbox.messages and inbox.messages[0][0] <= now:
+                inbox.abandoned_at = min(inbox.abandoned_at, now + self._expiry)
+            if inbox.abandoned_at <= now:
+                abandoned.add(name)
+                inbox.expire(now)
+            if not inbox.messages:
+                del self._inboxes[name]
         for group in list(self._groups):
             for channel in self._members(group, now):
                 if abandoned and _non_local(channel) in abandoned:
                     log.warning(
                         "The channel %r leaves the group %r, because it has not read its messages"
                         " for %g s. Its consumer is stuck, or has ended without `group_discard`",
-                        *(channel, group, self._expiry),
+                        *(channel, group, 2 * self._expiry),
                     )
                     self._discard(group, channel)
 

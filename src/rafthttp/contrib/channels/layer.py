@@ -17,8 +17,8 @@ from typing import Any, ClassVar, Final
 
 import msgpack
 import msgspec
-from channels import exceptions
-from channels.layers import BaseChannelLayer
+from channels import exceptions  # type: ignore[import-untyped]
+from channels.layers import BaseChannelLayer  # type: ignore[import-untyped]
 from django.core.exceptions import ImproperlyConfigured
 
 from rafthttp.client.client import AsyncClient
@@ -58,7 +58,7 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
 
     The arguments are the keys of `CONFIG`. Threads, event loops and forked processes may share a
     layer. A method that needs the cluster can raise `RaftError`, but `receive` waits through any
-    outage. Each dropped message of a running consumer causes a warning, up to ten a minute.
+    outage. Dropped messages cause warnings, up to ten a minute of each kind.
 
     Args:
         members: their addresses. By default, they are found as for the cache.

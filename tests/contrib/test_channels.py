@@ -19,9 +19,11 @@ from asgiref.sync import async_to_sync
 from channels.exceptions import ChannelFull, MessageTooLarge
 from channels.worker import Worker
 from django.core.exceptions import ImproperlyConfigured
+from django.utils.module_loading import import_string
 from django.utils.safestring import mark_safe
 from fastapi import FastAPI
 
+from harness.pages import block, run_python
 from harness.servers.in_process import address_of, loopback_listener, served
 from harness.servers.typed_nodes import Empty, TypedNodes
 from harness.waiting import TIMEOUT_SECONDS, until
@@ -361,6 +363,33 @@ def test_blocking_code_uses_the_member_of_tests_with_a_new_event_loop_for_each_c
     async_to_sync(layer.flush)()
 
 
+async def test_a_consumer_loses_nothing_while_its_own_send_is_stalled(later, monkeypatch):
+    async with layers(capacity=2) as (_, layer, other):
+        channel, resume, members = await joined(layer), asyncio.Event(), layer._plain_members
+        witness = await joined(layer, "witnesses")
+
+        async def stalled(group):
+            later(1)
+            await resume.wait()
+            return await members(group)
+
+        async def hear(*sent):
+            for number in sent:
+                await other.group_send("room", message(number))
+            await other.group_send("witnesses", message(0))
+            await layer.receive(witness)
+
+        monkeypatch.setattr(layer, "_plain_members", stalled)
+        sending = asyncio.create_task(layer.group_send("room", message(4)))
+        await hear(0, 1, 2, 3)
+        resume.set()
+        await sending
+        await hear(5)
+        later(1)
+        await hear(6, 7, "beyond the capacity")
+        assert await unread(layer, channel) == list(range(8))
+
+
 FORKING = """
 import asyncio, os, sys
 from rafthttp.contrib.channels import Layer
@@ -403,3 +432,11 @@ async def test_a_forked_child_has_its_own_channels_and_reaches_those_of_its_pare
             timeout=TIMEOUT_SECONDS,
         )
     assert done.stdout == "{'to': 'child'}\n{'to': 'parent'} 0\n", done.stderr
+
+
+async def test_the_settings_of_the_manual_make_a_layer():
+    page = await run_python(block("docs/how-to/building/broadcast.md", "CHANNEL_LAYERS"))
+    layer = import_string(page.CHANNEL_LAYERS["default"]["BACKEND"])()
+    channel = await joined(layer)
+    await layer.group_send("room", message(1))
+    assert await layer.receive(channel) == message(1)

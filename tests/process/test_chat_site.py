@@ -1,7 +1,9 @@
 """`examples/chat_site` with real servers, WebSockets and a Celery worker."""
 
 import json
+import os
 import shutil
+import signal
 import subprocess
 import sys
 from contextlib import ExitStack, contextmanager
@@ -104,36 +106,53 @@ def test_the_site_runs_without_settings_as_its_docstring_says(tmp_path):
             stack.enter_context(open_socket(host, {}))
 
 
-def test_the_chat_misses_no_message_while_the_host_of_the_leader_is_killed(tmp_path):
+def speak(speakers, numbers):
+    for number in numbers:
+        for socket in speakers.values():
+            say(socket, str(number))
+
+
+def read_all_in_one_order(sockets, **counts):
+    first, *rest = (read(socket, sum(counts.values())) for socket in sockets)
+    assert rest == [first] * len(rest)
+    for name, count in counts.items():
+        own = [line for line in first if line.startswith(name)]
+        assert own == [f"{name}: {number}" for number in range(count)]
+    return first
+
+
+def test_the_chat_misses_no_message_while_the_leader_and_then_a_whole_host_are_killed(tmp_path):
     member = supervised(uvicorn(app=APP, workers=2))
     words = tuple(word.replace("shared:node", "chat.asgi:node") for word in member.command)
     servers = [single(app=APP), uvicorn(app=APP, workers=2), replace(member, command=words)]
     with site(tmp_path, servers) as hosts, celery_worker(hosts[1]), ExitStack() as stack:
-        leader, *others = hosts
-        hosts.lead(leader)
-        visitors = {name: Visitor(stack, leader, name) for name in ("ann", "bob")}
-        speakers = [one.join(host) for one, host in zip(visitors.values(), others, strict=True)]
-        sockets = [*speakers, *(visitors["ann"].join(host) for host in others * 3)]
-        doomed = visitors["bob"].join(leader)
+        mortal, *others = hosts
+        homes = dict(zip(("cy", "ann", "bob"), hosts, strict=True))
+        visitors = {name: Visitor(stack, mortal, name) for name in homes}
+        speakers = {name: visitors[name].join(host) for name, host in homes.items()}
+        sockets = [*speakers.values(), *(visitors["ann"].join(host) for host in others * 3)]
 
-        def speak(numbers):
-            for number in numbers:
-                for speaker in speakers:
-                    say(speaker, str(number))
+        # Only the leader's process dies, so the sockets of all three hosts stay open. While Ann's
+        # consumer waits for that member, the others say more than its capacity.
+        hosts.lead(others[0])
+        leader = others[0].member()
+        speak(speakers, range(10))
+        os.kill(leader, signal.SIGKILL)
+        speak(speakers, range(10, 20))
+        speak({name: speakers[name] for name in ("bob", "cy")}, range(20, 70))
+        read_all_in_one_order(sockets, ann=20, bob=70, cy=70)
+        others[0].member(other_than=leader)
+        others[0].wait_ready()
 
-        speak(range(40))
+        hosts.lead(mortal)
+        sockets.remove(doomed := speakers.pop("cy"))
+        speak(speakers, range(40))
         before = read(doomed, 20)
-        assert hosts.leader() is leader
-        speak(range(40, 70))
-        leader.crash()
-        speak(range(70, 100))
-
-        first, *rest = (read(socket, 200) for socket in sockets)
-        assert rest == [first] * len(rest)
-        assert first[:20] == before
-        for name in visitors:
-            own = [line for line in first if line.startswith(name)]
-            assert own == [f"{name}: {number}" for number in range(100)]
+        assert hosts.leader() is mortal
+        speak(speakers, range(40, 70))
+        mortal.crash()
+        speak(speakers, range(70, 100))
+        assert read_all_in_one_order(sockets, ann=100, bob=100)[:20] == before
 
         for host in others:
             assert "Hello, ann" in visitors["ann"].page(host)

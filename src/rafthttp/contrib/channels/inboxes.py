@@ -7,8 +7,8 @@ import logging
 import math
 import secrets
 from collections import deque
-from collections.abc import Callable, Iterable
-from contextlib import suppress
+from collections.abc import Callable, Generator, Iterable
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from time import monotonic
 from typing import Final, Literal
@@ -23,7 +23,7 @@ log: Final = BoundedLog(logging.getLogger("rafthttp.contrib.channels"))
 
 BURST_SECONDS: Final = 0.5
 """For so long, a reader that has kept up may exceed its capacity. After a failover, the messages of
-several seconds arrive at once."""
+several seconds arrive at once. A send that takes longer counts as stalled."""
 _SWEEP_SECONDS_MAX: Final = 10.0
 
 
@@ -53,12 +53,12 @@ class _Inbox:
     burst_until: float = -math.inf
     burst: int = 0
 
-    def add(self, body: bytes, now: float, expiry: float) -> bool:
+    def add(self, body: bytes, now: float, expiry: float, *, is_excused: bool) -> bool:
         """Add a message if it fits, and return whether it does."""
         if not self.messages:
             self.read_at = now if self.readers else self.read_at
             self.burst, self.burst_until = 0, self.read_at + BURST_SECONDS
-        self.burst += now < self.burst_until
+        self.burst += is_excused or now < self.burst_until
         if fits := len(self.messages) < self.capacity + self.burst:
             self.messages.append((now + expiry, body))
         return fits
@@ -86,6 +86,9 @@ class Inboxes:
         self._groups: dict[str, dict[str, float]] = {}
         """The channels of each group, with the end of their membership."""
         self._swept_at = monotonic()
+        self._sends: dict[object, float] = {}
+        """When the sends in progress began, the oldest first."""
+        self._excused_until = -math.inf
         self.receipts: dict[bytes, asyncio.Future[None]] = {}
 
     def new_name(self, prefix: str) -> str:
@@ -105,6 +108,22 @@ class Inboxes:
                 return False
             self._expire(channel, inbox, now)
             return len(inbox.messages) >= inbox.capacity
+
+    @contextmanager
+    def sending(self) -> Generator[None]:
+        """Mark a send. While one is stalled, and briefly after, arrivals exceed any capacity.
+
+        A consumer does not read while it sends. So one that waits for its member to restart would
+        lose what the other hosts send meanwhile. Which consumer sends is not known.
+        """
+        with self._mutex:
+            self._sends[send := object()] = monotonic()
+        try:
+            yield
+        finally:
+            with self._mutex:
+                if (now := monotonic()) >= self._sends.pop(send) + BURST_SECONDS:
+                    self._excused_until = now + BURST_SECONDS
 
     async def receive(self, channel: str) -> bytes:
         """Wait for a message. No `await` follows its removal, so a cancellation loses none."""
@@ -170,11 +189,13 @@ class Inboxes:
 
     def _deliver(self, channels: list[str], body: bytes, now: float) -> list[asyncio.Future[None]]:
         woken: list[asyncio.Future[None]] = []
+        oldest = next(iter(self._sends.values()), now)
+        is_excused = now < self._excused_until or now >= oldest + BURST_SECONDS
         for channel in channels:
             inbox = self._inbox(channel)
             if not inbox.messages:
                 woken += inbox.readers
-            if not inbox.add(body, now, self._expiry):
+            if not inbox.add(body, now, self._expiry, is_excused=is_excused):
                 warn_of_full(channel)
         return woken
 

@@ -138,12 +138,13 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
             TypeError: the name or the message is not valid.
         """
         self.require_valid_channel_name(channel)
-        if "!" not in channel:
-            await self._put(channel, _encode(message))
-        elif self._process.inboxes.is_full(channel):
-            raise self.ChannelFull(channel)
-        else:
-            await self._publish(Broadcast("send", channel=channel, body=_encode_dict(message)))
+        with self._process.inboxes.sending():
+            if "!" not in channel:
+                await self._put(channel, _encode(message))
+            elif self._process.inboxes.is_full(channel):
+                raise self.ChannelFull(channel)
+            else:
+                await self._publish(Broadcast("send", channel=channel, body=_encode_dict(message)))
 
     async def receive(self, channel: str) -> dict[str, Any]:
         """Wait for the next message of a channel."""
@@ -169,9 +170,10 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
     async def group_send(self, group: str, message: dict[str, Any]) -> None:
         """Send a message to all channels of a group. A full one drops it."""
         self.require_valid_group_name(group)
-        body, plain = _encode_dict(message), await self._plain_members(group)
-        await self._publish(Broadcast("group_send", group, body=body))
-        await asyncio.gather(*(self._put_or_drop(channel, body) for channel in plain))
+        with self._process.inboxes.sending():
+            body, plain = _encode_dict(message), await self._plain_members(group)
+            await self._publish(Broadcast("group_send", group, body=body))
+            await asyncio.gather(*(self._put_or_drop(channel, body) for channel in plain))
 
     async def flush(self) -> None:
         """Remove all messages and groups with this prefix, in all processes."""

@@ -3,6 +3,7 @@
 import pytest
 from celery import Celery
 
+import rafthttp.contrib.celery  # noqa: F401 - registers the URL
 from rafthttp import Client, Node
 from rafthttp.contrib import clients
 

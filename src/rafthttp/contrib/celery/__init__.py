@@ -12,7 +12,10 @@ from typing import Any
 from celery.signals import worker_init
 from kombu.transport import TRANSPORT_ALIASES
 
+from rafthttp.contrib.clients import expect_blocked_loop
+
 TRANSPORT_ALIASES["rafthttp"] = f"{__name__}.transport:Transport"
+expect_blocked_loop()  # async views call `delay`, for which Celery has no coroutine
 
 
 @worker_init.connect

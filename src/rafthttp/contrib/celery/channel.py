@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 import logging
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
@@ -14,10 +14,12 @@ from kombu.transport import virtual
 
 from rafthttp.contrib.celery.messages import Message, encode, put_options
 from rafthttp.contrib.celery.routes import Binding, PrivateQueue, is_of_celery
+from rafthttp.features.locks.claims import TTL_SECONDS_MIN
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.client import ClientConsumer
 from rafthttp.features.queues.consumer import Delivery
-from rafthttp.raft.errors import Outcome, QueueFullError, RaftError
+from rafthttp.raft.errors import ConfigError, Outcome, QueueFullError, RaftError
+from rafthttp.raft.support.durations import seconds_of
 from rafthttp.raft.transport.bounded_log import BoundedLog
 
 _log: Final = BoundedLog(logging.getLogger("rafthttp.contrib.celery"))
@@ -48,6 +50,16 @@ class Channel(virtual.Channel):
     consumer_ttl = 10.0
     do_restore = False
     connection: Any
+
+    @classmethod
+    def check(cls, options: Mapping[str, Any]) -> None:
+        """Raise `ConfigError` or `TypeError` if one of these transport options is not valid."""
+        if not isinstance(options.get("lowest_priority_first", False), bool):
+            raise TypeError("lowest_priority_first must be True or False")
+        calls.checked_number(options.get("deliveries_max", cls.deliveries_max), "deliveries_max", 1)
+        ttl = seconds_of(options.get("consumer_ttl", cls.consumer_ttl), "consumer_ttl")
+        if not ttl >= TTL_SECONDS_MIN:
+            raise ConfigError(f"consumer_ttl is {ttl}; it must be at least {TTL_SECONDS_MIN}")
 
     def __init__(self, connection: Any, **options: Any) -> None:
         super().__init__(connection, **options)

@@ -42,6 +42,7 @@ class Transport(virtual.Transport):
             raise ConfigError("a list of broker URLs must have one member in each URL, no commas")
         if client.ssl:
             raise ConfigError("rafthttp:// takes the transport option tls, not broker_use_ssl")
+        Channel.check(client.transport_options)
         self.cluster = cluster_of(self._url, client.transport_options)
         self.prefix = prefix_of(self._url)
         self.bindings = Bindings(self.cluster, self.prefix)

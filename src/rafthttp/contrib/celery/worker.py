@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import logging
-from functools import cache
+from collections.abc import Callable
+from functools import cache, partial
 from typing import Any, Final
 
 from celery.concurrency import get_implementation
@@ -19,11 +20,21 @@ def adapt(worker: Any) -> None:
     """Turn on mingle and gossip, and keep prefetched tasks from beginning once they are lost."""
     Mingle.compatible_transports.add("rafthttp")
     Gossip.compatible_transports.add("rafthttp")
+    worker.stats = partial(_as_json, worker.stats)
     # Prefork keeps a task until a process is free. Other pools have a queue of their own.
     has_queue = not get_implementation(worker.pool_cls).uses_semaphore
     for task in worker.app.tasks.values():
         base = symbol_by_name(task.Request)
         task.Request = _guarded(getattr(base, "unguarded", base), has_queue)
+
+
+def _as_json(stats: Callable[[], dict[str, Any]]) -> dict[str, Any]:
+    """Return the reply to `inspect stats` without the transport options that JSON cannot hold."""
+    reply = stats()
+    if isinstance(broker := reply.get("broker"), dict):
+        options = broker["transport_options"].items()
+        broker["transport_options"] = {k: v for k, v in options if isinstance(v, str | int | float)}
+    return reply
 
 
 @cache

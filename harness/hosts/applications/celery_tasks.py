@@ -1,0 +1,55 @@
+"""A Celery application on `rafthttp://`. Its settings are the JSON in CELERY_SETTINGS.
+
+`work` appends `TEXT PID` to the file `runs`, and does not end while the file `hold-TEXT` exists.
+"""
+
+import json
+import os
+import signal
+import time
+from pathlib import Path
+
+from celery import Celery
+
+import rafthttp.contrib.celery  # noqa: F401 - registers the URL
+
+app = Celery(broker="rafthttp://", backend="rafthttp://", fixups=[])
+app.conf.update(task_acks_late=True, **json.loads(os.environ.get("CELERY_SETTINGS", "{}")))
+
+
+async def _headers() -> dict[str, str]:
+    return {"X-Site": "shop"}
+
+
+app.conf.broker_transport_options["headers"] = _headers  # JSON cannot hold it
+
+
+@app.task(name="work")
+def work(text: str) -> str:
+    """Note the run, and return the text."""
+    with open("runs", "ab", buffering=0) as runs:
+        runs.write(f"{text} {os.getpid()}\n".encode())
+    while Path(f"hold-{text}").exists():
+        time.sleep(0.02)
+    return text
+
+
+@app.task(name="stumble", bind=True)
+def stumble(task, times: int) -> int:
+    """Succeed after so many retries."""
+    if task.request.retries < times:
+        raise task.retry(exc=KeyError("not yet"), countdown=0.01)
+    return task.request.retries
+
+
+@app.task(name="clock")
+def clock() -> float:
+    """Return the time."""
+    return time.time()
+
+
+@app.task(name="poison")
+def poison() -> None:
+    """Kill the process."""
+    work("poison")
+    os.kill(os.getpid(), signal.SIGKILL)

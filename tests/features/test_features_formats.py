@@ -50,7 +50,7 @@ def used_state(activation=None):
 
 
 def test_the_schema_has_its_digest_and_its_commands():
-    assert TypedFSM(StateMachine).digest.hex() == "0a435f3d720a3cfb1aabc6ef5bc8fa35"
+    assert TypedFSM(StateMachine).digest.hex() == "6a6c4b861288fa348f05645bccd15d5f"
     names = """acquire activate begin begin_attempt change_cache change_queues compare consume
         declare end end_attempt expire expire_all find_holders poll_clocks release renew
         report_clock rewind_cache trim_cache withdraw"""
@@ -58,7 +58,7 @@ def test_the_schema_has_its_digest_and_its_commands():
 
 
 def test_a_snapshot_has_its_bytes():
-    assert crc32(snapshot_of(used_state())) == 0xDCE3D20B
+    assert crc32(snapshot_of(used_state())) == 0x5219C6B8
 
 
 def test_a_snapshot_of_version_6_is_restored():

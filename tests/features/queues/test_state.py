@@ -6,7 +6,7 @@ from io import BytesIO
 
 import pytest
 
-from rafthttp import Log, QueueFullError, StateMachine
+from rafthttp import Log, QueueFullError, StateMachine, command
 from rafthttp.features.queues import calls, records, ring
 from rafthttp.features.queues.operations import Join, Work
 from rafthttp.raft.types import LogType
@@ -14,11 +14,18 @@ from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.replica.fsm import TypedFSM
 
 
+class Shop(StateMachine):
+    @command
+    def order(self) -> None:
+        self.enqueue("mail", delay=60, expires=90)
+
+
 class Copy:
     """One copy of the state, whose clock the test moves."""
 
     def __init__(self):
-        self.fsm, self.index, self.now_ns, self.turns = TypedFSM(StateMachine), 0, 10**18, Counter()
+        self.fsm, self.index, self.now_ns, self.turns = TypedFSM(Shop), 0, 10**18, Counter()
+        self.leader_error_ns = 0
         self._apply(self.fsm.activation())
 
     @property
@@ -27,9 +34,8 @@ class Copy:
 
     def _apply(self, entry):
         self.index += 1
-        return self.fsm.apply(
-            Log(self.index, 1, LogType.COMMAND, entry, appended_at_ns=self.now_ns)
-        )
+        time_ns = self.now_ns + self.leader_error_ns
+        return self.fsm.apply(Log(self.index, 1, LogType.COMMAND, entry, appended_at_ns=time_ns))
 
     def run(self, command, *args):
         method, entry = self.fsm.encode(command, args, {})
@@ -78,7 +84,7 @@ class Copy:
         return sink.getvalue()
 
     def restart(self):
-        data, self.fsm = self.snapshot(), TypedFSM(StateMachine)
+        data, self.fsm = self.snapshot(), TypedFSM(Shop)
         self.fsm.restore(BytesIO(data))
 
 
@@ -240,6 +246,54 @@ def test_a_busy_topic_causes_no_gap_in_another(copy, monkeypatch):
     assert copy.state.ring.after(0, None).dropped == {"busy": indexes[2]}
 
 
+def test_a_dead_host_costs_a_message_one_loss_however_many_consumers_it_had(copy):
+    for name in "abcdefz":
+        copy.join(name, 9)
+    copy.put(b"innocent")
+    copy.wait(10)
+    copy.work("z")
+    for name in "abcdef":
+        copy.lose(name)
+    assert [one.losses for one in copy.consumer("z").held.values()] == [1]
+
+
+def test_a_consumer_that_seemed_dead_gets_messages_once_it_renews(copy):
+    copy.join("x", 9)
+    copy.join("y", 9)
+    copy.put(b"a")
+    copy.lose("x")
+    assert copy.held("y") == []
+    copy.work("y")
+    assert copy.held("y") == [b"a"]
+
+
+@pytest.mark.parametrize("idle_seconds", [0, 3600])
+@pytest.mark.parametrize("error_seconds", [0, 10**7, -(10**7)])
+def test_the_times_of_a_commands_task_need_no_right_leader(copy, error_seconds, idle_seconds):
+    copy.put(b"sets the clock")
+    copy.wait(idle_seconds)
+    copy.leader_error_ns = error_seconds * 10**9
+    copy.run(Shop.order)
+    copy.restart()
+    copy.run(ClusterState.poll_clocks, "n1", copy.now_ns + copy.leader_error_ns)
+    for host in ("n2", "n3"):
+        copy.run(ClusterState.report_clock, host, copy.now_ns, copy.now_ns, False)
+    copy.wait(59)
+    assert copy.figures("task/mail").delayed == 1
+    copy.wait(2)
+    assert copy.figures("task/mail").waiting == 1
+    copy.wait(30)
+    assert "task/mail" not in copy.state.message_queues
+
+
+def test_deliveries_have_numbers_of_63_bits_after_a_restore(copy):
+    copy.index = 8 * 10**15  # the time in microseconds, in two hundred years
+    copy.join("x", 1)
+    copy.put(b"a")
+    copy.settle("x")
+    assert copy.figures().done == 1
+
+
 def check(state):
     """Assert that the counts are right, and that no consumer could get another message."""
     held = [one for consumer in state.consumers.values() for one in consumer.held.values()]
@@ -283,6 +337,8 @@ def play(seed, *, restarts):
             copy.join(name, rng.randrange(4), wanted, rng.choice([0, 0, 2]))
         elif choice < 0.65:
             copy.lose(name)
+            for other in list(copy.state.consumers):
+                copy.work(other.removeprefix("consumer/"))
         elif choice < 0.68:
             copy.work(name, leaves=True)
         elif choice < 0.76:

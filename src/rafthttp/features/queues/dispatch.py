@@ -1,7 +1,8 @@
 """`Dispatch`: the messages of all queues, and the rules by which they reach consumers.
 
 After each command, no consumer with room could get another message. So a new message only needs the
-first idle consumer of its queue, and a consumer with new room only needs its own queues.
+first idle consumer of its queue, and a consumer with new room only needs its own queues. Only a
+consumer that seems dead is passed over, until it renews.
 """
 
 from __future__ import annotations
@@ -27,8 +28,9 @@ from rafthttp.features.queues.records import (
 )
 from rafthttp.state.expiring import REMOVALS_MAX
 
-_DELIVERY_BITS: Final = 20
-"""Deliveries are numbered by the log index, so the restore of a backup repeats no number."""
+_DELIVERY_BITS: Final = 10
+"""Deliveries are numbered by the log index, so the restore of a backup repeats no number. That
+index is then the time in microseconds, which leaves these of 63 bits until the year 2255."""
 
 _SLACK: Final = 64
 """A heap is made anew if it has so many items more than twice those that still count."""
@@ -44,6 +46,8 @@ class Dispatch(Locks, CacheState):
     """A heap of the time, the number and the queue of messages that become due or expire."""
     timers_kept: int
     """How many of them still counted when the heap was last made anew."""
+    undated: dict[int, str]
+    """The queues of delayed messages whose times still count from 0, by their numbers."""
     dead_letters: OrderedDict[int, Message]
     dead_bytes: int
     queued_bytes: int
@@ -68,13 +72,32 @@ class Dispatch(Locks, CacheState):
 
     # -- messages that nobody holds
 
-    def _admit(self, message: Message) -> None:
-        """Add a new message, or a revived one."""
+    def _admit(self, message: Message, now_ns: int | None) -> None:
+        """Add a message whose times count from now. If that is not known, it waits for `_date`."""
         queue = self._queue(message.queue)
         self._resize(queue, message.cost)
         if message.key:
             queue.keys[message.key] = message.number
+        if now_ns is None and (message.due_ns or message.expires_ns):
+            message.since_ms = self.entry._time_ns // 10**6
+            queue.delayed[message.number], self.undated[message.number] = message, message.queue
+        else:
+            self._begin(queue, message, now_ns or 0)
+
+    def _begin(self, queue: Queue, message: Message, now_ns: int) -> None:
+        message.due_ns = message.due_ns and now_ns + message.due_ns
+        message.expires_ns = message.expires_ns and now_ns + message.expires_ns
         self._place(queue, message)
+
+    def _date(self) -> None:
+        """Let the times of undated messages count from the clock, which is up to date."""
+        names: dict[str, None] = {}
+        for number, name in self.undated.items():
+            if (queue := self.message_queues.get(name)) and number in queue.delayed:
+                self._begin(queue, queue.delayed.pop(number), self.clock_ns)
+                names[name] = None
+        self.undated = {}
+        self._offer(names)
 
     def _place(self, queue: Queue, message: Message) -> None:
         """Let a message wait, be delayed or expire, as its times say."""
@@ -114,6 +137,8 @@ class Dispatch(Locks, CacheState):
 
     def _pass_time(self) -> None:
         """Let messages become due or expire, by the present time in the log."""
+        if self.undated and self.entry._time_ns <= self.clock_ns:
+            self._date()
         names: dict[str, None] = {}
         for _ in range(REMOVALS_MAX):
             if not self.timers or self.timers[0][0] > self.clock_ns:
@@ -233,6 +258,16 @@ class Dispatch(Locks, CacheState):
             message.due_ns = pause_ns and self.clock_ns + pause_ns
             self._place(queue, message)
         return message.queue
+
+    def _pass_over(self, names: Iterable[str], renewed_ns: int) -> None:
+        """Offer nothing more to the consumers of some queues that have not renewed since a time.
+
+        When a host dies, a message must not go from one of its consumers to the next.
+        """
+        for name in names:
+            idle = self.message_queues[name].idle
+            for owner in [one for one in idle if self.consumers[one].renewed_ns < renewed_ns]:
+                del idle[owner]
 
     def _lose(self, consumer: Consumer) -> list[str]:
         """Take back the messages of a consumer that was lost, and return their queues."""

@@ -131,6 +131,7 @@ class Consumer:
         held: by the numbers of their deliveries, which rise.
         last: the number of its latest delivery.
         lane: the highest of the messages that it holds.
+        renewed_ns: the time of its latest `Work`, by the log's clock.
     """
 
     fence: int
@@ -140,6 +141,7 @@ class Consumer:
     held: dict[int, Message] = field(default_factory=dict)
     last: int = 0
     lane: int = USUAL
+    renewed_ns: int = 0
 
     @property
     def has_room(self) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
@@ -27,9 +28,9 @@ from rafthttp.state.builtin_client import ClusterClient
 _log: Final = logging.getLogger("rafthttp.queues")
 
 _FINISH_SECONDS: Final = 1.2
-"""How long a stop lets tasks go on before it cancels them. A member process has 2 s for its end."""
-_LEAVE_SECONDS: Final = 2.0
-"""How long it then waits for the cluster; more than an election takes."""
+"""How long a stop lets tasks go on before it cancels them."""
+_STOP_SECONDS: Final = 1.8
+"""Until then it waits for the cluster, too. A member process has 2 s for its end."""
 
 _UNFIT_TIMES_MAX: Final = 65
 """With its pauses, a message whose arguments do not fit waits an hour for another release."""
@@ -82,9 +83,11 @@ class TaskRunner:
             await asyncio.shield(consuming)
         finally:
             try:
+                ends = time.monotonic() + _STOP_SECONDS
                 await self._end_runs()
                 self._consumer.leave()
-                await asyncio.wait([consuming], timeout=_LEAVE_SECONDS)
+                left = max(ends - time.monotonic(), _STOP_SECONDS - _FINISH_SECONDS)
+                await asyncio.wait([consuming], timeout=left)
             finally:
                 consuming.cancel()
 

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, ClassVar
 
+from rafthttp.features.cache.records import LEAP_NS
 from rafthttp.features.locks.claims import CLAIMS_MAX, too_many_claims
 from rafthttp.features.queues import operations, records
 from rafthttp.features.queues.arguments import put_in_command
@@ -67,9 +68,17 @@ class QueueState(Dispatch):
         super().trim_cache(least_ns)
         self._pass_time()
 
+    @command
+    def report_clock(self, host: str, time_ns: int, least_ns: int, is_enough: bool) -> None:
+        """Do what the cache does. Once the clocks agree, the messages of commands get a time."""
+        super().report_clock(host, time_ns, least_ns, is_enough)
+        if self.undated and not self.clock_poll:
+            self._date()
+
     def has_removal(self, now_ns: int) -> bool:
         """Return whether `trim_cache` has work (`Expiring.has_removal`)."""
-        return (bool(self.timers) and self.timers[0][0] <= now_ns) or super().has_removal(now_ns)
+        is_due = bool(self.timers) and self.timers[0][0] <= now_ns
+        return is_due or bool(self.undated) or super().has_removal(now_ns)
 
     def attach(self, application: StateMachine, table: Callable[[], Table]) -> None:
         """Take the messages of `StateMachine.enqueue` (`FeatureState.attach`)."""
@@ -157,22 +166,23 @@ class QueueState(Dispatch):
                 " state machine, and enqueue only where self.entry.version is at least that"
             )
         put = put_in_command(table(), *arguments)
-        # Without a sender's `least_ns`, the log's clock may be far behind.
-        now_ns = max(self.clock_ns, log.appended_at_ns or 0)
+        # There is no `least_ns` of a sender. The log's clock may be old, and the leader's wrong.
+        ahead_ns = (log.appended_at_ns or 0) - self.clock_ns
+        now_ns = self.clock_ns + ahead_ns if 0 <= ahead_ns <= LEAP_NS else None
         number: int = self._run(log, partial(self._put_message, may_refuse=False), (put, now_ns))
         return number
 
-    def _put_message(self, put: Put, now_ns: int, *, may_refuse: bool) -> int:
+    def _put_message(self, put: Put, now_ns: int | None, *, may_refuse: bool) -> int:
         queue = self.message_queues.get(put.queue)
         if queue and put.key in queue.keys:
             return queue.keys[put.key]
         message = Message(self.last_message + 1, put.queue, put.body, put.priority, put.key)
-        message.due_ns = put.delay_ns and now_ns + put.delay_ns
-        message.expires_ns = 0 if put.expires_ns is None else now_ns + put.expires_ns
+        message.due_ns = put.delay_ns
+        message.expires_ns = 0 if put.expires_ns is None else put.expires_ns or 1
         if may_refuse:
             self._check_room(put.queue, message.cost, put.length_max)
         self.last_message = message.number
-        self._admit(message)
+        self._admit(message, now_ns)
         self._offer([put.queue])
         return message.number
 
@@ -211,7 +221,7 @@ class QueueState(Dispatch):
             self._check_room(name, sum(one.cost for one in dead))
         for one in dead:
             self._unbury(one.number)
-            self._admit(Message(one.number, name, one.body, one.priority))
+            self._admit(Message(one.number, name, one.body, one.priority), None)
         self._offer([name])
         return len(dead)
 
@@ -223,6 +233,7 @@ class QueueState(Dispatch):
             self._remove(work.fence)
             return None
         self.renew([work.fence])
+        consumer.renewed_ns = self.clock_ns
         if work.turn <= consumer.turn:
             return consumer.last
         consumer.turn = work.turn
@@ -241,10 +252,11 @@ class QueueState(Dispatch):
 
     def _remove(self, fence: int) -> None:
         """Remove a claim, and take back the messages of its consumer."""
-        owner = self.claims[fence].name
+        owner, ttl = self.claims[fence].name, self.claims[fence].ttl
         super()._remove(fence)
         if consumer := self.consumer_of(owner, fence):
-            names = self._want(owner, {}, 0) + self._lose(consumer)
+            names, lost = self._want(owner, {}, 0), dict.fromkeys(self._lose(consumer))
+            self._pass_over(lost, consumer.renewed_ns + round(ttl * 10**9 / 2))
             del self.consumers[owner]
-            self._offer(dict.fromkeys(names))
+            self._offer(dict.fromkeys(names) | lost)
             self.turns.hand_over(owner)

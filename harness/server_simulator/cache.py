@@ -60,14 +60,16 @@ _FAULTS: Final = Faults(
 )
 
 
-class _Hosts(Hosts):
-    # The times of the cache are not shortened, so a run is long. Fewer heartbeats keep it quick.
+class SlowHosts(Hosts):
+    """For long runs, as the times of the cache are not shortened. Few heartbeats save time."""
+
     timeout = 0.3
     commit_timeout = 0.05
     rate_error_max = 0.0001
 
 
-def _cache_state(node: Node) -> Any:
+def cluster_state(node: Node) -> Any:
+    """Return a node's copy of `ClusterState`."""
     assert node._typed is not None
     return node._typed.cluster.state
 
@@ -80,7 +82,7 @@ class _Run:
     """The application, its faults and its checks."""
 
     def __init__(self, loop: VirtualLoop, rng: random.Random, clock: str) -> None:
-        self.hosts = _Hosts(loop, rng, lambda host: host.new_node(Nothing), self._work)
+        self.hosts = SlowHosts(loop, rng, lambda host: host.new_node(Nothing), self._work)
         self._loop, self._rng, self._clock = loop, rng, clock
         self._wrong = rng.choice(self.hosts.all)
         self._written: list[Key] = []
@@ -134,7 +136,7 @@ class _Run:
         prefixed = f"django:release {len(self._written) // 4}/other"
         value = bytes(self._rng.choice((100, 4000)))
         await node.cache.namespace(prefixed, size_max=_POOL_BYTES_MAX).set(name, value)
-        spaces = _cache_state(node).namespaces
+        spaces = cluster_state(node).namespaces
         size = sum(one.size_bytes for name, one in spaces.items() if name.startswith("django:"))
         if size > _POOL_BYTES_MAX:
             raise InvariantError(f"pool: the prefixes have {size} bytes together")
@@ -191,14 +193,14 @@ class _Run:
         ending = {key.name for key in self._written if key.ttl < _LASTING_SECONDS}
         leader = await hosts.start()
         assert leader.node is not None
-        space = _cache_state(leader.node).namespaces["keys"]
+        space = cluster_state(leader.node).namespaces["keys"]
         if kept := ending & space.records.keys():
             raise InvariantError(f"removal: {sorted(kept)} are still stored")
         hosts.seen["eviction"] += space.evictions
         for host in hosts.all:
             await self._read_all(host)
         leader.spawn(leader.node.cache.set("last", 1))
-        await hosts.equal_state(_cache_state)
+        await hosts.equal_state(cluster_state)
 
     async def run(self, events: tuple[str, ...], *, is_new: bool) -> None:
         """Let each event happen once, in a random order."""

@@ -1,0 +1,101 @@
+"""Tasks and broadcasts on simulated whole servers, and that each check can fail."""
+
+from dataclasses import replace
+
+import pytest
+
+from harness.invariants import InvariantError
+from harness.server_simulator.cache import CLOCKS
+from harness.server_simulator.queues import simulate_queues
+from rafthttp.features.queues import consumer, dispatch, records
+from rafthttp.features.queues.dispatch import Dispatch
+from rafthttp.features.queues.state import QueueState
+from rafthttp.features.queues.subscription import _Inbox
+
+pytestmark = pytest.mark.slow
+
+
+def test_faults_break_no_promise_of_tasks_or_broadcasts():
+    seen = simulate_queues(0, "right") + simulate_queues(0, "jumping")
+    assert [name for name in ("retry", "repetition", "broadcast", "gap") if not seen[name]] == []
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", range(1, 25))
+@pytest.mark.parametrize("clock", CLOCKS)
+def test_no_seed_breaks_a_promise_of_tasks_or_broadcasts(clock, seed):
+    assert simulate_queues(seed, clock)["repetition"]
+
+
+def drop_what_a_lost_consumer_held(patch):
+    lose = Dispatch._lose
+
+    def lose_and_drop(state, one):
+        for number, message in list(one.held.items()):
+            if b"task" in message.body:
+                state._end(one, number, "done")
+        return lose(state, one)
+
+    patch.setattr(Dispatch, "_lose", lose_and_drop)
+
+
+def rely_on_a_lease_for_too_long(patch):
+    patch.setattr(consumer, "RELIED_ON", 2.0)
+
+
+def refuse_some_tasks_of_commands(patch):
+    put = QueueState._put_message
+
+    def put_some(state, one, now_ns, *, may_refuse):
+        is_dropped = not may_refuse and b"beside 7" in one.body
+        return 0 if is_dropped else put(state, one, now_ns, may_refuse=may_refuse)
+
+    patch.setattr(QueueState, "_put_message", put_some)
+
+
+def ignore_delays(patch):
+    admit = Dispatch._admit
+    patch.setattr(
+        Dispatch, "_admit", lambda state, one, now: admit(state, replace(one, due_ns=0), now)
+    )
+
+
+def let_suspects_share_a_consumer(patch):
+    patch.setattr(dispatch, "LANE_BY_LOSSES", (records.USUAL,) * 2)
+
+
+def pass_broadcasts_on_twice(patch):
+    put = _Inbox.put
+    patch.setattr(_Inbox, "put", lambda *given: (put(*given), put(*given)))
+
+
+def renew_too_often(patch):
+    patch.setattr(consumer, "RENEWALS", 9)
+
+
+def hide_gaps(patch):
+    put = _Inbox.put
+    patch.setattr(_Inbox, "put", lambda inbox, index, body: body and put(inbox, index, body))
+
+
+@pytest.mark.parametrize(
+    ("plant", "rule"),
+    [
+        (drop_what_a_lost_consumer_held, "lost"),
+        (rely_on_a_lease_for_too_long, "lease"),
+        (refuse_some_tasks_of_commands, "together"),
+        (ignore_delays, "early"),
+        (let_suspects_share_a_consumer, "dead letters"),
+        (pass_broadcasts_on_twice, "order"),
+        (hide_gaps, "gap"),
+        (renew_too_often, "idle"),
+    ],
+)
+def test_a_planted_bug_of_the_queues_is_found(monkeypatch, plant, rule):
+    def simulate():
+        for seed in range(5):
+            simulate_queues(seed, "right", ("kill",))
+
+    plant(monkeypatch)
+    with pytest.raises(InvariantError, match=f"^{rule}:"):
+        simulate()

@@ -48,6 +48,7 @@ FIGURES = (
     "busy_loop",
     "wide_area",
     "overload",
+    "queues",
 )
 RESULTS = Path(__file__).parents[1] / "build" / "bench"
 MAIN_FIGURES: dict[str, Measure] = {

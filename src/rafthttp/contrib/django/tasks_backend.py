@@ -14,6 +14,7 @@ import logging
 import re
 import time
 import uuid
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Final, TypeAlias
 
@@ -47,6 +48,31 @@ _MESSAGE_SIZE_BYTES_MAX: Final = 2 << 20
 """Half of a value in the cache, so that the errors of a result always fit beside its arguments."""
 _ENDS: Final = ("FAILED", "SUCCESSFUL")
 _TIMES: Final = ("enqueued_at", "started_at", "last_attempted_at", "finished_at")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Result(base.TaskResult):  # type: ignore[type-arg]  # only the backport's class is generic
+    """A `TaskResult` with a field for its value. Django's class has no public way to set that."""
+
+    value: Any = field(repr=False)
+
+    @property
+    def return_value(self) -> Any:
+        """What the task has returned. It raises `ValueError` unless the task was successful."""
+        _ = super(Result, self).return_value  # with slots, `super()` fails before Python 3.14
+        return self.value
+
+    def refresh(self) -> None:
+        """Read the result again."""
+        self._become(self.task.get_backend().get_result(self.id))
+
+    async def arefresh(self) -> None:
+        """Do the same as `refresh`."""
+        self._become(await self.task.get_backend().aget_result(self.id))
+
+    def _become(self, other: object) -> None:
+        for name in ("status", "errors", "worker_ids", "value", *_TIMES):
+            object.__setattr__(self, name, getattr(other, name))
 
 
 class Tasks(BaseTaskBackend):
@@ -170,7 +196,7 @@ class Tasks(BaseTaskBackend):
             run_after=moment("run_after"),
             backend=self.alias,
         )
-        result: base.TaskResult[Any] = base.TaskResult(
+        return Result(
             task=task,
             id=record["id"],
             status=base.TaskResultStatus(record["status"]),
@@ -179,11 +205,9 @@ class Tasks(BaseTaskBackend):
             backend=self.alias,
             errors=[base.TaskError(**one) for one in record["errors"]],
             worker_ids=list(record["worker_ids"]),
+            value=record.get("value"),
             **{name: moment(name) for name in _TIMES},
         )
-        # Django has no other way for a back end to set it.
-        object.__setattr__(result, "_return_value", record.get("value"))
-        return result
 
 
 def _rank(record: Record) -> tuple[bool, int, bool]:

@@ -25,6 +25,10 @@ from rafthttp.features.queues import calls
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 SHORT_LEASE = {"broker_transport_options": {"consumer_ttl": 2}}
+POOLS = [
+    "prefork",
+    *(pytest.param(one, marks=pytest.mark.soak) for one in ("threads", "gevent", "solo")),
+]
 ALONE = ("--without-mingle", "--without-gossip", "--without-heartbeat")
 
 
@@ -154,14 +158,7 @@ def test_a_monitor_sees_the_tasks_of_beat_and_a_new_worker_learns_of_revocations
     assert revoked == {"two@test": ["revoked"]}
 
 
-@pytest.mark.parametrize(
-    "pool",
-    [
-        "prefork",
-        "threads",
-        *(pytest.param(one, marks=pytest.mark.soak) for one in ("gevent", "solo")),
-    ],
-)
+@pytest.mark.parametrize("pool", POOLS)
 def test_a_warm_shutdown_finishes_the_running_task_and_returns_the_others(open_site, pool):
     site = open_site()
     with site.holding("running"):
@@ -171,9 +168,12 @@ def test_a_warm_shutdown_finishes_the_running_task_and_returns_the_others(open_s
         wait_until(site.runs)
         site.wait_for(held=4)
         worker.terminate()
+        if pool in ("prefork", "threads"):  # the others do nothing else while they are full
+            site.wait_for(consumers=0)
     assert worker.wait(TIMEOUT_SECONDS) == 0
     figures, runs = site.figures(), site.runs()
     assert (figures.done, figures.waiting) == (len(runs), 6 - len(runs))
+    assert runs == ["running"] or pool != "prefork"  # the others may finish all that they hold
     assert (figures.held, figures.consumers, figures.failures) == (0, 0, 0)
 
 
@@ -206,10 +206,12 @@ def test_a_paused_worker_does_not_begin_the_tasks_that_it_has_lost(open_site, po
     assert site.runs() == ["running", "later"]
 
 
-def test_no_task_is_lost_or_repeated_when_the_leader_and_then_all_members_are_killed(open_site):
+@pytest.mark.parametrize("pool", POOLS)
+def test_no_task_is_lost_or_repeated_when_the_leader_and_then_all_members_die(open_site, pool):
     site = open_site(3)
     cluster = site.cluster
-    worker = site.start("worker", "-c", "2", "-E", broker_transport_options={"consumer_ttl": 4})
+    options = {"consumer_ttl": 4}
+    worker = site.start("worker", "-P", pool, "-c", "2", "-E", broker_transport_options=options)
     results = [site.send("work", str(number)) for number in range(30)]
     wait_until(site.runs)
     cluster.leader().kill()

@@ -365,8 +365,8 @@ def test_blocking_code_uses_the_member_of_tests_with_a_new_event_loop_for_each_c
 
 async def test_a_consumer_loses_nothing_while_its_own_send_is_stalled(later, monkeypatch):
     async with layers(capacity=2) as (_, layer, other):
-        channel, resume, members = await joined(layer), asyncio.Event(), layer._plain_members
         witness = await joined(layer, "witnesses")
+        channel, resume, members = await joined(layer), asyncio.Event(), layer._plain_members
 
         async def stalled(group):
             later(1)
@@ -381,13 +381,14 @@ async def test_a_consumer_loses_nothing_while_its_own_send_is_stalled(later, mon
 
         monkeypatch.setattr(layer, "_plain_members", stalled)
         sending = asyncio.create_task(layer.group_send("room", message(4)))
+        await other.new_channel()  # from here on, this task is another consumer
         await hear(0, 1, 2, 3)
         resume.set()
         await sending
         await hear(5)
         later(1)
-        await hear(6, 7, "beyond the capacity")
-        assert await unread(layer, channel) == list(range(8))
+        await hear(6, "beyond the capacity")
+        assert await unread(layer, channel) == list(range(7))
 
 
 FORKING = """

@@ -9,6 +9,7 @@ import secrets
 from collections import deque
 from collections.abc import Callable, Generator, Iterable
 from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from dataclasses import dataclass, field
 from time import monotonic
 from typing import Final, Literal
@@ -23,18 +24,22 @@ log: Final = BoundedLog(logging.getLogger("rafthttp.contrib.channels"))
 
 BURST_SECONDS: Final = 0.5
 """For so long, a reader that has kept up may exceed its capacity. After a failover, the messages of
-several seconds arrive at once. A send that takes longer counts as stalled."""
+several seconds arrive at once."""
 _SWEEP_SECONDS_MAX: Final = 10.0
+
+own_channel: Final = ContextVar("own_channel", default="")
+"""The channel of the running consumer. Channels makes it in the task that runs the handlers."""
 
 
 class Broadcast(msgspec.Struct, array_like=True):
-    """An entry of the layer's topic. Its sender recognises it by `receipt`."""
+    """An entry of the topic. Its process knows it by `receipt`, its consumer by `sender`."""
 
     kind: Literal["send", "group_send", "group_add", "group_discard", "flush"]
     group: str = ""
     channel: str = ""
     body: bytes = b""
     receipt: bytes = b""
+    sender: str = ""
 
 
 _decode: Final = msgspec.msgpack.Decoder(Broadcast).decode
@@ -86,9 +91,8 @@ class Inboxes:
         self._groups: dict[str, dict[str, float]] = {}
         """The channels of each group, with the end of their membership."""
         self._swept_at = monotonic()
-        self._sends: dict[object, float] = {}
-        """When the sends in progress began, the oldest first."""
-        self._excused_until = -math.inf
+        self._excused_until: dict[str, float] = {}
+        """By channel: until when the messages of others do not count against its capacity."""
         self.receipts: dict[bytes, asyncio.Future[None]] = {}
 
     def new_name(self, prefix: str) -> str:
@@ -111,19 +115,21 @@ class Inboxes:
 
     @contextmanager
     def sending(self) -> Generator[None]:
-        """Mark a send. While one is stalled, and briefly after, arrivals exceed any capacity.
+        """Let others' messages exceed the running consumer's capacity, now and briefly after.
 
-        A consumer does not read while it sends. So one that waits for its member to restart would
-        lose what the other hosts send meanwhile. Which consumer sends is not known.
+        A consumer does not read while it sends. So one whose member restarts would lose what the
+        other hosts send meanwhile. `expiry` still limits its backlog.
         """
-        with self._mutex:
-            self._sends[send := object()] = monotonic()
+        self._excuse(channel := own_channel.get(), math.inf)
         try:
             yield
         finally:
+            self._excuse(channel, BURST_SECONDS)
+
+    def _excuse(self, channel: str, seconds: float) -> None:
+        if self.has(channel):
             with self._mutex:
-                if (now := monotonic()) >= self._sends.pop(send) + BURST_SECONDS:
-                    self._excused_until = now + BURST_SECONDS
+                self._excused_until[channel] = monotonic() + seconds
 
     async def receive(self, channel: str) -> bytes:
         """Wait for a message. No `await` follows its removal, so a cancellation loses none."""
@@ -167,9 +173,9 @@ class Inboxes:
             if now >= self._swept_at + min(self._expiry, _SWEEP_SECONDS_MAX):
                 self._sweep(now)
             if kind == "group_send":
-                woken = self._deliver(self._members(group, now), broadcast.body, now)
+                woken = self._deliver(self._members(group, now), broadcast, now)
             elif kind == "send" and self.has(channel):
-                woken = self._deliver([channel], broadcast.body, now)
+                woken = self._deliver([channel], broadcast, now)
             elif kind == "group_add" and self.has(channel):
                 self._groups.setdefault(group, {})[channel] = now + self._group_expiry
             elif kind == "group_discard":
@@ -187,15 +193,17 @@ class Inboxes:
             inbox = self._inboxes[name] = _Inbox(self._capacity(channel))
         return inbox
 
-    def _deliver(self, channels: list[str], body: bytes, now: float) -> list[asyncio.Future[None]]:
+    def _deliver(
+        self, channels: list[str], broadcast: Broadcast, now: float
+    ) -> list[asyncio.Future[None]]:
         woken: list[asyncio.Future[None]] = []
-        oldest = next(iter(self._sends.values()), now)
-        is_excused = now < self._excused_until or now >= oldest + BURST_SECONDS
         for channel in channels:
             inbox = self._inbox(channel)
             if not inbox.messages:
                 woken += inbox.readers
-            if not inbox.add(body, now, self._expiry, is_excused=is_excused):
+            until = self._excused_until.get(channel, now)
+            is_excused = now < until and channel != broadcast.sender
+            if not inbox.add(broadcast.body, now, self._expiry, is_excused=is_excused):
                 warn_of_full(channel)
         return woken
 
@@ -221,6 +229,7 @@ class Inboxes:
     def _sweep(self, now: float) -> None:
         """Forget what closed sockets have left. Their last messages are not worth a warning."""
         self._swept_at, abandoned = now, set()
+        self._excused_until = {one: end for one, end in self._excused_until.items() if now < end}
         for name, inbox in list(self._inboxes.items()):
             if inbox.readers or now < inbox.read_at + self._expiry:
                 continue

@@ -22,7 +22,7 @@ from channels.layers import BaseChannelLayer  # type: ignore[import-untyped]
 from django.core.exceptions import ImproperlyConfigured
 
 from rafthttp.client.client import AsyncClient
-from rafthttp.contrib.channels.inboxes import Broadcast, Inboxes, log, warn_of_full
+from rafthttp.contrib.channels.inboxes import Broadcast, Inboxes, log, own_channel, warn_of_full
 from rafthttp.contrib.channels.readers import Readers
 from rafthttp.contrib.clients import caches_for
 from rafthttp.features.cache.requests import Requests
@@ -126,6 +126,7 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
                 weakref.finalize(self, process.listener.close).atexit = False
             listener = process.listener
         await listener.await_start()
+        own_channel.set(channel)
         return channel
 
     async def send(self, channel: str, message: dict[str, Any]) -> None:
@@ -205,6 +206,7 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
         Otherwise a `group_add` or `group_discard` that follows would overtake the message.
         """
         process = self._process
+        broadcast.sender = own_channel.get()
         broadcast.receipt = receipt = os.urandom(8)
         process.inboxes.receipts[receipt] = heard = asyncio.get_running_loop().create_future()
         try:

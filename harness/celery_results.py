@@ -6,6 +6,9 @@ from celery import Celery
 import rafthttp.contrib.celery  # noqa: F401 - registers the URL
 from rafthttp import Client, Node
 from rafthttp.contrib import clients
+from rafthttp.node.guesses import callers
+
+callers.blocks_loop = False  # the import has set it, which must not change the nodes of other tests
 
 
 @pytest.fixture

@@ -17,6 +17,7 @@ from contextlib import (
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, Self, TypeVar
+from uuid import UUID
 
 from rafthttp.client import direct
 from rafthttp.client.background import Background, Part
@@ -207,7 +208,7 @@ class Client(_BaseClient):
         /,
         *args: Any,
         delay: Duration = 0,
-        key: str | None = None,
+        key: str | int | UUID | None = None,
         priority: int = 0,
         expires: Duration | None = None,
         **kwargs: Any,
@@ -302,7 +303,7 @@ class AsyncClient(_BaseClient):
         /,
         *args: Any,
         delay: Duration = 0,
-        key: str | None = None,
+        key: str | int | UUID | None = None,
         priority: int = 0,
         expires: Duration | None = None,
         **kwargs: Any,

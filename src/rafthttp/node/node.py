@@ -12,6 +12,7 @@ from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, Self, TypeVar
+from uuid import UUID
 
 from rafthttp.features.cache.handles import AsyncCache
 from rafthttp.features.feature import Features
@@ -501,7 +502,7 @@ class Node(Generic[M]):
         /,
         *args: Any,
         delay: Duration = 0,
-        key: str | None = None,
+        key: str | int | UUID | None = None,
         priority: int = 0,
         expires: Duration | None = None,
         **kwargs: Any,
@@ -518,7 +519,7 @@ class Node(Generic[M]):
             args: the task's positional arguments.
             delay: the time before which it does not begin.
             key: if a message of this task with this key has not begun yet, nothing is added, and
-                the number is that of the earlier message.
+                the number is that of the earlier message. It then expires no sooner than this one.
             priority: from -32,767 to 32,767. Higher ones begin first, and then older ones.
             expires: the time after which no attempt begins.
             kwargs: the task's keyword arguments.

@@ -20,6 +20,7 @@ from contextvars import ContextVar
 from datetime import UTC, datetime, timedelta
 from functools import cached_property
 from typing import Any, ClassVar, Final, TypeVar
+from uuid import UUID
 
 from rafthttp.raft.support.durations import Duration
 from rafthttp.raft.types import Log, LogType
@@ -243,7 +244,7 @@ class StateMachine:
         self._put: Callable[..., int] | None = None
         """Takes the arguments of `enqueue`, in a node's copy."""
         self._enqueued: list[tuple[Any, ...]] = []
-        """Those arguments, in a unit test."""
+        """Those arguments, in a unit test. In a node's copy, the running command's messages."""
         self._definition = self._define()
         self._method_caches = method_caches(type(self))
         self._field_count = -1 if self._method_caches else len(self._definition.fields)
@@ -268,23 +269,26 @@ class StateMachine:
 
     def enqueue(
         self,
-        task: Callable[..., Any] | str,
+        task: str,
         /,
         *args: Any,
         delay: Duration = 0,
-        key: str | None = None,
+        key: str | int | UUID | None = None,
         priority: int = 0,
         expires: Duration | None = None,
         **kwargs: Any,
     ) -> int:
         """In a command, let a task run. It is in the same log entry as the change of the state.
 
-        It is the same as `Node.enqueue`, but no full queue refuses it, and its times count from
-        `self.entry.time`. The arguments are checked against the task only when that runs.
+        It is the same as `Node.enqueue`, but it takes only the task's name, and no full queue
+        refuses it. The arguments are checked against the task only when that runs. A command that
+        raises is not undone, so call this after the command's checks and before its changes.
 
         Raises:
             RuntimeError: no command runs.
             TypeError: an argument has a class that no field or command names, or cannot be kept.
+            ConfigError: an option is out of bounds.
+            VersionError: some member has no queues yet.
         """
         if self._log is None or _query_entry.get() is not None:
             raise RuntimeError("self.enqueue is for commands. Elsewhere, use node.enqueue")

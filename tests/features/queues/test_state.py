@@ -3,11 +3,12 @@
 import random
 from collections import Counter
 from io import BytesIO
+from uuid import UUID
 
 import pytest
 
 from rafthttp import Log, QueueFullError, StateMachine, command
-from rafthttp.features.queues import calls, records, ring
+from rafthttp.features.queues import calls, dispatch, records, ring
 from rafthttp.features.queues.operations import Join, Work
 from rafthttp.raft.types import LogType
 from rafthttp.state.builtin.state import ClusterState
@@ -18,6 +19,10 @@ class Shop(StateMachine):
     @command
     def order(self) -> None:
         self.enqueue("mail", delay=60, expires=90)
+
+    @command
+    def export(self) -> None:
+        self.enqueue("mail", bytes(records.BODY_SIZE_BYTES_MAX), key="k")
 
 
 class Copy:
@@ -286,6 +291,40 @@ def test_the_times_of_a_commands_task_need_no_right_leader(copy, error_seconds, 
     assert "task/mail" not in copy.state.message_queues
 
 
+@pytest.mark.parametrize("delay", [0, 7])
+@pytest.mark.parametrize(("expires", "left"), [(None, 1), (60, 0)])
+def test_a_merged_message_lasts_as_long_as_the_new_one_would(copy, delay, expires, left):
+    first = copy.put(b"", key="k", delay=delay, expires=5)
+    copy.wait(4)
+    assert copy.put(b"", key="k", expires=expires) == copy.put(b"", key="k", expires=1) == first
+    copy.wait(59)
+    assert copy.figures().waiting == 1
+    copy.wait(2)
+    assert len(copy.state.message_queues) == left
+
+
+def test_any_text_is_a_key(copy):
+    keys = ["", "\0", "\ud800", "k" * 5000, "k" * 5001, 7, UUID(int=7)]
+    for _ in range(2):
+        assert [copy.put(b"", key=key) for key in keys] == [1, 2, 3, 4, 5, 6, 7]
+
+
+def test_no_message_is_handed_out_after_very_many_have_expired(copy, monkeypatch):
+    monkeypatch.setattr(dispatch, "REMOVALS_MAX", 2)
+    for _ in range(20):
+        copy.put(b"expired", expires=5)
+    copy.put(b"alive")
+    copy.now_ns += 10**10
+    copy.join("x", 99)
+    copy.wait(0)
+    assert copy.held("x") == [b"alive"]
+
+
+def test_a_commands_message_that_is_too_large_is_a_dead_letter(copy):
+    copy.run(Shop.export)
+    assert (check(copy.state), copy.figures("task/mail").dead) == (set(), 1)
+
+
 def test_deliveries_have_numbers_of_63_bits_after_a_restore(copy):
     copy.index = 8 * 10**15  # the time in microseconds, in two hundred years
     copy.join("x", 1)
@@ -326,7 +365,7 @@ def play(seed, *, restarts):
         if choice < 0.3:
             options = {"priority": rng.randrange(3), "delay": rng.choice([0, 0, 3])}
             if rng.random() < 0.2:
-                copy.put(b"", "r", expires=rng.randrange(5), **options)
+                copy.put(b"", "r", expires=rng.randrange(5), key=rng.choice([None, "a"]), **options)
             else:
                 owed.add(copy.put(b"", queue, key=rng.choice([None, "a", "b"]), **options))
         elif choice < 0.4:

@@ -110,7 +110,7 @@ async def test_arguments_are_kept_exactly_from_every_caller():
         ([7], {"other": 1}, TypeError, "unexpected keyword"),
         ([7], {"delay": None}, TypeError, "delay"),
         ([7], {"delay": float("nan")}, ConfigError, "delay"),
-        ([7], {"key": 7}, TypeError, "key must be a str"),
+        ([7], {"key": 7.5}, TypeError, "key must be a str"),
         ([7], {"priority": 40_000}, ConfigError, "priority is 40000"),
         ([7, b"x" * (9 << 20)], {}, EntryTooLargeError, "Store the data elsewhere"),
     ],
@@ -233,6 +233,7 @@ async def test_a_message_waits_for_a_release_that_knows_its_task_and_its_argumen
     node.task(name="weigh", attempts=1)(old)
     async with node:
         await until(lambda: (queue := queue_of(node, "weigh")) and queue.delayed, "the return")
+        assert queue_of(node, "weigh").failures
     node = Node(data_dir=tmp_path)
     node.task(name="weigh")(new)
     async with node:
@@ -253,6 +254,57 @@ async def test_a_stop_returns_a_running_task_without_counting_an_attempt(tmp_pat
     async with Node(data_dir=tmp_path) as node:
         (message,) = await node._ask(calls.peek("task/long"))
         assert (message.attempts, message.losses, node._typed.cluster.state.claims) == (0, 0, {})
+
+
+async def test_a_thread_that_succeeds_during_a_stop_is_not_repeated(tmp_path):
+    node, begun, gate = Node(data_dir=tmp_path), threading.Event(), threading.Event()
+
+    @node.task
+    def charge() -> None:
+        begun.set()
+        gate.wait(30)
+
+    async with node:
+        await node.enqueue(charge)
+        await until(begun.is_set, "the run")
+        asyncio.get_running_loop().call_later(0.2, gate.set)
+    async with Node(data_dir=tmp_path) as node:
+        assert await node._ask(calls.figures()) == []
+
+
+async def test_tasks_run_beside_a_state_machine_with_a_prefix():
+    class Prefixed(StateMachine, prefix="shop."):
+        @command
+        def order(self) -> None:
+            self.enqueue("note", 7)
+
+    node, got = Node(Prefixed), []
+
+    @node.task
+    async def note(number: int) -> None:
+        got.append(number)
+
+    async with node:
+        await node.call(Prefixed.order)
+        await until(lambda: got == [7], "the run")
+
+
+def test_a_replay_can_tell_whether_a_command_has_enqueued():
+    def results(names):
+        class Mailer(StateMachine):
+            @command
+            def send(self) -> None:
+                for name in names:
+                    self.enqueue(name)
+
+        members = Members(Mailer)
+        members.call(Mailer.send)
+        return members.members[0].fsm.history.results
+
+    assert results(["a"]) == results(["a"])
+    assert len({results([]), results(["a"]), results(["b"])}) == 3
+    with pytest.raises(TypeError, match="takes the name of a task"):
+        results([print])
 
 
 @pytest.mark.slow

@@ -91,7 +91,7 @@ class Worker:
             backend._result(record)
         except Exception as error:  # noqa: BLE001 - an import may raise anything
             _log.warning("task %r waits for a worker that can import it: %s", path, _summary(error))
-            return settle(delivery.number, "return", _UNKNOWN_SECONDS)
+            return settle(delivery.number, "return", _UNKNOWN_SECONDS, _summary(error))
         record = self._insist(lambda: backend._load(result_id)) or record
         if record["status"] == "SUCCESSFUL":  # its worker was lost before it could report that
             return settle(delivery.number, "done")

@@ -1,8 +1,8 @@
 """The arguments of a task and the value of a broadcast, as the body of a message.
 
-A body is msgpack `[has_stored_names, args, kwargs]`, with the trees of a `Writer`. A command names
-classes as its state machine stores them, so all copies write the same bytes, whichever tasks their
-release declares. Any other caller uses the classes' own names.
+A body is msgpack `[source, args, kwargs, parts]`, with the trees of a `Writer` and their `Parts`. A
+command names classes as its state machine stores them, so all copies write the same bytes,
+whichever tasks their release declares. Any other caller uses the classes' own names.
 """
 
 from __future__ import annotations
@@ -10,10 +10,12 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property, lru_cache
 from typing import Any, Final
+from uuid import UUID
 
 from rafthttp.features.jobs.job import check_name
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.operations import Put
+from rafthttp.features.queues.parts import check_parts, parts_in
 from rafthttp.raft.support.durations import Duration
 from rafthttp.state.encoding.methods import Method, MethodSignature
 from rafthttp.state.values.annotations.declared import form_of
@@ -33,6 +35,9 @@ from rafthttp.state.values.writer import Writer
 QUEUE_PREFIX: Final = "task/"
 DECLARED: Final = "_raft_task"
 """Attribute of a function that is a task: its `Signature`."""
+
+_UNCHECKED, _COMMAND, _CHECKED = range(3)
+"""The source of a body: a caller without the task's annotations, a command, or one with them."""
 
 OPTIONS: Final = ("delay", "key", "priority", "expires")
 
@@ -64,14 +69,27 @@ class Signature:
         method.bound(args, kwargs)
         given = method.given(args, kwargs)
         method.write(given, method.table)
-        return _written(method.table, (), given, has_stored_names=False)
+        return _written(method.table, (), given, _CHECKED)
 
-    def read(self, body: bytes, stored: Table) -> tuple[Any, ...]:
-        """Return all arguments in a body by position, or raise `TypeError` if they do not fit."""
+    def read(self, body: bytes, stored: Table, *, is_strict: bool = True) -> tuple[Any, ...]:
+        """Return all arguments in a body by position, or raise `TypeError` if they do not fit.
+
+        Args:
+            body: of a message.
+            stored: the table of the state machine.
+            is_strict: whether to refuse what another release has written, if a value would change.
+        """
         method = self.method
-        args, kwargs = read_body(body, method.table, stored)
+        try:
+            source, trees, kwargs, parts = unpack(body)
+            reader = Reader(stored if source == _COMMAND else method.table)
+            args = [reader.value(one) for one in trees]
+            reader.values(kwargs)
+            check_parts(parts if is_strict else {}, method.table)
+        except (UnreadableError, ValueError, TypeError, AttributeError, LookupError) as error:
+            raise TypeError(f"the message cannot be read: {error}") from error
         method.bound(args, kwargs)
-        return method.checked(method.given(args, kwargs))
+        return method.checked(method.given(args, kwargs), has_limits=source != _CHECKED)
 
 
 def task_call(
@@ -79,7 +97,7 @@ def task_call(
     args: Sequence[Any],
     kwargs: Mapping[str, Any],
     delay: Duration,
-    key: str | None,
+    key: str | int | UUID | None,
     priority: int,
     expires: Duration | None,
 ) -> calls.Call[int]:
@@ -91,17 +109,19 @@ def task_call(
 
 def put_in_command(
     table: Table,
-    task: Callable[..., Any] | str,
+    task: str,
     args: Sequence[Any],
     kwargs: Mapping[str, Any],
     delay: Duration,
-    key: str | None,
+    key: str | int | UUID | None,
     priority: int,
     expires: Duration | None,
 ) -> Put:
     """Return the operation for `StateMachine.enqueue`, whose table has the stored names."""
+    if not isinstance(task, str):
+        raise TypeError("self.enqueue takes the name of a task, which every release reads alike")
     try:
-        body = _written(table, args, kwargs, has_stored_names=True)
+        body = _written(table, args, kwargs, _COMMAND)
     except RefusedError as error:
         raise TypeError(f"an argument of self.enqueue cannot be kept: {error}") from None
     return calls.put_of(_find(task)[0], body, priority, delay, expires, key)
@@ -112,31 +132,13 @@ def write_body(args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes:
     classes: tuple[type, ...] = ()
     while True:
         try:
-            return _written(_table_for(classes), args, kwargs, has_stored_names=False)
+            return _written(_table_for(classes), args, kwargs, _UNCHECKED)
         except UnnamedClassError as error:
             if error.kind in classes or form_of(error.kind) is None:
                 raise TypeError(str(error)) from None
             classes += (error.kind,)
         except RefusedError as error:
             raise TypeError(str(error)) from None
-
-
-def read_body(body: bytes, own: Table, stored: Table) -> tuple[list[Any], dict[str, Any]]:
-    """Return the values in a body, or raise `TypeError`.
-
-    Args:
-        body: of a message.
-        own: has the classes that the reader expects.
-        stored: that of the state machine.
-    """
-    try:
-        has_stored_names, args, kwargs = unpack(body)
-        reader = Reader(stored if has_stored_names else own)
-        values = [reader.value(one) for one in args]
-        reader.values(kwargs)
-    except (UnreadableError, ValueError, TypeError, AttributeError) as error:
-        raise TypeError(f"the message cannot be read: {error}") from error
-    return values, kwargs
 
 
 @lru_cache(maxsize=256)
@@ -148,7 +150,7 @@ def read_value(kind: Any) -> Callable[[bytes], Any]:
     subscribe.__annotations__ = {"value": kind}
     signature = Signature("subscribe", subscribe)
     table = signature.method.table
-    return lambda body: signature.read(body, table)[0]
+    return lambda body: signature.read(body, table, is_strict=False)[0]
 
 
 @lru_cache(maxsize=256)
@@ -171,10 +173,10 @@ def _find(task: Callable[..., Any] | Signature | str) -> tuple[str, Signature | 
     return QUEUE_PREFIX + signature.name, signature
 
 
-def _written(
-    table: Table, args: Sequence[Any], kwargs: Mapping[str, Any], *, has_stored_names: bool
-) -> bytes:
+def _written(table: Table, args: Sequence[Any], kwargs: Mapping[str, Any], source: int) -> bytes:
     writer = Writer(table, ARGUMENT_DEPTH_MAX)
     writer.is_strict, writer.is_tolerant = True, False
     trees = [writer.tree(one) for one in args]
-    return pack([has_stored_names, trees, {name: writer.tree(one) for name, one in kwargs.items()}])
+    named = {name: writer.tree(one) for name, one in kwargs.items()}
+    is_safe = writer.is_plain or source == _COMMAND  # the state's classes are checked at each start
+    return pack([source, trees, named, {} if is_safe else parts_in([trees, named], table)])

@@ -8,7 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable
 from functools import cache
+from hashlib import sha256
 from typing import Any, ClassVar, Generic, TypeAlias, TypeVar
+from uuid import UUID
 
 from msgspec import msgpack
 
@@ -58,7 +60,7 @@ def put(
     priority: int = 0,
     delay: Duration = 0,
     expires: Duration | None = None,
-    key: str | None = None,
+    key: str | int | UUID | None = None,
     length_max: int = 0,
 ) -> Call[int]:
     """Return the call that adds a message, and returns its number.
@@ -81,7 +83,7 @@ def put_of(
     priority: int,
     delay: Duration,
     expires: Duration | None,
-    key: str | None,
+    key: str | int | UUID | None,
     length_max: int = 0,
 ) -> operations.Put:
     """Check the arguments of `put`, except the size of the body."""
@@ -91,7 +93,7 @@ def put_of(
         checked_number(priority, "priority", -records.PRIORITY_MAX, records.PRIORITY_MAX),
         ns_of(delay, "delay"),
         None if expires is None else ns_of(expires, "expires"),
-        "" if key is None else checked_name(key, "key", records.KEY_LENGTH_MAX),
+        "" if key is None else _key(key),
         checked_number(length_max, "length_max"),
     )
 
@@ -166,6 +168,18 @@ def ns_of(duration: Duration, what: str) -> int:
     if not seconds <= TTL_SECONDS_MAX:
         raise ConfigError(f"{what} is {duration}; it must be at most 100 years")
     return round(max(seconds, 0) * 1e9)
+
+
+def _key(key: object) -> str:
+    """Return a key that can be stored. Any text is one, as it often comes from a visitor."""
+    if isinstance(key, int | UUID):
+        key = str(key)
+    if not isinstance(key, str):
+        raise TypeError(f"key must be a str, an int or a UUID, not {type(key).__name__}")
+    text = str.__str__(key)
+    if 0 < len(text) <= records.KEY_LENGTH_MAX and text.isprintable():
+        return text
+    return "\0" + sha256(text.encode(errors="surrogatepass")).hexdigest()
 
 
 def _body(body: bytes) -> bytes:

@@ -89,6 +89,21 @@ class Dispatch(Locks, CacheState):
         message.expires_ns = message.expires_ns and now_ns + message.expires_ns
         self._place(queue, message)
 
+    def _prolong(self, queue: Queue, number: int, expires_ns: int, now_ns: int | None) -> None:
+        """Let a message last as long as the new one that it stands for would."""
+        message = queue.waiting.get(number) or queue.delayed[number]
+        if not (expires_ns and message.expires_ns):
+            message.expires_ns = 0
+        elif number not in self.undated:
+            now_ns = max(self.clock_ns, self.entry._time_ns) if now_ns is None else now_ns
+            message.expires_ns = max(message.expires_ns, now_ns + expires_ns)
+        else:
+            message.expires_ns = max(message.expires_ns, expires_ns)
+        if number not in self.undated:
+            times = message.due_ns if number in queue.delayed else 0, message.expires_ns
+            if time_ns := min(filter(None, times), default=0):
+                self._set_timer(time_ns, message)
+
     def _date(self) -> None:
         """Let the times of undated messages count from the clock, which is up to date."""
         names: dict[str, None] = {}
@@ -168,11 +183,11 @@ class Dispatch(Locks, CacheState):
                 continue
             for owner in list(queue.idle) if queue.lanes[SUSPECT] or queue.lanes[ALONE] else ():
                 if self.consumers[owner].has_room:
-                    self._give_next(owner, [queue])
+                    self._give_next(owner, queue)
             while queue.idle and self._first(queue, USUAL) is not None:
                 owner, _ = queue.idle.popitem(last=False)
                 if self.consumers[owner].has_room:
-                    self._give_next(owner, [queue])
+                    self._give_next(owner, queue)
                     queue.idle[owner] = None
             self._forget_unused(name)
 
@@ -182,9 +197,18 @@ class Dispatch(Locks, CacheState):
         if not consumer.has_room:
             return
         queues = [self.message_queues[name] for name in consumer.queues]
-        busy = [queue for queue in queues if queue.waiting]
-        while self.consumers[owner].has_room and self._give_next(owner, busy):
-            pass
+        offers = [
+            (offer, at)
+            for at, queue in enumerate(queues)
+            if queue.waiting and (offer := self._best(consumer, queue))
+        ]
+        heapify(offers)
+        while offers and self.consumers[owner].has_room:
+            offer, at = heappop(offers)
+            if offer == self._best(consumer, queues[at]):  # else its lane was closed meanwhile
+                self._give_next(owner, queues[at])
+            if offer := self._best(consumer, queues[at]):
+                heappush(offers, (offer, at))
         for queue in queues if self.consumers[owner].has_room else ():
             queue.idle[owner] = None
 
@@ -193,20 +217,23 @@ class Dispatch(Locks, CacheState):
         heap = queue.lanes[lane]
         while heap and number_in(heap[0]) not in queue.waiting:
             heappop(heap)
-        return heap[0] if heap and not 0 < queue.held_max <= queue.held else None
+        if not heap or 0 < queue.held_max <= queue.held:
+            return None
+        # If very many expire at once, the lane waits until `_pass_time` has dropped them.
+        has_expired = 0 < queue.waiting[number_in(heap[0])].expires_ns <= self.clock_ns
+        return None if has_expired else heap[0]
 
-    def _give_next(self, owner: str, queues: list[Queue]) -> bool:
-        """Give a consumer the most urgent message that it may have, and return True if any."""
+    def _best(self, consumer: Consumer, queue: Queue) -> tuple[int, int] | None:
+        """Return the rank and the lane of the most urgent message that a consumer may have."""
+        firsts = ((self._first(queue, lane), lane) for lane in consumer.open_lanes)
+        return min(((rank, lane) for rank, lane in firsts if rank is not None), default=None)
+
+    def _give_next(self, owner: str, queue: Queue) -> None:
+        """Give a consumer that message, if there is one."""
         consumer = self.consumers[owner]
-        offers = [
-            (rank, lane, queue)
-            for queue in queues
-            for lane in consumer.open_lanes
-            if (rank := self._first(queue, lane)) is not None
-        ]
-        if not offers:
-            return False
-        _, lane, queue = min(offers)  # no two have the same rank
+        if (offer := self._best(consumer, queue)) is None:
+            return
+        lane = offer[1]
         message = queue.waiting.pop(number_in(heappop(queue.lanes[lane])))
         if message.key:
             self._resize(queue, -len(message.key))
@@ -218,7 +245,6 @@ class Dispatch(Locks, CacheState):
         consumer.last, consumer.lane = self.last_delivery, max(consumer.lane, lane)
         consumer.held[consumer.last] = message
         self.turns.hand_over(owner)
-        return True
 
     # -- taking back
 
@@ -247,6 +273,7 @@ class Dispatch(Locks, CacheState):
             consumer.lane = USUAL
         if ending in ("retry", "dead"):
             message.attempts += 1
+        if error or ending in ("retry", "dead"):
             queue.failures += 1
         message.error = error or message.error
         if ending == "done":

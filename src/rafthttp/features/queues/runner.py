@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import logging
 import math
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
+from threading import Event
 from typing import Any, Final
 
 from rafthttp.features.jobs.call import JobCall
@@ -34,6 +36,8 @@ _STOP_SECONDS: Final = 1.8
 
 _UNFIT_TIMES_MAX: Final = 65
 """With its pauses, a message whose arguments do not fit waits an hour for another release."""
+_REMINDER_SECONDS: Final = 60.0
+"""Between two log lines about such messages of one task."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,6 +77,7 @@ class TaskRunner:
         self._consumer = Consumer(self._take)
         self._runs: set[asyncio.Task[None]] = set()
         self._is_stopping = False
+        self._remind_at: dict[str, float] = {}
 
     async def run(self, ask: calls.Ask) -> None:
         """Work until cancelled. Then end the runs, and return their messages."""
@@ -113,12 +118,13 @@ class TaskRunner:
         run.add_done_callback(self._runs.discard)
 
     async def _attempt(self, task: Task, delivery: Delivery) -> None:
+        rules, returned = self._fsm.rules.of[self._fsm.application._prefix], Event()
         try:
-            values = task.signature.read(delivery.body, self._fsm.rules.of[""].table)
+            values = task.signature.read(delivery.body, rules.table)
         except Exception as error:  # noqa: BLE001 - also of the application's annotations
             self._put_off(task, delivery, error)
             return
-        job, hold = self._wrapped(_job_of(task, values)), _endless_hold(delivery)
+        job, hold = self._wrapped(_job_of(task, values, returned)), _endless_hold(delivery)
         call = JobCall(job, Lock._of(hold), None)
         try:
             await call.run(self._tasks)
@@ -130,6 +136,8 @@ class TaskRunner:
                 if not hold.leave():
                     await ended.wait()
             finally:
+                if call.ending is None and returned.is_set():  # its thread outlasted a stop
+                    call.ending = "done"
                 if not hold.threads:
                     self._settle(task, delivery, job, call)
 
@@ -153,7 +161,8 @@ class TaskRunner:
 
     def _put_off(self, task: Task, delivery: Delivery, error: Exception) -> None:
         is_last, pause = delivery.times >= _UNFIT_TIMES_MAX, pause_after(delivery.times)
-        if is_last or delivery.times == 1:
+        if is_last or time.monotonic() >= self._remind_at.get(delivery.queue, -math.inf):
+            self._remind_at[delivery.queue] = time.monotonic() + _REMINDER_SECONDS
             _log.error(
                 "the arguments of message %d do not fit the task %s of this release: %s. %s",
                 delivery.message,
@@ -167,14 +176,17 @@ class TaskRunner:
 _DEAD: Final = "It is a dead letter now: `rafthttp queue revive` lets it run again"
 
 
-def _job_of(task: Task, values: tuple[Any, ...]) -> Job:
-    """Return a job that calls a task with these arguments."""
+def _job_of(task: Task, values: tuple[Any, ...], returned: Event) -> Job:
+    """Return a job that calls a task with these arguments. A thread that succeeds sets an event."""
     keywords = task.signature.method.signature.keywords
     args = values[: len(values) - len(keywords)]
     kwargs = dict(zip(keywords, values[len(args) :], strict=True))
 
     def on_thread(_: Lock) -> object:
-        return task.function(*args, **kwargs)
+        result = task.function(*args, **kwargs)
+        if not inspect.isawaitable(result):
+            returned.set()
+        return result
 
     async def on_loop(_: Lock) -> object:
         return await task.function(*args, **kwargs)

@@ -170,19 +170,27 @@ class QueueState(Dispatch):
         ahead_ns = (log.appended_at_ns or 0) - self.clock_ns
         now_ns = self.clock_ns + ahead_ns if 0 <= ahead_ns <= LEAP_NS else None
         number: int = self._run(log, partial(self._put_message, may_refuse=False), (put, now_ns))
+        application._enqueued.append((put.queue,))
         return number
 
     def _put_message(self, put: Put, now_ns: int | None, *, may_refuse: bool) -> int:
         queue = self.message_queues.get(put.queue)
-        if queue and put.key in queue.keys:
-            return queue.keys[put.key]
+        expires_ns = 0 if put.expires_ns is None else put.expires_ns or 1
+        if queue and (number := queue.keys.get(put.key)):
+            self._prolong(queue, number, expires_ns, now_ns)
+            self._offer([put.queue])
+            return number
         message = Message(self.last_message + 1, put.queue, put.body, put.priority, put.key)
-        message.due_ns = put.delay_ns
-        message.expires_ns = 0 if put.expires_ns is None else put.expires_ns or 1
+        message.due_ns, message.expires_ns = put.delay_ns, expires_ns
         if may_refuse:
             self._check_room(put.queue, message.cost, put.length_max)
         self.last_message = message.number
-        self._admit(message, now_ns)
+        if len(put.body) > records.BODY_SIZE_BYTES_MAX:  # only a command gets this far
+            message.key, message.error = "", "it is larger than a message may be"
+            self._resize(queue := self._queue(put.queue), message.cost)
+            self._bury(queue, message)
+        else:
+            self._admit(message, now_ns)
         self._offer([put.queue])
         return message.number
 
@@ -245,7 +253,7 @@ class QueueState(Dispatch):
             names += [] if work.wish is None else self._want(owner, *work.wish)
             for name in work.fetches:
                 if name in self.message_queues and len(consumer.held) < records.HELD_MAX:
-                    self._give_next(owner, [self.message_queues[name]])
+                    self._give_next(owner, self.message_queues[name])
             self._fill(owner)
         self._offer(dict.fromkeys(names))
         return consumer.last

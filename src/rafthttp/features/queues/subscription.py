@@ -131,7 +131,13 @@ class _Base(Generic[_T]):
                 " subscriber was too slow or was cut off, or its member was restarted. Read the"
                 " present state, and iterate on"
             )
-        value: _T = self._read(body)
+        try:
+            value: _T = self._read(body)
+        except TypeError as error:
+            raise TypeError(
+                f"a broadcast of {one_line(self._topic)} was skipped: {error}. Pass its type to"
+                " subscribe, and iterate on"
+            ) from error
         return value
 
 

@@ -202,7 +202,7 @@ class Method:
                 pass
         return self.head + self.write(asdict(bound), table)
 
-    def checked(self, given: Mapping[str, Any]) -> tuple[Any, ...]:
+    def checked(self, given: Mapping[str, Any], has_limits: bool = True) -> tuple[Any, ...]:
         """Return all arguments of a query by position, as `encode` and `read` would.
 
         Raises:
@@ -215,7 +215,7 @@ class Method:
         values = astuple(bound)
         if self._are_free(values):
             return values
-        return astuple(self.read(self.table, self.write(asdict(bound), self.table)))
+        return astuple(self.read(self.table, self.write(asdict(bound), self.table, has_limits)))
 
     def _are_free(self, values: tuple[Any, ...]) -> bool:
         for at, value in enumerate(values):  # noqa: SIM110 - a generator takes twice as long
@@ -234,15 +234,17 @@ class Method:
         """Return the arguments of a correct call by name, without the defaults."""
         return {**dict(zip(self._positional, args, strict=False)), **kwargs}
 
-    def write(self, values: dict[str, Any], table: Table) -> bytes:
+    def write(self, values: dict[str, Any], table: Table, has_limits: bool = True) -> bytes:
         """Check arguments, replace those that must be converted, and return them as bytes.
 
         Raises:
             NotActiveError: a value has a part that is new in `table`.
             TypeError: the arguments do not fit their annotations, or cannot be kept.
         """
+        check = Check(table, is_argument=True)
+        check.has_limits = has_limits
         try:
-            losses = self._conform(values, Check(table, is_argument=True))
+            losses = self._conform(values, check)
             data = self._written(values, table, losses)
         except NotActiveError:
             raise

@@ -310,6 +310,9 @@ class TypedFSM(FSM, Generic[_S]):
         if machine is self.application:
             self.changed_index = log.index
             self.is_sampled = False
+            if machine._enqueued:  # they count as a part of the result
+                seen += repr(machine._enqueued).encode()
+                machine._enqueued.clear()
             if self.inspector is not None:
                 self.inspector.after_command(method.label, log.index)
         else:

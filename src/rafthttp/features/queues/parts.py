@@ -1,0 +1,64 @@
+"""Which parts of its classes a message relies on, so that no other release changes its values.
+
+A command's types are checked when a release starts. Those of a task are not in the log, and its
+message may meet an earlier or a later release.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from enum import Enum, Flag
+from typing import Any, TypeAlias
+
+from rafthttp.state.values.packing import pack
+from rafthttp.state.values.table import Table, enum_key
+
+Parts: TypeAlias = dict[str, dict[str, str]]
+"""By the names of classes: each field that differs from its default, with ""; each member of an
+enum, with its value; or each item of a named tuple, with its position."""
+
+
+def parts_in(trees: list[Any], table: Table) -> Parts:
+    """Return the parts that the trees of a `Writer` use."""
+    parts: Parts = {}
+    waiting: list[Any] = [trees]
+    while waiting:
+        tree = waiting.pop()
+        items = tree.values() if type(tree) is dict else tree
+        waiting += [one for one in items if type(one) in (dict, list)]
+        if type(tree) is dict and (name := tree.get("")) in table.classes:
+            known = parts.setdefault(name, {})
+            known.update(list(_used(table, table.classes[name], tree, known)))
+    return parts
+
+
+def _used(
+    table: Table, kind: Any, tree: dict[str, Any], known: dict[str, str]
+) -> Iterator[tuple[str, str]]:
+    if record := table.records.get(kind):
+        defaults = table.defaults[kind]
+        for name in record.order:
+            is_new = name in tree and name not in known
+            if is_new and (name not in defaults or pack(tree[name]) != defaults[name]):
+                yield name, ""
+    elif issubclass(kind, Enum):
+        value = table.rows[kind].build(*tree["v"])
+        for member in value if isinstance(value, Flag) else [value]:
+            yield str(member.name), enum_key(member)
+    else:
+        yield from ((name, str(at)) for at, name in enumerate(getattr(kind, "_fields", ())))
+
+
+def check_parts(parts: Parts, table: Table) -> None:
+    """Raise `TypeError` if the classes of a table would lose a part, or give it another meaning."""
+    for class_name, used in parts.items():
+        kind = table.class_named(class_name)
+        for name, written in used.items():
+            if record := table.records.get(kind):
+                fits = name in record.fields
+            elif issubclass(kind, Enum):  # a member may get another name
+                fits = name not in kind.__members__ or enum_key(kind[name]) == written
+            else:
+                fits = name in kind._fields and str(kind._fields.index(name)) == written
+            if not fits:
+                raise TypeError(f"this program lacks {class_name}.{name}, or has changed it")

@@ -50,7 +50,7 @@ def used_state(activation=None):
 
 
 def test_the_schema_has_its_digest_and_its_commands():
-    assert TypedFSM(StateMachine).digest.hex() == "6a6c4b861288fa348f05645bccd15d5f"
+    assert TypedFSM(StateMachine).digest.hex() == "ef6a2c96b8f7562afc4698492cbf1b4c"
     names = """acquire activate begin begin_attempt change_cache change_queues compare consume
         declare end end_attempt expire expire_all find_holders poll_clocks release renew
         report_clock rewind_cache trim_cache withdraw"""
@@ -58,7 +58,7 @@ def test_the_schema_has_its_digest_and_its_commands():
 
 
 def test_a_snapshot_has_its_bytes():
-    assert crc32(snapshot_of(used_state())) == 0x5219C6B8
+    assert crc32(snapshot_of(used_state())) == 0x8492A4E3
 
 
 def test_a_snapshot_of_version_6_is_restored():
@@ -87,7 +87,10 @@ def test_a_snapshot_of_version_6_is_restored():
         (locks.Wait([7], 0.5), ["wait", [7], 0.5]),
         (locks.Look("a", 7, True), ["look", "a", 7, True]),
         (queues.UseQueues(b"op", None, False), ["usequeues", b"op", None, False, None]),
-        (queues.Put("q", b"b", -1, 2, None, "k", 3), ["put", "q", b"b", -1, 2, None, "k", 3]),
+        (
+            queues.Put("q", b"b", -1, 2, None, "k", 3, True),
+            ["put", "q", b"b", -1, 2, None, "k", 3, True],
+        ),
         (queues.Publish("t", b"b"), ["publish", "t", b"b"]),
         (queues.Purge("q", True), ["purge", "q", True]),
         (queues.Revive("q", [1]), ["revive", "q", [1]]),

@@ -30,11 +30,11 @@ def test_no_seed_breaks_a_promise_of_tasks_or_broadcasts(clock, seed):
 def drop_what_a_lost_consumer_held(patch):
     lose = Dispatch._lose
 
-    def lose_and_drop(state, one):
+    def lose_and_drop(state, one, is_stopping):
         for number, message in list(one.held.items()):
             if b"task" in message.body:
                 state._end(one, number, "done")
-        return lose(state, one)
+        return lose(state, one, is_stopping)
 
     patch.setattr(Dispatch, "_lose", lose_and_drop)
 

@@ -82,6 +82,9 @@ async def test_an_operator_reads_revives_and_purges_and_sees_only_text(tmp_path,
         await operator.kill(ODD, 2, "")
         assert await run("queue", "purge", ODD, "--dead") == [f"Removed dead letters of {SHOWN}: 2"]
         assert len(await run("queue", "list")) == 2
+        for verb in ("show", "revive", "purge"):
+            assert (await run("queue", verb, "mial", code=1))[0].endswith("Did you mean 'mail'?")
+        assert (await run("queue", "limit", "1MB", "mial"))[0].startswith("There is no queue mial")
 
 
 async def test_the_key_of_administrators_sets_limits_and_another_secret_does_not(tmp_path, capsys):
@@ -118,4 +121,4 @@ async def test_the_list_has_all_pages_and_nothing_is_done_without_a_quorum(tmp_p
         assert (await operator.run("status"))[-1].startswith("These are 50 of 1,001 queues")
         await nodes.stop(1)
         await nodes.stop(2)
-        assert len(await operator.run("queue", "list", "--timeout=0.5", code=1)) == 1
+        assert len(await operator.run("queue", "list", "--timeout=0.5", code=3)) == 1

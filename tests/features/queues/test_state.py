@@ -303,6 +303,35 @@ def test_a_merged_message_lasts_as_long_as_the_new_one_would(copy, delay, expire
     assert len(copy.state.message_queues) == left
 
 
+def test_the_end_of_a_consumer_that_was_stopping_is_no_loss(copy):
+    copy.put(b"long")
+    for _ in range(9):
+        copy.join("x", 1)
+        copy.work("x", wish=({}, 0))
+        copy.lose("x")
+    assert (copy.figures().waiting, copy.figures().dead) == (1, 0)
+
+
+@pytest.mark.parametrize(("limit", "value"), [("DEAD_MAX", 5), ("DEAD_BYTES_MAX", 2000)])
+def test_the_queue_with_the_most_dead_letters_drops_them(copy, monkeypatch, limit, value):
+    monkeypatch.setattr(records, limit, value)
+    copy.join("x", 1, ["billing", "q"])
+    for queue in ["billing", *"q" * 9, "billing"]:
+        copy.put(b"", queue)
+        copy.settle("x", "dead")
+    assert (copy.figures("billing").dead, copy.figures().dead, copy.figures().expired) == (2, 3, 6)
+
+
+def test_a_full_queue_has_as_much_room_again_for_accepted_work(copy):
+    copy.ask(calls.limit("q", records.MESSAGE_COST_BYTES))
+    copy.put(b"")
+    with pytest.raises(QueueFullError):
+        copy.put(b"")
+    copy.put(b"", is_sequel=True)
+    with pytest.raises(QueueFullError):
+        copy.put(b"", is_sequel=True)
+
+
 def test_any_text_is_a_key(copy):
     keys = ["", "\0", "\ud800", "k" * 5000, "k" * 5001, 7, UUID(int=7)]
     for _ in range(2):

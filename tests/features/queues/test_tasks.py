@@ -272,6 +272,20 @@ async def test_a_thread_that_succeeds_during_a_stop_is_not_repeated(tmp_path):
         assert await node._ask(calls.figures()) == []
 
 
+async def test_a_thread_that_hangs_is_logged_at_its_timeout(caplog):
+    node, gate = Node(), threading.Event()
+
+    @node.task(timeout=0.05)
+    def hang() -> None:
+        gate.wait(30)
+
+    async with node:
+        await node.enqueue(hang)
+        await until(lambda: "gate.wait(30)" in caplog.text, "its stack is logged")
+        assert [one.state for one in await node._ask(calls.peek("task/hang"))] == ["held"]
+        gate.set()
+
+
 async def test_tasks_run_beside_a_state_machine_with_a_prefix():
     class Prefixed(StateMachine, prefix="shop."):
         @command

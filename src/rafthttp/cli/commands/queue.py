@@ -6,17 +6,19 @@ import json
 from argparse import Namespace
 from collections.abc import Generator, Iterable
 from contextlib import contextmanager
+from difflib import get_close_matches
 from typing import Any, Final
 
 from msgspec.structs import asdict
 
-from rafthttp import Client, Outcome, RaftError
+from rafthttp import Client, Outcome, RaftError, TimedOutError
 from rafthttp.cli.commands.members import add_member_options, member_url
 from rafthttp.cli.options import number, number_between, size_bytes
 from rafthttp.cli.output import CommandFailedError, ExitCode, duration_text, out, size_text, table
 from rafthttp.cli.parser import Parser
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.terminal import queue_table
+from rafthttp.state.sessions.attempts import NoAccessError
 
 _COLUMNS: Final = ("message", "state", "priority", "attempts", "losses", "age", "size", "error")
 _ADVICE_TO_CLIENTS: Final = (
@@ -53,12 +55,14 @@ def show_options(parser: Parser) -> None:
 def show(options: Namespace) -> None:
     """Print messages with the beginnings of their bodies. No consumer notices it."""
     with _client(options) as client:
+        _check_exists(client, options.queue)
         found = client._ask(calls.peek(options.queue, dead=options.dead, count=options.count))
     messages = [
         asdict(one) | {"body": one.body.decode("utf-8", "backslashreplace")} for one in found
     ]
     lines = table((*_COLUMNS, "body"), [_row(one) for one in messages])
-    _print(options, messages, lines, f"{options.queue} has no {_kind(options)}")
+    kind = "dead letters" if options.dead else "messages"
+    _print(options, messages, lines, f"{options.queue} has no {kind}")
 
 
 def _row(one: dict[str, Any]) -> tuple[object, ...]:
@@ -77,6 +81,7 @@ def revive_options(parser: Parser) -> None:
 def revive(options: Namespace) -> None:
     """Put dead letters back into their queue."""
     with _client(options) as client:
+        _check_exists(client, options.queue)
         count = client._ask(calls.revive(options.queue, options.message))
     out(f"Revived dead letters of {options.queue}: {count:,}")
     if count < len(set(options.message or ())):
@@ -92,6 +97,7 @@ def purge_options(parser: Parser) -> None:
 def purge(options: Namespace) -> None:
     """Remove messages for good. Those that consumers hold stay."""
     with _client(options) as client:
+        _check_exists(client, options.queue)
         count = client._ask(calls.purge(options.queue, dead=options.dead))
     out(f"Removed {_kind(options)} of {options.queue}: {count:,}")
 
@@ -106,9 +112,21 @@ def limit_options(parser: Parser) -> None:
 def limit(options: Namespace) -> None:
     """Set a limit. A lower one removes no message."""
     with _client(options) as client:
+        if options.queue and not client._ask(calls.figures(options.queue)):
+            out(f"There is no queue {options.queue} yet. The limit 0 undoes this")
         client._ask(calls.limit(options.queue, options.size))
     size = size_text(options.size) if options.size else "the default"
     out(f"The limit of {options.queue or 'all queues together'} is {size}")
+
+
+def _check_exists(client: Client, name: str) -> None:
+    if not client._ask(calls.figures(name)):
+        known = [one.name for one in client._ask(calls.figures())]
+        like = [one for one in known if one.endswith(f"/{name}")] or get_close_matches(name, known)
+        hint = (
+            f"Did you mean {like[0]!r}?" if like else "An empty one without consumers is not kept"
+        )
+        raise CommandFailedError(f"there is no queue {name!r}. {hint}")
 
 
 def _add_queue(parser: Parser) -> None:
@@ -140,5 +158,9 @@ def _client(options: Namespace) -> Generator[Client]:
         if error.outcome is Outcome.UNKNOWN:
             text = f"{error}. The change may still be made: see `rafthttp queue list`"
             raise CommandFailedError(text, ExitCode.OUTCOME_UNKNOWN) from None
+        if isinstance(error, TimedOutError) and not isinstance(error, NoAccessError):
+            raise CommandFailedError(
+                f"{error}. See `rafthttp status`", ExitCode.NOT_HEALTHY
+            ) from None
         advice = "give the members' secret with --secret-file FILE"
         raise CommandFailedError(str(error).replace(_ADVICE_TO_CLIENTS, advice)) from None

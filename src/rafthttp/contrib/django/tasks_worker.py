@@ -22,13 +22,16 @@ from rafthttp.contrib.django.tasks_backend import Record, Tasks
 from rafthttp.features.queues.client import ClientConsumer
 from rafthttp.features.queues.consumer import Delivery
 from rafthttp.raft.errors import EntryTooLargeError, RaftError, describe_error, one_line
+from rafthttp.raft.transport.bounded_log import BoundedLog
 
 _T = TypeVar("_T")
 
 _log: Final = logging.getLogger("rafthttp.contrib.django")
+_bounded_log: Final = BoundedLog(_log)
 
 _UNKNOWN_SECONDS: Final = 5.0
 """A task that this release cannot import is offered again after so long."""
+_UNKNOWN_TIMES_MAX: Final = 720
 _PAUSE_SECONDS: Final = 0.5
 _STOP_SECONDS: Final = 20.0
 """After `stop`, the worker tries for so long to store a result during an outage."""
@@ -89,8 +92,11 @@ class Worker:
         path, result_id = record["task"], record["id"]
         try:
             backend._result(record)
-        except Exception as error:  # noqa: BLE001 - an import may raise anything
-            _log.warning("task %r waits for a worker that can import it: %s", path, _summary(error))
+        except Exception as error:
+            if delivery.times >= _UNKNOWN_TIMES_MAX:
+                raise
+            text = "task %r waits about an hour for a worker that can import it: %s"
+            _bounded_log.warning(text, path, _summary(error))
             return settle(delivery.number, "return", _UNKNOWN_SECONDS, _summary(error))
         record = self._insist(lambda: backend._load(result_id)) or record
         if record["status"] == "SUCCESSFUL":  # its worker was lost before it could report that

@@ -191,10 +191,10 @@ class JobCall:
 
 def _stack_of_threads(lock: Lock) -> str | None:
     """Return where the threads of `Lock.to_thread` are, in the format of a traceback."""
-    frames = sys._current_frames()
+    frames, name = sys._current_frames(), f"rafthttp lock {one_line(lock.name)}"
     stacks = [
         "".join(traceback.format_stack(frames[thread.ident])).rstrip()
         for thread in threading.enumerate()
-        if thread.name == f"rafthttp lock {one_line(lock.name)}" and thread.ident in frames
+        if thread.name == name and thread.ident in frames
     ]
     return "\n\n".join(stacks) or None

@@ -62,6 +62,7 @@ def put(
     expires: Duration | None = None,
     key: str | int | UUID | None = None,
     length_max: int = 0,
+    is_sequel: bool = False,
 ) -> Call[int]:
     """Return the call that adds a message, and returns its number.
 
@@ -73,8 +74,11 @@ def put(
         expires: the time after which it is dropped, unless a consumer holds it.
         key: if a message with this key was not yet handed out, the call only returns its number.
         length_max: refuse it if so many messages wait; 0 for no such limit.
+        is_sequel: whether it continues accepted work. Then the limits in bytes count twice.
     """
-    return Call(put_of(queue, _body(body), priority, delay, expires, key, length_max), int)
+    made = put_of(queue, _body(body), priority, delay, expires, key, length_max)
+    made.is_sequel = bool(is_sequel)
+    return Call(made, int)
 
 
 def put_of(
@@ -95,6 +99,7 @@ def put_of(
         None if expires is None else ns_of(expires, "expires"),
         "" if key is None else _key(key),
         checked_number(length_max, "length_max"),
+        is_sequel=False,
     )
 
 

@@ -26,9 +26,11 @@ from rafthttp.features.queues.insisting import Insisting
 from rafthttp.features.queues.operations import Join, Listen, Receive, Received, Settled, Wish, Work
 from rafthttp.raft.support.durations import Duration
 from rafthttp.raft.support.tasks import start_task
+from rafthttp.raft.transport.bounded_log import BoundedLog
 from rafthttp.state.replica.waiters import Waiters
 
 _log: Final = logging.getLogger("rafthttp.queues")
+_bounded_log: Final = BoundedLog(_log)
 
 _BATCH_MAX: Final = 1000
 """Ends of deliveries in one entry: a few milliseconds of work."""
@@ -234,8 +236,14 @@ class Consumer:
                 await self._progress.until(lambda: read_clock() < life.valid_until)
                 life.taken, life.deaf_seconds = one[0], 0.0
                 if not self._leaves:
-                    self._take(Delivery(*one, life))  # type: ignore[call-arg]  # it has seven
+                    self._pass_on(Delivery(*one, life))  # type: ignore[call-arg]  # it has seven
             self._progress.wake()
+
+    def _pass_on(self, one: Delivery) -> None:
+        if one.losses > 1:
+            text = "message %d of %r has lost %d consumers. The fifth loss makes it a dead letter"
+            _bounded_log.warning(text, one.message, one.queue, one.losses)
+        self._take(one)
 
 
 def _first_of(items: deque[Any]) -> list[Any]:

@@ -33,7 +33,7 @@ _DELIVERY_BITS: Final = 10
 index is then the time in microseconds, which leaves these of 63 bits until the year 2255."""
 
 _SLACK: Final = 64
-"""A heap is made anew if it has so many items more than twice those that still count."""
+"""A heap is made anew if it has so many items more than a multiple of those that may count."""
 
 
 class Dispatch(Locks, CacheState):
@@ -44,8 +44,6 @@ class Dispatch(Locks, CacheState):
     """By the names of their claims."""
     timers: list[tuple[int, int, str]]
     """A heap of the time, the number and the queue of messages that become due or expire."""
-    timers_kept: int
-    """How many of them still counted when the heap was last made anew."""
     undated: dict[int, str]
     """The queues of delayed messages whose times still count from 0, by their numbers."""
     dead_letters: OrderedDict[int, Message]
@@ -136,9 +134,9 @@ class Dispatch(Locks, CacheState):
 
     def _set_timer(self, time_ns: int, message: Message) -> None:
         heappush(self.timers, (time_ns, message.number, message.queue))
-        if len(self.timers) > 2 * self.timers_kept + _SLACK:
-            self.timers = sorted({one for one in self.timers if self._timed(one)})
-            self.timers_kept = len(self.timers)
+        if len(self.timers) > 3 * self.queued_bytes // records.MESSAGE_COST_BYTES + _SLACK:
+            self.timers = list(dict.fromkeys(filter(self._timed, self.timers)))
+            heapify(self.timers)
 
     def _timed(self, timer: tuple[int, int, str]) -> Message | None:
         """Return the message of a timer, unless that no longer counts."""
@@ -296,14 +294,18 @@ class Dispatch(Locks, CacheState):
             for owner in [one for one in idle if self.consumers[one].renewed_ns < renewed_ns]:
                 del idle[owner]
 
-    def _lose(self, consumer: Consumer) -> list[str]:
-        """Take back the messages of a consumer that was lost, and return their queues."""
+    def _lose(self, consumer: Consumer, is_stopping: bool) -> list[str]:
+        """Take back the messages of a consumer that was lost, and return their queues.
+
+        If it was stopping, they have not killed it, and count no loss.
+        """
         messages, consumer.held = list(consumer.held.values()), {}
         for message in messages:
             queue = self.message_queues[message.queue]
             queue.held -= 1
             queue.failures += 1
-            message.losses, message.error = message.losses + 1, "its consumer was lost"
+            message.losses += not is_stopping
+            message.error = "its consumer was lost"
             if message.losses < len(LANE_BY_LOSSES):
                 self._place(queue, message)
             else:
@@ -316,13 +318,20 @@ class Dispatch(Locks, CacheState):
         self.dead_letters[message.number] = message
         self.dead_bytes += message.cost
         queue.dead += 1
+        queue.dead_bytes += message.cost
         while len(self.dead_letters) > 1 and (
             len(self.dead_letters) > records.DEAD_MAX or self.dead_bytes > records.DEAD_BYTES_MAX
         ):
-            self._forget_unused(self._unbury(next(iter(self.dead_letters))).queue)
+            queues, name = self.message_queues, message.queue
+            if queue.dead_share < 1 / 2:
+                name = max(queues, key=lambda one: queues[one].dead_share)
+            self._unbury(next(at for at, one in self.dead_letters.items() if one.queue == name))
+            queues[name].expired += 1
+            self._forget_unused(name)
 
     def _unbury(self, number: int) -> Message:
         message = self.dead_letters.pop(number)
         self.dead_bytes -= message.cost
-        self.message_queues[message.queue].dead -= 1
+        queue = self.message_queues[message.queue]
+        queue.dead, queue.dead_bytes = queue.dead - 1, queue.dead_bytes - message.cost
         return message

@@ -7,7 +7,7 @@ import heapq
 import time
 from collections.abc import Callable, Iterable
 from functools import partial
-from itertools import islice, takewhile
+from itertools import chain, islice, takewhile
 from operator import call
 from typing import Final
 
@@ -161,11 +161,14 @@ class QueueFeature(Feature):
         if peek.is_dead:
             dead = self._state.dead_letters_of(peek.queue)[: peek.count]
             return [_peeked(one, "dead") for one in dead]
+        held = (one for owner in self._state.consumers.values() for one in owner.held.values())
         first = heapq.nsmallest(peek.count, queue.waiting.values(), key=lambda one: one.rank)
-        delayed = islice(queue.delayed.values(), peek.count - len(first))
-        return [_peeked(one, "waiting") for one in first] + [
-            _peeked(one, "delayed") for one in delayed
-        ]
+        found = chain(
+            (_peeked(one, "waiting") for one in first),
+            (_peeked(one, "held") for one in held if one.queue == peek.queue),
+            (_peeked(one, "delayed") for one in queue.delayed.values()),
+        )
+        return list(islice(found, peek.count))
 
     def summarize(self, unix_now: float, others: list[Counts]) -> tuple[object, str | None]:
         """Return the `QueueSummary` (`Feature.summarize`)."""

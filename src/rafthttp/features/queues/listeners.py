@@ -14,7 +14,6 @@ from rafthttp.features.queues.operations import TOPICS_MAX, Listen
 from rafthttp.features.queues.ring import Heard
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.support.tasks import start_task
-from rafthttp.state.replica.waiters import Waiters
 
 _GRACE_SECONDS: Final = 0.01
 """For a request that lacks a new listener. To cancel it costs a client a connection."""
@@ -30,6 +29,7 @@ class Listener:
         on_end: called if the node or client stops.
         has_begun: whether it gets all that is published from now on.
         after: an index up to which it has all.
+        is_placed: set once it has begun or was removed.
     """
 
     topic: str
@@ -38,6 +38,7 @@ class Listener:
     on_end: Callable[[], object] = field(default=lambda: None)
     has_begun: bool = False
     after: int = 0
+    is_placed: asyncio.Event = field(default_factory=asyncio.Event)
 
 
 class Listeners:
@@ -53,12 +54,12 @@ class Listeners:
         self._changed = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
         self._has_ended = False
-        self._begun = Waiters()
 
     def add(self, listener: Listener) -> None:
         """Let a listener begin soon."""
         if self._has_ended:
             listener.on_end()
+            listener.is_placed.set()
             return
         if self._task is None:
             self._task = self._tasks.keep("listens to broadcasts", self._run)
@@ -71,14 +72,14 @@ class Listeners:
         self.add(listener)
         try:
             async with asyncio.timeout(seconds):
-                await self._begun.until(lambda: listener not in self._new)
+                await listener.is_placed.wait()
         except TimeoutError:
             raise self._insist.too_late("the subscription has not begun", seconds) from None
 
     def remove(self, listener: Listener) -> None:
         """Undo `add`. Idempotent."""
         self._new.pop(listener, None)
-        self._begun.wake()
+        listener.is_placed.set()
         same = self._by_topic.get(listener.topic, {})
         same.pop(listener, None)
         if not same:
@@ -133,7 +134,7 @@ class Listeners:
             if self._new.pop(one, True) is None:
                 one.start, one.after, one.has_begun = start, start, True
                 self._by_topic.setdefault(one.topic, {})[one] = None
-        self._begun.wake()
+                one.is_placed.set()
 
     def _pass_on(self, heard: Heard) -> None:
         has_lost_state = heard.until < self._position

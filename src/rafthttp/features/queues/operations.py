@@ -56,6 +56,7 @@ class Put(_Operation):
     expires_ns: _Ns | None
     key: Annotated[str, Meta(max_length=records.KEY_LENGTH_MAX)]
     length_max: _Count
+    is_sequel: bool
 
 
 class Publish(_Operation):

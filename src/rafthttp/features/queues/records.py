@@ -27,7 +27,7 @@ MESSAGE_COST_BYTES: Final = 400
 
 DEAD_MAX: Final = 10_000
 DEAD_BYTES_MAX: Final = 32 << 20
-"""Of the dead letters of all queues. Beyond either, the oldest one is dropped."""
+"""Of the dead letters of all queues. Beyond either, the queue with the most drops its oldest."""
 
 USUAL, SUSPECT, ALONE = LANES = range(3)
 """A consumer holds only one message that is `SUSPECT`, and none beside one that must be `ALONE`.
@@ -39,7 +39,7 @@ CLAIM_PREFIX: Final = "consumer/"
 
 _NUMBER_BITS: Final = 47
 
-Place: TypeAlias = Literal["waiting", "delayed", "dead"]
+Place: TypeAlias = Literal["held", "waiting", "delayed", "dead"]
 Ending: TypeAlias = Literal["done", "retry", "return", "dead"]
 
 
@@ -112,11 +112,17 @@ class Queue:
     held: int = 0
     held_max: int = 0
     dead: int = 0
+    dead_bytes: int = 0
     size_bytes: int = 0
     size_bytes_max: int = 0
     done: int = 0
     failures: int = 0
     expired: int = 0
+
+    @property
+    def dead_share(self) -> float:
+        """How much of the room for all dead letters it takes."""
+        return max(self.dead / DEAD_MAX, self.dead_bytes / DEAD_BYTES_MAX)
 
 
 @dataclass(slots=True)

@@ -128,6 +128,13 @@ class TaskRunner:
         call = JobCall(job, Lock._of(hold), None)
         try:
             await call.run(self._tasks)
+            if call.stack is not None:
+                text = "the task %s timed out, and keeps message %d until its thread returns:\n%s"
+                _log.error(text, job.name, delivery.message, call.stack)
+        except asyncio.CancelledError:
+            text = "the stop interrupts the task %s (message %d). Unless it ends, it runs again"
+            _log.warning(text, job.name, delivery.message)
+            raise
         finally:
             # Nothing can cancel a thread. Until it returns, the message must go to nobody else.
             ended, loop = asyncio.Event(), asyncio.get_running_loop()
@@ -154,7 +161,7 @@ class TaskRunner:
             attempt,
             task.attempts,
             delivery.message,
-            _DEAD if is_last else f"It is tried again in {pause:g} s",
+            _dead(delivery) if is_last else f"It is tried again in {pause:g} s",
             exc_info=call.error,
         )
         self._consumer.settle(delivery.number, "dead" if is_last else "retry", pause, error)
@@ -168,12 +175,15 @@ class TaskRunner:
                 delivery.message,
                 task.signature.name,
                 one_line(str(error)),
-                _DEAD if is_last else "It waits for about an hour for a release that fits",
+                _dead(delivery)
+                if is_last
+                else "It waits for about an hour for a release that fits",
             )
         self._consumer.settle(delivery.number, "dead" if is_last else "return", pause, str(error))
 
 
-_DEAD: Final = "It is a dead letter now: `rafthttp queue revive` lets it run again"
+def _dead(delivery: Delivery) -> str:
+    return f"It is a dead letter now: `rafthttp queue revive {delivery.queue}` lets it run again"
 
 
 def _job_of(task: Task, values: tuple[Any, ...], returned: Event) -> Job:

@@ -183,7 +183,7 @@ class QueueState(Dispatch):
         message = Message(self.last_message + 1, put.queue, put.body, put.priority, put.key)
         message.due_ns, message.expires_ns = put.delay_ns, expires_ns
         if may_refuse:
-            self._check_room(put.queue, message.cost, put.length_max)
+            self._check_room(put.queue, message.cost, put.length_max, 1 + put.is_sequel)
         self.last_message = message.number
         if len(put.body) > records.BODY_SIZE_BYTES_MAX:  # only a command gets this far
             message.key, message.error = "", "it is larger than a message may be"
@@ -194,13 +194,13 @@ class QueueState(Dispatch):
         self._offer([put.queue])
         return message.number
 
-    def _check_room(self, name: str, size_bytes: int, length_max: int = 0) -> None:
+    def _check_room(self, name: str, size_bytes: int, length_max: int = 0, factor: int = 1) -> None:
         queue = self.message_queues.get(name) or Queue()
         limit = queue.size_bytes_max or records.SIZE_BYTES_DEFAULT
         remedy = "Start consumers, or raise the limit with `rafthttp queue limit`"
-        if queue.size_bytes + size_bytes > limit:
-            cause = f"it would exceed its limit of {limit:,} bytes"
-        elif self.queued_bytes + size_bytes > self.queued_bytes_limit:
+        if queue.size_bytes + size_bytes > factor * limit:
+            cause = f"{size_bytes:,} more bytes would exceed its limit of {limit:,} bytes"
+        elif self.queued_bytes + size_bytes > factor * self.queued_bytes_limit:
             cause = f"all queues would exceed their limit of {self.queued_bytes_limit:,} bytes"
         elif 0 < length_max <= len(queue.waiting) + len(queue.delayed):
             cause, remedy = f"it has {length_max:,} messages", "Start consumers"
@@ -263,7 +263,8 @@ class QueueState(Dispatch):
         owner, ttl = self.claims[fence].name, self.claims[fence].ttl
         super()._remove(fence)
         if consumer := self.consumer_of(owner, fence):
-            names, lost = self._want(owner, {}, 0), dict.fromkeys(self._lose(consumer))
+            is_stopping, names = not consumer.queues, self._want(owner, {}, 0)
+            lost = dict.fromkeys(self._lose(consumer, is_stopping))
             self._pass_over(lost, consumer.renewed_ns + round(ttl * 10**9 / 2))
             del self.consumers[owner]
             self._offer(dict.fromkeys(names) | lost)

@@ -1,6 +1,7 @@
 """A task's arguments reach another release unchanged, or not at all."""
 # ruff: noqa: PYI024
 
+import time
 from collections import namedtuple
 from dataclasses import field, make_dataclass
 from enum import Enum, Flag
@@ -79,6 +80,13 @@ def test_limits_are_checked_once():
         read(tight, write_body([9], {}))
     with pytest.raises(TypeError, match=r"task\(\)"):
         read(str, signature(int).write([9], {}))
+
+
+def test_a_default_need_not_be_a_value_that_can_be_kept():
+    def task(value: int, clock=time.time, *, seen: list[int] = []): ...  # noqa: B006
+
+    own = Signature("task", task)
+    assert own.read(own.write([1], {}), own.method.table) == (1, time.time, [])
 
 
 def test_a_subscriber_of_an_earlier_release_gets_the_fields_that_it_knows():

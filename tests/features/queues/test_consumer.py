@@ -5,10 +5,11 @@ from contextlib import asynccontextmanager
 import pytest
 
 from harness.waiting import until
-from rafthttp import AsyncClient, Node, TimedOutError
+from rafthttp import AsyncClient, ConfigError, Node, TimedOutError
 from rafthttp.features.locks import turns
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.client import ClientConsumer
+from rafthttp.features.queues.consumer import Consumer
 from rafthttp.features.queues.feature import QueueFeature
 from rafthttp.state.builtin.state import ClusterState
 
@@ -58,6 +59,12 @@ async def test_a_lost_consumer_joins_again_and_its_old_deliveries_count_for_noth
         await consumer.aflush()
         assert (losses, (await figures(node)).held) == ([1], 1)
         assert "the cluster has removed a consumer" in caplog.text
+
+
+@pytest.mark.parametrize("ttl", [0, 3601, float("inf"), float("nan")])
+def test_a_lease_that_no_member_would_give_is_refused(ttl):
+    with pytest.raises(ConfigError, match="ttl is"):
+        Consumer(print, ttl=ttl)
 
 
 async def test_many_ends_go_in_few_entries():

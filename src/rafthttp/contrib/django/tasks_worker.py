@@ -46,7 +46,9 @@ class _GivenUpError(BaseException):
 class Worker:
     """Holds at most as many tasks as it has threads, so no task waits here while another idles."""
 
-    def __init__(self, backend: Tasks, queues: Iterable[str], concurrency: int) -> None:
+    def __init__(
+        self, backend: Tasks, queues: Iterable[str], concurrency: int, ttl: float = 10
+    ) -> None:
         self.id = f"{socket.gethostname()[:50]}:{os.getpid()}"
         self._backend = backend
         self._queues = [backend._prefix + name for name in queues]
@@ -54,7 +56,7 @@ class Worker:
         self._inbox: SimpleQueue[Delivery | None] = SimpleQueue()
         self._stops: SimpleQueue[None] = SimpleQueue()
         self._stopped_at = math.inf
-        self._consumer = ClientConsumer(backend._cluster.client, self._inbox.put)
+        self._consumer = ClientConsumer(backend._cluster.client, self._inbox.put, ttl=ttl)
 
     def stop(self) -> None:
         """Let `run` return once the running tasks have ended. A signal handler may call this."""

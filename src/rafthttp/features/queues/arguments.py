@@ -12,6 +12,8 @@ from functools import cached_property, lru_cache
 from typing import Any, Final
 from uuid import UUID
 
+from msgspec.structs import astuple
+
 from rafthttp.features.jobs.job import check_name
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.operations import Put
@@ -89,7 +91,9 @@ class Signature:
         except (UnreadableError, ValueError, TypeError, AttributeError, LookupError) as error:
             raise TypeError(f"the message cannot be read: {error}") from error
         method.bound(args, kwargs)
-        return method.checked(method.given(args, kwargs), has_limits=source != _CHECKED)
+        given = method.given(args, kwargs)
+        method.write(given, method.table, has_limits=source != _CHECKED)
+        return astuple(method.bind(**given))
 
 
 def task_call(

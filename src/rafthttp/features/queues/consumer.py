@@ -24,6 +24,7 @@ from rafthttp.features.locks.leases import RELIED_ON, RENEWALS
 from rafthttp.features.queues import calls, records
 from rafthttp.features.queues.insisting import Insisting
 from rafthttp.features.queues.operations import Join, Listen, Receive, Received, Settled, Wish, Work
+from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.durations import Duration
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.bounded_log import BoundedLog
@@ -100,6 +101,8 @@ class Consumer:
         ttl: Duration = 10.0,
     ) -> None:
         self._take, self._on_lost, self._ttl = take, on_lost, check_ttl(ttl)
+        if self._ttl > records.LEASE_SECONDS_MAX:
+            raise ConfigError(f"ttl is {ttl}; it must be at most {records.LEASE_SECONDS_MAX} s")
         self._wish: Wish = ({}, 0)
         self._settled: deque[Settled] = deque()
         self._fetches: deque[str] = deque()

@@ -92,7 +92,7 @@ class Join(_Operation):
 
     consumer: _Consumer
     owner: _Text
-    ttl: Annotated[float, Meta(ge=TTL_SECONDS_MIN, le=3600)]
+    ttl: Annotated[float, Meta(ge=TTL_SECONDS_MIN, le=records.LEASE_SECONDS_MAX)]
 
 
 class Work(_Operation):

@@ -18,6 +18,7 @@ BODY_SIZE_BYTES_MAX: Final = 8 << 20
 PRIORITY_MAX: Final = 32767
 HELD_MAX: Final = 10_000
 """Messages with one consumer."""
+LEASE_SECONDS_MAX: Final = 3600
 QUEUES_MAX: Final = 10_000
 
 SIZE_BYTES_DEFAULT: Final = 64 << 20

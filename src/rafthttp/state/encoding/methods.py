@@ -202,7 +202,7 @@ class Method:
                 pass
         return self.head + self.write(asdict(bound), table)
 
-    def checked(self, given: Mapping[str, Any], has_limits: bool = True) -> tuple[Any, ...]:
+    def checked(self, given: Mapping[str, Any]) -> tuple[Any, ...]:
         """Return all arguments of a query by position, as `encode` and `read` would.
 
         Raises:
@@ -215,7 +215,7 @@ class Method:
         values = astuple(bound)
         if self._are_free(values):
             return values
-        return astuple(self.read(self.table, self.write(asdict(bound), self.table, has_limits)))
+        return astuple(self.read(self.table, self.write(asdict(bound), self.table)))
 
     def _are_free(self, values: tuple[Any, ...]) -> bool:
         for at, value in enumerate(values):  # noqa: SIM110 - a generator takes twice as long

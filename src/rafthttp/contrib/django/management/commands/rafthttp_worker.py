@@ -27,6 +27,9 @@ class Command(BaseCommand):
         parser.add_argument("--backend", default="default", help="The alias in TASKS.")
         parser.add_argument("--queue", action="append", help="Can be repeated; by default all.")
         parser.add_argument("--concurrency", type=int, default=1, help="Threads; by default 1.")
+        parser.add_argument(
+            "--ttl", type=float, default=10, help="Seconds of silence until others get its tasks."
+        )
 
     def handle(self, *_: Any, **options: Any) -> None:
         """Run tasks until a signal arrives."""
@@ -45,10 +48,11 @@ class Command(BaseCommand):
             worker.stop()
 
         try:
-            worker = Worker(backend, queues, concurrency)
+            worker = Worker(backend, queues, concurrency, options["ttl"])
             for number in _SIGNALS:
                 signal.signal(number, stop)
-            os.register_at_fork(after_in_child=_end_at_signals)  # for a task's own processes
+            if hasattr(os, "register_at_fork"):  # for a task's own processes
+                os.register_at_fork(after_in_child=_end_at_signals)
             self.stdout.write(f"Worker {worker.id} runs the tasks of {', '.join(queues)}.")
             self.stdout.flush()
             worker.run()

@@ -1,9 +1,10 @@
 """Celery's broker, with a real member. The tests read the queues as a worker does."""
 
 import pytest
+from celery.contrib.migrate import migrate_tasks
 from kombu import Connection, Exchange, Queue, pools
 from kombu.common import Broadcast
-from kombu.exceptions import OperationalError
+from kombu.exceptions import EncodeError, OperationalError
 
 from harness import celery_results
 from harness.celery_results import app_with
@@ -75,7 +76,7 @@ def test_a_producer_stores_its_lost_binding_again(app, member):
     assert tasks_in(app) == ["before", "after"]
 
 
-def test_each_reader_of_a_broadcast_queue_gets_the_task(app, member):
+def test_each_reader_of_a_broadcast_queue_gets_the_task(app, member, caplog):
     got = []
     with app.connection_for_read() as one, app.connection_for_read() as other:
         for connection in one, other:
@@ -85,6 +86,24 @@ def test_each_reader_of_a_broadcast_queue_gets_the_task(app, member):
             connection.drain_events(timeout=TIMEOUT_SECONDS)
     assert [one.headers["task"] for one in got] == ["flush", "flush"]
     assert member._ask(calls.figures(prefix="celery/")) == []
+    assert "dropped" not in caplog.text
+
+
+def test_a_private_queue_gets_its_messages_beside_a_stored_one(app):
+    topic, got = Exchange("news", "topic"), []
+    with app.connection_for_read() as one, app.connection_for_write() as other:
+        one.Consumer([Queue("", topic, "a.#", auto_delete=True)], on_message=got.append).consume()
+        Queue("audit", topic, "#")(one).declare()
+        other.Producer().publish("", "a.b", exchange=topic, headers={"task": "a"})
+        one.drain_events(timeout=TIMEOUT_SECONDS)
+    assert [one.headers["task"] for one in got] == tasks_in(app, "audit") == ["a"]
+
+
+def test_tasks_migrate_from_another_broker(app):
+    with Connection("memory://") as source, Connection("rafthttp://") as target:
+        app.send_task("a", [1, "two"], connection=source)
+        migrate_tasks(source, target, app=app, limit=1, timeout=1, ack_messages=True)
+        assert target.default_channel.basic_get("celery").decode()[0] == [1, "two"]
 
 
 def test_applications_are_kept_apart(app):
@@ -112,7 +131,7 @@ def test_foreign_bytes_become_a_dead_letter(app, member):
 
 
 def test_a_full_queue_and_a_huge_task_are_refused(app, member):
-    with pytest.raises(OperationalError, match="8,388,608"):
+    with pytest.raises(EncodeError, match="8,388,608"):
         app.send_task("huge", ["x" * 2**23], argsrepr="")
     member._ask(calls.limit("celery/celery", 3000))
     app.send_task("first")

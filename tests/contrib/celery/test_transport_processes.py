@@ -236,6 +236,26 @@ def test_no_task_is_lost_or_repeated_when_the_leader_and_then_all_members_die(op
     assert worker.poll() is None
 
 
+@pytest.mark.parametrize("pool", POOLS[:2])
+def test_a_chain_goes_on_after_an_outage_and_into_a_full_queue(open_site, pool):
+    site = open_site()
+    site.worker(pool)
+    (gate := site.directory / "hold-first").touch()
+    texts = ["connects", "first", "second"]
+    steps = [site.app.signature("work", [one], immutable=True) for one in texts]
+    result = celery.chain(steps, app=site.app).delay()
+    wait_until(lambda: "first" in site.runs(), "the first step runs")
+    site.wait_for(held=1)
+    site.ask(calls.limit("celery/celery", site.ask(calls.figures("celery/celery"))[0].size_bytes))
+    for node in site.cluster.nodes:
+        node.kill()
+    gate.unlink()
+    killed = time.monotonic()
+    wait_until(lambda: time.monotonic() > killed + 8, "Celery would have given up")
+    site.cluster.start_all()
+    assert (value(result), site.runs()) == ("second", texts)
+
+
 @pytest.mark.soak
 def test_a_task_that_kills_its_process_of_the_pool_becomes_a_dead_letter(open_site):
     site = open_site()

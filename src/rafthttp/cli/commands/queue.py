@@ -18,7 +18,6 @@ from rafthttp.cli.output import CommandFailedError, ExitCode, duration_text, out
 from rafthttp.cli.parser import Parser
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.terminal import queue_table
-from rafthttp.state.sessions.attempts import NoAccessError
 
 _COLUMNS: Final = ("message", "state", "priority", "attempts", "losses", "age", "size", "error")
 _ADVICE_TO_CLIENTS: Final = (
@@ -158,7 +157,7 @@ def _client(options: Namespace) -> Generator[Client]:
         if error.outcome is Outcome.UNKNOWN:
             text = f"{error}. The change may still be made: see `rafthttp queue list`"
             raise CommandFailedError(text, ExitCode.OUTCOME_UNKNOWN) from None
-        if isinstance(error, TimedOutError) and not isinstance(error, NoAccessError):
+        if type(error) is TimedOutError:  # a refused key has a subclass
             raise CommandFailedError(
                 f"{error}. See `rafthttp status`", ExitCode.NOT_HEALTHY
             ) from None

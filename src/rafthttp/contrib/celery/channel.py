@@ -9,16 +9,18 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
-from kombu.exceptions import OperationalError
+from kombu.exceptions import EncodeError, OperationalError
 from kombu.transport import virtual
 
 from rafthttp.contrib.celery.messages import Message, encode, put_options
-from rafthttp.contrib.celery.routes import Binding, PrivateQueue, is_of_celery
+from rafthttp.contrib.celery.routes import BROADCAST, Binding, PrivateQueue, is_of_celery
+from rafthttp.contrib.celery.sequels import is_in_task, patiently
 from rafthttp.features.locks.claims import TTL_SECONDS_MIN
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.client import ClientConsumer
 from rafthttp.features.queues.consumer import Delivery
-from rafthttp.raft.errors import ConfigError, Outcome, QueueFullError, RaftError
+from rafthttp.features.queues.records import LEASE_SECONDS_MAX
+from rafthttp.raft.errors import ConfigError, EntryTooLargeError, Outcome, QueueFullError, RaftError
 from rafthttp.raft.support.durations import seconds_of
 from rafthttp.raft.transport.bounded_log import BoundedLog
 
@@ -58,8 +60,9 @@ class Channel(virtual.Channel):
             raise TypeError("lowest_priority_first must be True or False")
         calls.checked_number(options.get("deliveries_max", cls.deliveries_max), "deliveries_max", 1)
         ttl = seconds_of(options.get("consumer_ttl", cls.consumer_ttl), "consumer_ttl")
-        if not ttl >= TTL_SECONDS_MIN:
-            raise ConfigError(f"consumer_ttl is {ttl}; it must be at least {TTL_SECONDS_MIN}")
+        if not TTL_SECONDS_MIN <= ttl <= LEASE_SECONDS_MAX:
+            bounds = f"at least {TTL_SECONDS_MIN}, and at most {LEASE_SECONDS_MAX}"
+            raise ConfigError(f"consumer_ttl is {ttl}; it must be {bounds}")
 
     def __init__(self, connection: Any, **options: Any) -> None:
         super().__init__(connection, **options)
@@ -91,6 +94,8 @@ class Channel(virtual.Channel):
             ring = self.connection.bell.ring
             self._private[queue] = PrivateQueue(self._cluster, self._prefix, ring)
         self._private[queue].add(binding)
+        if not is_of_celery(binding.exchange):
+            self._bindings.add(binding._replace(queue=BROADCAST))
 
     def queue_unbind(
         self, queue: str, exchange: Any = None, routing_key: str = "", *_: Any, **__: Any
@@ -121,7 +126,8 @@ class Channel(virtual.Channel):
     def _size(self, queue: str) -> int:
         if queue in self._private:
             return len(self._private[queue].arrived)
-        return sum(one.waiting for one in self._cluster.ask(calls.figures(self._prefix + queue)))
+        found = patiently(self._cluster.ask, calls.figures(self._prefix + queue))
+        return sum(one.waiting for one in found)
 
     def _purge(self, queue: str) -> int:
         return int(self._cluster.ask(calls.purge(self._prefix + queue)))
@@ -132,17 +138,28 @@ class Channel(virtual.Channel):
         Raises:
             RaftError: nothing was done. kombu repeats the call after this error.
             OperationalError: repeating the call is useless, or might double the message.
+            EncodeError: the message is too large.
         """
         message["properties"]["delivery_info"].update(exchange=exchange, routing_key=routing_key)
+        message["properties"].pop("body_encoding", None)  # of the broker that it comes from
         body = encode(message)
         queues = self._route(message, exchange, routing_key) if exchange else [routing_key]
         options = put_options(message, lowest_first=self.lowest_priority_first)
-        steps: list[Any] = [calls.put(self._prefix + queue, body, **options) for queue in queues]
-        if exchange and (not queues or self.typeof(exchange).type == "fanout"):
-            steps.append(calls.publish(self._prefix + exchange, body))
+        try:
+            steps = [
+                calls.publish(self._prefix + exchange, body)
+                if exchange and queue == BROADCAST
+                else calls.put(self._prefix + queue, body, is_sequel=is_in_task(), **options)
+                for queue in queues
+            ]
+        except EntryTooLargeError as error:
+            raise EncodeError(str(error)) from error
         for done, step in enumerate(steps):
             try:
-                self._cluster.ask(step)
+                if is_of_celery(exchange):
+                    self._cluster.ask(step)
+                else:
+                    patiently(self._cluster.ask, step)
             except RaftError as error:
                 if done:
                     raise OperationalError(f"only {queues[:done]} have it: {error}") from error
@@ -152,7 +169,7 @@ class Channel(virtual.Channel):
 
     def _route(self, message: Any, exchange: str, key: str) -> list[str]:
         if is_of_celery(exchange):
-            return []
+            return [BROADCAST]
         queues = sorted({one.queue for one in self._bindings.of(exchange) if one.matches(key)})
         task = message["headers"].get("task")
         is_kept = task or message["properties"].get("delivery_mode") != _TRANSIENT

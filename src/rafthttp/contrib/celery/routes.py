@@ -5,7 +5,7 @@ namespace of the cache to itself, so no other key can evict it.
 
 A queue that only one process reads, and that ends with it, is no queue of the cluster. Its messages
 are broadcasts, so a killed process leaves nothing behind. Control commands, their replies, events
-and `kombu.common.Broadcast` use such queues.
+and `kombu.common.Broadcast` use such queues. Producers learn of them by a binding of `BROADCAST`.
 """
 
 from __future__ import annotations
@@ -14,16 +14,20 @@ import json
 import re
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 from kombu.transport.virtual.exchange import STANDARD_EXCHANGE_TYPES
 
+from rafthttp.contrib.celery.sequels import patiently
 from rafthttp.contrib.clients import Caches
 from rafthttp.features.queues.client import ClientListener
 
 NAMESPACE: Final = "celery-bindings"
+BROADCAST: Final = ""
+"""Stands for the name of any such queue."""
 _BROADCASTS_MAX: Final = 10_000
-"""That wait in a process for one queue. The oldest are dropped."""
+"""That wait in a process for one queue. The oldest become a gap."""
 _TYPES: Final = {name: kind(None) for name, kind in STANDARD_EXCHANGE_TYPES.items()}
 _ENDS_WITH_UUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$")
 
@@ -67,9 +71,9 @@ class Bindings:
 
     def of(self, exchange: str) -> set[Binding]:
         """Return those of an exchange. Own ones that the cluster has lost are stored again."""
-        stored = self._read(exchange)
+        stored = patiently(self._read, exchange)
         if missing := {one for one in self.own if one.exchange == exchange} - stored:
-            return self._change(exchange, lambda found: found | missing)
+            return patiently(self._change, exchange, lambda found: found | missing)
         return stored
 
     def add(self, binding: Binding) -> None:
@@ -103,7 +107,7 @@ class PrivateQueue:
         self._cluster, self._prefix, self._on_arrival = cluster, prefix, on_arrival
         self._listeners: dict[str, ClientListener] = {}
         self.bindings: set[Binding] = set()
-        self.arrived: deque[bytes | None] = deque(maxlen=_BROADCASTS_MAX)
+        self.arrived: deque[bytes | None] = deque()
 
     def add(self, binding: Binding) -> None:
         """Receive all that is published for a binding after this has returned."""
@@ -114,6 +118,10 @@ class PrivateQueue:
         self._listeners[exchange].wait()
 
     def _take(self, body: bytes | None) -> None:
+        if len(self.arrived) == _BROADCASTS_MAX:
+            with suppress(IndexError):  # the reader has caught up meanwhile
+                self.arrived.popleft()
+                self.arrived[0] = None
         self.arrived.append(body)
         self._on_arrival()
 

@@ -11,6 +11,7 @@ from kombu.transport import virtual
 from rafthttp.contrib.celery.bell import Bell
 from rafthttp.contrib.celery.channel import Channel
 from rafthttp.contrib.celery.routes import Bindings, PrivateQueue
+from rafthttp.contrib.celery.sequels import patiently
 from rafthttp.contrib.celery.urls import cluster_of, prefix_of
 from rafthttp.features.queues import calls
 from rafthttp.raft.errors import ConfigError, RaftError
@@ -68,7 +69,7 @@ class Transport(virtual.Transport):
 
     def establish_connection(self) -> Any:
         """Check that the cluster answers and has queues."""
-        self.cluster.ask(calls.figures(self.prefix))
+        patiently(self.cluster.ask, calls.figures(self.prefix))
         return self
 
     def close_connection(self, connection: Any) -> None:

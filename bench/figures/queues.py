@@ -184,7 +184,8 @@ class HandOuts:
         for _ in range(messages):
             name = next(iter(queue.idle or self._state.consumers))
             self._ask(ClusterState.change_queues, calls.put("q", b"body"))
-            self._work(name, None, [(self._state.consumers[name].last, "done", 0, "")])
+            ((delivery, message),) = self._state.consumers[name].held.items()
+            self._work(name, None, [(delivery, message.number, "done", 0, "")])
         seconds = time.perf_counter() - began
         assert queue.done % messages == 0, "each message was handed out"
         return seconds / messages * 1e6

@@ -97,8 +97,8 @@ def test_a_snapshot_of_version_6_is_restored():
         (queues.Limit("q", 1), ["limit", "q", 1]),
         (queues.Join("c", "n1", 1.0), ["join", "c", "n1", 1.0]),
         (
-            queues.Work("c", 1, 2, ({"q": 3}, 4), [(5, "done", 6, "e")], ["r"], False),
-            ["work", "c", 1, 2, [{"q": 3}, 4], [[5, "done", 6, "e"]], ["r"], False],
+            queues.Work("c", 1, 2, ({"q": 3}, 4), [(5, 7, "done", 6, "e")], ["r"], False),
+            ["work", "c", 1, 2, [{"q": 3}, 4], [[5, 7, "done", 6, "e"]], ["r"], False],
         ),
         (queues.Receive("c", 1, 2), ["receive", "c", 1, 2]),
         (queues.Listen(["t"], 1), ["listen", ["t"], 1]),

@@ -63,7 +63,9 @@ class Copy:
     def work(self, name, *settled, wish=None, fetches=(), leaves=False, step=1):
         self.turns[name] += step
         fence, turn = self.consumer(name).fence, self.turns[name]
-        work = Work(f"consumer/{name}", fence, turn, wish, list(settled), list(fetches), leaves)
+        numbers = {at: one.number for at, one in self.consumer(name).held.items()}
+        ends = [one if one[4:] else (one[0], numbers.get(one[0], 0), *one[1:]) for one in settled]
+        work = Work(f"consumer/{name}", fence, turn, wish, ends, list(fetches), leaves)
         return self.ask(calls.Call(work, int), ClusterState.consume)
 
     def settle(self, name, ending="done", pause=0):
@@ -330,6 +332,15 @@ def test_a_full_queue_has_as_much_room_again_for_accepted_work(copy):
     copy.put(b"", is_sequel=True)
     with pytest.raises(QueueFullError):
         copy.put(b"", is_sequel=True)
+
+
+@pytest.mark.parametrize(("delivery_error", "message_error"), [(1, 0), (0, 1)])
+def test_a_consumer_that_has_read_a_differing_copy_is_removed(copy, delivery_error, message_error):
+    number = copy.put(b"true")
+    copy.join("x", 1)
+    end = copy.consumer("x").last + delivery_error, number + message_error, "done", 0, ""
+    assert copy.work("x", end) is None
+    assert (copy.figures().waiting, copy.figures().done, copy.state.consumers) == (1, 0, {})
 
 
 def test_any_text_is_a_key(copy):

@@ -156,6 +156,8 @@ async def test_a_node_lets_the_event_loop_run_before_it_refuses() -> None:
         node.read_index,
         node.leave,
         node.leadership_transfer,
+        lambda: Node().enqueue("task"),
+        lambda: Node().publish("topic", 1),
     ]
     # `call` and `call_once` use `apply`; the others do not refuse.
     others = {"call", "call_once", "probe", "start", "stop"}

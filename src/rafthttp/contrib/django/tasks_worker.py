@@ -69,6 +69,7 @@ class Worker:
         for thread in self._threads:
             thread.start()
         self._stops.get()
+        _log.warning("the worker ends after its running tasks; a second signal interrupts them")
         self._consumer.want((), 0)
         for _ in self._threads:
             self._inbox.put(None)

@@ -15,7 +15,7 @@ import os
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final, get_args
 
 from rafthttp.features.feature import shortened
@@ -50,6 +50,7 @@ class Life:
         handed: the number of the latest delivery that a `Work` has reported.
         taken: that of the latest one that was passed on.
         deaf_seconds: for how long it has been renewed without getting a delivery that it holds.
+        held: the message of each delivery that was passed on, until its end is in `settled`.
     """
 
     name: str
@@ -59,6 +60,8 @@ class Life:
     taken: int = 0
     deaf_seconds: float = 0.0
     is_lost: bool = False
+    held: dict[int, int] = field(default_factory=dict)
+    settled: deque[Settled] = field(default_factory=deque)
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,7 +107,6 @@ class Consumer:
         if self._ttl > records.LEASE_SECONDS_MAX:
             raise ConfigError(f"ttl is {ttl}; it must be at most {records.LEASE_SECONDS_MAX} s")
         self._wish: Wish = ({}, 0)
-        self._settled: deque[Settled] = deque()
         self._fetches: deque[str] = deque()
         self._leaves = False
         self._life = Life("")
@@ -137,9 +139,10 @@ class Consumer:
         if ending not in get_args(records.Ending):
             raise ValueError(f"a delivery cannot end with {ending!r}")
         error = shortened(error, records.ERROR_LENGTH_MAX)
-        number = calls.checked_number(number, "the number of a delivery")
-        self._settled.append((number, ending, calls.ns_of(pause, "pause"), error))
-        self._requests.wake()
+        life, pause_ns = self._life, calls.ns_of(pause, "pause")
+        if (message := life.held.pop(number, None)) is not None:
+            life.settled.append((number, message, ending, pause_ns, error))
+            self._requests.wake()
 
     def leave(self) -> None:
         """Let `run` send what is left, return the other messages, and end."""
@@ -169,8 +172,8 @@ class Consumer:
             except _LostError:
                 _log.warning(
                     "%s: the cluster has removed a consumer of queues, because it was silent or"
-                    " got no messages for %g s, or a backup was restored. Its tasks may run again."
-                    " It joins again now",
+                    " got no messages for %g s, or a state was restored or repaired. Its tasks"
+                    " may run again. It joins again now",
                     owner,
                     self._ttl,
                 )
@@ -202,7 +205,7 @@ class Consumer:
         turn, known, before = 0, None, read_clock()
         while True:
             turn, asked, leaves, wish = turn + 1, self._requests.changes, self._leaves, self._wish
-            settled, fetches = _first_of(self._settled), _first_of(self._fetches)
+            settled, fetches = _first_of(life.settled), _first_of(self._fetches)
             is_all = max(len(settled), len(fetches)) < _BATCH_MAX
             new, leaves = None if wish is known else wish, leaves and is_all
             if is_deaf := life.deaf_seconds >= self._ttl:
@@ -246,6 +249,7 @@ class Consumer:
         if one.losses > 1:
             text = "message %d of %r has lost %d consumers. The fifth loss makes it a dead letter"
             _bounded_log.warning(text, one.message, one.queue, one.losses)
+        one.life.held[one.number] = one.message
         self._take(one)
 
 

@@ -29,8 +29,8 @@ _Ns: TypeAlias = Annotated[int, Meta(ge=0, le=TTL_SECONDS_MAX * 10**9)]
 _Error: TypeAlias = Annotated[str, Meta(max_length=records.ERROR_LENGTH_MAX)]
 _Consumer: TypeAlias = Annotated[str, Meta(pattern=f"^{records.CLAIM_PREFIX}", max_length=64)]
 
-Settled: TypeAlias = tuple[_Count, Ending, _Ns, _Error]
-"""The number of a delivery, how it has ended, the pause before the next one, and its error."""
+Settled: TypeAlias = tuple[_Count, _Count, Ending, _Ns, _Error]
+"""The numbers of a delivery and its message, its ending, the pause before the next, its error."""
 Wish: TypeAlias = tuple[
     Annotated[dict[_Name, _Count], Meta(max_length=records.QUEUES_MAX)],
     Annotated[int, Meta(ge=0, le=records.HELD_MAX)],

@@ -244,8 +244,14 @@ class QueueState(Dispatch):
         consumer.renewed_ns = self.clock_ns
         if work.turn <= consumer.turn:
             return consumer.last
-        consumer.turn = work.turn
-        names = [self._end(consumer, *one) for one in work.settled if one[0] in consumer.held]
+        consumer.turn, names = work.turn, []
+        for delivery, number, ending, pause_ns, error in work.settled:
+            if delivery in consumer.held and consumer.held[delivery].number == number:
+                names.append(self._end(consumer, delivery, ending, pause_ns, error))
+            else:  # it has read a copy that differs, and may have missed true deliveries
+                self._remove(work.fence)
+                self._offer(dict.fromkeys(names))
+                return None
         if work.leaves:
             names += [self._end(consumer, one, "return") for one in list(consumer.held)]
             self._remove(work.fence)

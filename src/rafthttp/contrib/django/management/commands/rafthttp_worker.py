@@ -13,14 +13,14 @@ from rafthttp.contrib.django.tasks_backend import Tasks
 from rafthttp.contrib.django.tasks_worker import Worker
 from rafthttp.raft.errors import ConfigError
 
-_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
+_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, getattr(signal, "SIGHUP", signal.SIGTERM))
 _CONCURRENCY_MAX: Final = 1000
 
 
 class Command(BaseCommand):
     """Runs a `Worker`."""
 
-    help = "Run tasks. SIGTERM or Ctrl-C lets the running ones finish; a second one does not."
+    help = "Run tasks. TERM, HUP or Ctrl-C lets the running ones finish; a second one does not."
 
     def add_arguments(self, parser: CommandParser) -> None:
         """Add the options."""

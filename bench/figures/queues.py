@@ -4,7 +4,7 @@
 
 The members are `rafthttp serve` with disks, and Redis has `appendfsync always`. A worker has the
 pool prefork with two processes, and `acks_late`. A task only notes when it begins. The brokers take
-turns, and each ratio is from one pair of rounds:
+turns, and each ratio is from neighbouring rounds:
 
 1. One producer enqueues tasks one by one, while no worker runs.
 2. A worker starts, and drains them. The time lasts from the first task to the last.
@@ -25,7 +25,7 @@ import tempfile
 import time
 from collections.abc import Generator, Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from itertools import count
+from itertools import count, product
 from pathlib import Path
 from typing import Any, Final
 
@@ -130,19 +130,22 @@ def _redis(stack: ExitStack, directory: Path) -> Broker:
     return Broker(stack, directory / "redis.runs", {"QUEUE_BROKER": f"redis://127.0.0.1:{port}"})
 
 
-def _against_redis(ours: Broker, redis: Broker, rounds: int, tasks: int) -> Iterator[Line]:
-    pairs = [(ours.round(tasks), redis.round(tasks)) for _ in range(rounds)]
+def _against_redis(
+    ours: dict[str, Broker], redis: Broker, rounds: int, tasks: int
+) -> Iterator[Line]:
+    brokers = {**ours, "Redis": redis}
+    found = [{name: one.round(tasks) for name, one in brokers.items()} for _ in range(rounds)]
     rows = (
         ("one producer enqueues", "a second", 0.35, True),
         ("a worker drains", "a second", 1.5, True),
         ("a task begins after", "ms", 2.0, False),
     )
-    for position, (what, unit, goal, is_rate) in enumerate(rows):
-        own, others = ([pair[side][position] for pair in pairs] for side in (0, 1))
+    for (position, (what, unit, goal, is_rate)), role in product(enumerate(rows), ours):
+        own, others = ([one[side][position] for one in found] for side in (role, "Redis"))
         ratios = [one / other for one, other in zip(own, others, strict=True)]
         median = statistics.median(ratios)
         yield Line(
-            what,
+            f"{what}, through the {role}",
             f"{spread(ratios, 'times Redis')}: {spread(own, unit, 4)}, against"
             f" {spread(others, unit, 4)}",
             f"{'>=' if is_rate else '<='} {goal:g} times",
@@ -206,15 +209,17 @@ def measure(quick: bool, directory: Path | None) -> Figure:
     missing = []
     with tempfile.TemporaryDirectory(dir=directory, prefix="bench-") as name, ExitStack() as stack:
         cluster = stack.enter_context(serve_cluster(Path(name), 3))
-        cluster.start_all()
-        url = "rafthttp://" + ",".join(node.address for node in cluster.nodes)
-        variables = {"QUEUE_BROKER": url, "RAFTHTTP_SECRET_FILE": str(cluster.secret_file)}
-        ours = Broker(stack, Path(name, "runs"), variables)
+        leader, ours = cluster.start_all(), {}
+        nodes = sorted(cluster.nodes, key=lambda node: node is not leader)
+        for role, order in (("leader", nodes), ("follower", nodes[::-1])):
+            url = "rafthttp://" + ",".join(node.address for node in order)
+            variables = {"QUEUE_BROKER": url, "RAFTHTTP_SECRET_FILE": str(cluster.secret_file)}
+            ours[role] = Broker(stack, Path(name, f"{role}.runs"), variables)
         try:
             lines += _against_redis(ours, _redis(stack, Path(name)), rounds, tasks)
         except MissingPeerError as error:
             missing.append(str(error))
-        kills = [ours.after_a_kill_ms() for _ in range(1 if quick else 3)]
+        kills = [ours["follower"].after_a_kill_ms() for _ in range(1 if quick else 3)]
         lines.append(times_line("a killed worker's tasks run again", kills, 15_000))
     what = f"a hand-out with {waiting:,} waiting messages, against 1,000"
     lines.append(_hand_out(what, HandOuts(1000, 1), HandOuts(waiting, 1), 3 * rounds))

@@ -16,6 +16,7 @@ import pytest
 SAMPLE = Path(__file__).with_name("sample.py")
 EXAMPLES = Path(__file__).parents[2] / "examples"
 DJANGO_PROJECT = EXAMPLES / "django_project"
+CHAT_SITE = EXAMPLES / "chat_site"  # not checked: Channels has no types
 
 
 def run(directory, *module):
@@ -44,7 +45,8 @@ def pyright(directory):
 
 @pytest.mark.parametrize("checker", [mypy, pyright])
 def test_the_checker_reports_each_mistake_of_the_sample_and_nothing_else(checker, tmp_path):
-    examples = [path for path in EXAMPLES.rglob("*.py") if DJANGO_PROJECT not in path.parents]
+    sites = {DJANGO_PROJECT, CHAT_SITE}
+    examples = [path for path in EXAMPLES.rglob("*.py") if sites.isdisjoint(path.parents)]
     assert len({path.name for path in examples}) == len(examples) > 0
     for path in (SAMPLE, *examples):
         shutil.copy(path, tmp_path)

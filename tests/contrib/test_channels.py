@@ -192,7 +192,8 @@ async def test_closed_sockets_leave_nothing_behind(later, caplog):
             later(61)
             await layer.group_send("room", message(2))
             assert await numbers(layer, alive, 1) == [2]
-            assert [careless in line for line in caplog.messages] == warnings
+            logged = [one.getMessage() for one in caplog.records if "channels" in one.name]
+            assert [careless in line for line in logged] == warnings
         later(61)
         await layer.group_discard("room", tidy)
         later(61)

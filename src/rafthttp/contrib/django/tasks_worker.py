@@ -99,8 +99,9 @@ class Worker:
             if delivery.times >= _UNKNOWN_TIMES_MAX:
                 raise
             text = "task %r waits about an hour for a worker that can import it: %s"
-            _bounded_log.warning(text, path, _summary(error))
-            return settle(delivery.number, "return", _UNKNOWN_SECONDS, _summary(error))
+            summary = _summary(error)
+            _bounded_log.warning(text, path, summary)
+            return settle(delivery.number, "return", _UNKNOWN_SECONDS, summary)
         record = self._insist(lambda: backend._load(result_id)) or record
         if record["status"] == "SUCCESSFUL":  # its worker was lost before it could report that
             return settle(delivery.number, "done")

@@ -76,8 +76,7 @@ def put(
         length_max: refuse it if so many messages wait; 0 for no such limit.
         is_sequel: whether it continues accepted work. Then the limits in bytes count twice.
     """
-    made = put_of(queue, _body(body), priority, delay, expires, key, length_max)
-    made.is_sequel = bool(is_sequel)
+    made = put_of(queue, _body(body), priority, delay, expires, key, length_max, is_sequel)
     return Call(made, int)
 
 
@@ -89,6 +88,7 @@ def put_of(
     expires: Duration | None,
     key: str | int | UUID | None,
     length_max: int = 0,
+    is_sequel: bool = False,
 ) -> operations.Put:
     """Check the arguments of `put`, except the size of the body."""
     return operations.Put(
@@ -99,7 +99,7 @@ def put_of(
         None if expires is None else ns_of(expires, "expires"),
         "" if key is None else _key(key),
         checked_number(length_max, "length_max"),
-        is_sequel=False,
+        bool(is_sequel),
     )
 
 

@@ -518,8 +518,8 @@ class Node(Generic[M]):
                 message waits for one that has.
             args: the task's positional arguments.
             delay: the time before which it does not begin.
-            key: if a message of this task with this key has not begun yet, nothing is added, and
-                the number is that of the earlier message. It then expires no sooner than this one.
+            key: if a message of this task with this key still waits for a consumer, nothing is
+                added. The call returns that message's number, and extends its expiry if needed.
             priority: from -32,767 to 32,767. Higher ones begin first, and then older ones.
             expires: the time after which no attempt begins.
             kwargs: the task's keyword arguments.

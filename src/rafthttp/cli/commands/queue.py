@@ -112,7 +112,7 @@ def limit(options: Namespace) -> None:
     """Set a limit. A lower one removes no message."""
     with _client(options) as client:
         if options.queue and not client._ask(calls.figures(options.queue)):
-            out(f"There is no queue {options.queue} yet. The limit 0 undoes this")
+            out(f"There is no queue {options.queue} yet. If the name is wrong, set its limit to 0")
         client._ask(calls.limit(options.queue, options.size))
     size = size_text(options.size) if options.size else "the default"
     out(f"The limit of {options.queue or 'all queues together'} is {size}")

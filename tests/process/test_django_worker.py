@@ -101,6 +101,17 @@ def test_sigterm_lets_tasks_finish_also_after_the_leader_was_killed(site):
     assert worker.wait(TIMEOUT_SECONDS) == -signal.SIGTERM
 
 
+def test_sighup_lets_tasks_finish_and_ttl_reaches_the_consumer(site):
+    assert site.worker("--ttl=3601").wait(TIMEOUT_SECONDS) == 1  # beyond the longest lease
+    ids, worker = site.enqueue("a"), site.worker("--ttl=3600")
+    site.wait_for_runs("a")
+    worker.send_signal(signal.SIGHUP)
+    site.wait_for_queue('"held": 1, "dead": 0, "consumers": 0')
+    (site.directory / "go").touch()
+    assert worker.wait(TIMEOUT_SECONDS) == 0
+    assert site.results(ids) == ["SUCCESSFUL/1"]
+
+
 def test_a_worker_goes_on_after_it_was_taken_for_lost_and_after_all_members_restarted(site):
     ids, worker = site.enqueue("a"), site.worker()
     site.wait_for_runs("a")

@@ -213,6 +213,18 @@ def test_only_a_task_is_called_and_an_unknown_one_waits_for_a_release_that_has_i
     assert [one.attempts for one in ask(backend, calls.peek)] == [0, 0]
 
 
+def test_a_task_that_no_release_can_import_becomes_a_dead_letter(backend, monkeypatch):
+    record = backend._load(echo.enqueue().id)
+    ask(backend, calls.purge)
+    ask(backend, calls.put, json.dumps(record | {"task": "a_removed_module.send"}).encode())
+    monkeypatch.setattr(tasks_worker, "_UNKNOWN_SECONDS", 0.01)
+    monkeypatch.setattr(tasks_worker, "_UNKNOWN_TIMES_MAX", 3)
+    with working(backend):
+        wait_until(lambda: counts(backend) == (0, 0, 0, 1))
+    (letter,) = ask(backend, calls.peek, dead=True)
+    assert "a_removed_module" in letter.error
+
+
 def test_a_stopped_worker_finishes_its_tasks_and_takes_no_more(backend):
     results = [held.enqueue() for _ in range(3)]
     with working(backend, concurrency=2):

@@ -2,6 +2,9 @@
 
 import ctypes
 import os
+import subprocess
+import sys
+import threading
 import warnings
 
 import pytest
@@ -22,8 +25,9 @@ def in_child(fork, is_right):
     return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
 
 
-@pytest.mark.parametrize("fork", [os.fork, ctypes.PyDLL(None).fork], ids=["Python", "C"])
-def test_each_descendant_has_a_generation_of_its_own(fork):
+def check_descendants(language):
+    fork = os.fork if language == "Python" else ctypes.PyDLL(None).fork
+    assert threading.active_count() == 1
     first = generation()
 
     def differs():
@@ -35,6 +39,13 @@ def test_each_descendant_has_a_generation_of_its_own(fork):
     assert generation() == first
 
 
+@pytest.mark.parametrize("language", ["Python", "C"])
+def test_each_descendant_has_a_generation_of_its_own(language):
+    # In a process without threads. If one asks for the GIL while C forks, the child waits for ever
+    # to hand it over, and pytest's workers have a thread.
+    subprocess.run([sys.executable, "-P", __file__, language], check=True, timeout=60)
+
+
 def test_a_child_with_the_id_of_its_parent_does_not_repeat_its_commands(monkeypatch):
     pid = os.getpid()
     monkeypatch.setattr(os, "getpid", lambda: pid)
@@ -42,3 +53,7 @@ def test_a_child_with_the_id_of_its_parent_does_not_repeat_its_commands(monkeypa
         assert client.cache.incr("key") == 1
         assert in_child(os.fork, lambda: client.cache.incr("key") == 2)
         assert client.cache.incr("key") == 3
+
+
+if __name__ == "__main__":
+    check_descendants(sys.argv[1])

@@ -11,6 +11,7 @@ give equal output. The inputs are grouped by where they come from:
 | `Consensus.responses` | responses to this server's own requests |
 | `Consensus.clients` | commands, membership changes, reads, leadership transfers |
 | `Consensus.snapshots` | snapshots that are taken, sent, received or restored |
+| `Consensus.leases` | leases with which the hosts of members read |
 
 Duties of the caller, besides those in `Ready`:
 
@@ -39,6 +40,7 @@ from __future__ import annotations
 import random
 
 from rafthttp.raft.core.clients import Clients
+from rafthttp.raft.core.host_leases import HostLeases
 from rafthttp.raft.core.messages import Seq
 from rafthttp.raft.core.ready import CoreConfig, InitialState, ProgressState, Ready, SoftState
 from rafthttp.raft.core.reasons import RoleCause
@@ -59,6 +61,7 @@ class Consensus:
         responses: takes responses to this server's own requests.
         clients: takes requests of clients.
         snapshots: takes events of snapshots.
+        leases: takes events of host leases.
     """
 
     __slots__ = (
@@ -67,6 +70,7 @@ class Consensus:
         "_soft_state",
         "clients",
         "deadline_ns",
+        "leases",
         "requests",
         "responses",
         "snapshots",
@@ -82,6 +86,7 @@ class Consensus:
         self.responses = Responses(self._role)
         self.clients = Clients(self._role)
         self.snapshots = SnapshotEvents(self._role)
+        self.leases = HostLeases(self._role)
         self.deadline_ns = self._role.deadline_ns()
 
     def ready(self) -> Ready | None:
@@ -90,6 +95,9 @@ class Consensus:
         Sets `deadline_ns`.
         """
         server, role = self._server, self._role
+        if server.now_ns < server.quiet_until_ns:
+            self.deadline_ns = server.quiet_until_ns
+            return None
         out = server.out
         leadership = role.leadership
         if leadership is not None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from rafthttp.raft.core.commitment import leader_commit, quorum_index, shown_commit
+from rafthttp.raft.core.holders import Holders
 from rafthttp.raft.core.lease import (
     ReadLease,
     ReadRounds,
@@ -42,6 +43,7 @@ class Leadership:
         "commit_due",
         "escapes_disk",
         "first_index",
+        "holders",
         "lease_ns",
         "notify_due",
         "notify_ns",
@@ -60,6 +62,8 @@ class Leadership:
         self._epoch = epoch
         self.first_index: Index | None = None
         self.peers: dict[ServerID, Progress] = {}
+        self.holders: Holders | None = None
+        """None until the cluster uses host leases."""
         self.reads = ReadRounds()
         self.asked_few = False
         """Whether the latest heartbeats went only to the fastest peers (`_heartbeat`)."""
@@ -98,8 +102,22 @@ class Leadership:
             self.peers[peer] = Progress(
                 peer, server.log.last_index + 1, self.next_epoch(), server.now_ns
             )
+            self.peers[peer].retry_ns = max(server.now_ns, self.free_ns)  # `host_leases`, rule 6
+        if self.holders is not None:
+            self.holders.on_configuration()
         self.lease_ns = self._lease_end_ns()
         self.commit_due = True
+
+    def use_holders(self) -> Holders:
+        """Return `holders`, which exists from now on."""
+        if self.holders is None:
+            self.holders = Holders(self._server, self.peers)
+        return self.holders
+
+    @property
+    def free_ns(self) -> int:
+        """When all host leases have ended; 0 without any."""
+        return 0 if self.holders is None else max(self.holders.until_ns.values(), default=0)
 
     # -- commit
 
@@ -114,6 +132,8 @@ class Leadership:
             [durable if v == local_id else peers[v].match for v in server.members.voters],
             server.members.quorum,
         )
+        if self.holders is not None:
+            held = self.holders.limit(held)
         commit = leader_commit(server.commit_index, held, self.first_index)
         if commit > server.commit_index:
             server.commit(commit)
@@ -219,6 +239,7 @@ class Leadership:
             and self._server.now_ns < progress.batch_ns
             and not self.notify_due
             and self.transfer_target is None
+            and not (self.holders is not None and self.holders.is_awaited(progress))
         )
 
     def _send_entries(self, out: Ready, progress: Progress) -> bool:
@@ -454,6 +475,8 @@ class Leadership:
             self.notify_due = True
         if self.transfer_target is not None and now >= self.transfer_ns:
             self.end_transfer()
+        if self.holders is not None and self.holders.expire():
+            self.commit_due = True
 
     def deadline_ns(self) -> int:
         """Return when `tick` is needed next."""
@@ -465,6 +488,8 @@ class Leadership:
             deadline = self.notify_ns
         if self.transfer_target is not None and self.transfer_ns < deadline:
             deadline = self.transfer_ns
+        if self.holders is not None and self.holders.until_ns:
+            deadline = min(deadline, *self.holders.until_ns.values())
         oldest = server.disk.oldest_ns
         if oldest is not None and not self.escapes_disk:
             late = oldest + server.config.disk_timeout_ns + 1

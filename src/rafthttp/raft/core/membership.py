@@ -78,6 +78,10 @@ class ConfigurationHistory:
             len(self._entries) > 1 and self.committed.has_vote(server_id)
         )
 
+    def all_ids(self) -> list[ServerID]:
+        """Return the members of every configuration that may still count."""
+        return sorted({server.id for _, configuration in self._entries for server in configuration})
+
     def append(self, index: Index, configuration: Configuration) -> None:
         """Put a configuration from the log in force."""
         assert index > self.latest_index, "configurations are in the order of their indexes"

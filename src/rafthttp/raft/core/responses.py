@@ -45,6 +45,8 @@ class Responses:
         if success:
             if send.last > progress.match:
                 progress.is_batched = send.last <= self._server.commit_index
+                if leadership.holders is not None:
+                    leadership.holders.acknowledged(send.peer, send.last)
             progress.accepted(send.last)
             leadership.commit_due = True
             return

@@ -41,6 +41,7 @@ class ServerState:
         "outsider_term",
         "promised_to",
         "promised_until_ns",
+        "quiet_until_ns",
         "received_index",
         "rng",
         "sizes",
@@ -101,6 +102,8 @@ class ServerState:
         """How many servers were asked to campaign and may still do so; no lease meanwhile."""
         self.promised_to: ServerID | None = None
         """The leader last heard; only it gets a vote until `promised_until_ns` (see `lease`)."""
+        self.quiet_until_ns = 0
+        """No `Ready` is given out before this time (`host_leases`, rule 5)."""
         self.promised_until_ns = now_ns
         if config.lease_reads and self.term > 0 and self.members.voters != (self.local_id,):
             # A restarted server has forgotten the leader, but must keep the promise.

@@ -264,7 +264,7 @@ class SnapshotEvents:
         return max(server.log.last_index, last_index) + 1
 
     def on_restore_arrived(self, index: Index, term: Term, now_ns: int) -> bool:
-        """All bytes of the user's snapshot have arrived.
+        """All bytes of the user's snapshot have arrived. Wait for `HostLeases.free_ns` first.
 
         Returns:
             Whether to make the snapshot visible; False if this server lost leadership since
@@ -277,6 +277,7 @@ class SnapshotEvents:
             or not leadership.restoring
             or term != server.term
             or server.disk.failed
+            or now_ns < leadership.free_ns
         ):
             return False
         assert index > server.log.last_index, "no proposal was accepted meanwhile"

@@ -15,13 +15,15 @@ from typing import Any, Generic, TypeVar
 
 from rafthttp import Node
 from rafthttp.node.member_process.calls import serve_question
+from rafthttp.node.member_process.clients import LocalClients
 from rafthttp.node.member_process.feed import Feeds
 from rafthttp.node.member_process.local_server import LocalServer, Serve
 from rafthttp.node.member_process.passed import PassedSockets
 from rafthttp.node.role import Facts, Occasion, Role
 from rafthttp.node.workers import messages
-from rafthttp.node.workers.messages import Hello, Welcome, receive_frame
+from rafthttp.node.workers.messages import Hello, Welcome
 from rafthttp.node.workers.place import Place
+from rafthttp.raft.support.frames import receive_frame
 
 _S = TypeVar("_S")
 
@@ -72,6 +74,7 @@ class WorkerNode(Node[Any], Generic[_S]):
             messages.PASSED: passed.serve,
             messages.QUESTION: partial(serve_question, member),
             messages.WORKER: serve_worker,
+            messages.FEATURE: LocalClients(member).serve_feature,
         }
         async with AsyncExitStack() as stack:
             try:

@@ -12,7 +12,8 @@ from harness.servers.typed_nodes import Empty, EmptyFSM
 from harness.servers.worker_nodes import WorkerNode
 from harness.waiting import until
 from rafthttp import Log, Node, StateMachine
-from rafthttp.features.cache.operations import UseCache
+from rafthttp.features.cache.local.reader import Report, Tally
+from rafthttp.features.cache.operations import Fetch, UseCache
 from rafthttp.features.cache.requests import Requests
 from rafthttp.features.locks import requests as locks
 from rafthttp.features.queues import operations as queues
@@ -50,15 +51,16 @@ def used_state(activation=None):
 
 
 def test_the_schema_has_its_digest_and_its_commands():
-    assert TypedFSM(StateMachine).digest.hex() == "ef6a2c96b8f7562afc4698492cbf1b4c"
-    names = """acquire activate begin begin_attempt change_cache change_queues compare consume
-        declare end end_attempt expire expire_all find_holders poll_clocks release renew
-        report_clock rewind_cache trim_cache withdraw"""
+    assert TypedFSM(StateMachine).digest.hex() == "b2cbd3a48c171bf30eb21e511a9849b8"
+    names = """acquire activate begin begin_attempt change_cache change_queues compare
+        confirm_lease_members consume declare end end_attempt expire expire_all find_holders
+        poll_clocks release renew report_clock rewind_cache share_cache trim_cache unshare_cache
+        withdraw"""
     assert sorted(ClusterState._define().commands()) == [f"raft.{one}" for one in names.split()]
 
 
 def test_a_snapshot_has_its_bytes():
-    assert crc32(snapshot_of(used_state())) == 0x8492A4E3
+    assert crc32(snapshot_of(used_state())) == 0xFC9B5CE0
 
 
 def test_a_snapshot_of_version_6_is_restored():
@@ -79,6 +81,8 @@ def test_a_snapshot_of_version_6_is_restored():
             UseCache(b"op", SessionRequest(b"s", 2, 1), False),
             ["usecache", b"op", [b"s", 2, 1], False, None],
         ),
+        (Fetch("n", ["k"]), ["fetch", "n", ["k"]]),
+        (Report({"n": Tally(1, 2, 3, 4)}, []), [{"n": [1, 2, 3, 4]}, []]),
         (locks.Acquire("a", "r", 1.0, 0.5), ["acquire", "a", "r", 1.0, 0.5]),
         (locks.Renew(7), ["renew", 7]),
         (locks.Release("a", "r"), ["release", "a", "r"]),

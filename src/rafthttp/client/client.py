@@ -25,6 +25,7 @@ from rafthttp.client.feature_call import SendableUse
 from rafthttp.client.invocation import Invocation, Sendable
 from rafthttp.client.sender import Sender
 from rafthttp.client.settings import ClientSettings
+from rafthttp.features.cache.client import CacheOfClient, reader_of
 from rafthttp.features.cache.handles import AsyncCache, Cache
 from rafthttp.features.cache.own_writes import OwnWrites
 from rafthttp.features.locks import client as locks
@@ -47,7 +48,11 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 R = TypeVar("R")
 
-_PARTS: Final[list[Callable[[Sender], Part]]] = [locks.LocksOfClient, queues.QueuesOfClient]
+_PARTS: Final[list[Callable[[Sender], Part]]] = [
+    CacheOfClient,
+    locks.LocksOfClient,
+    queues.QueuesOfClient,
+]
 """Of the features that keep something in a client between two calls."""
 
 
@@ -123,7 +128,8 @@ class Client(_BaseClient):
     @property
     def cache(self) -> Cache:
         """Keys that expire, which all members share."""
-        return Cache(partial(self._own_writes.send, self._use))
+        send = partial(self._own_writes.send, self._use)
+        return Cache(send, reader=partial(reader_of, self._background))
 
     def _use(self, call: FeatureCall, guard: direct.Guard | None = None) -> bytes:
         return self._send(SendableUse(call), guard)
@@ -250,7 +256,8 @@ class AsyncClient(_BaseClient):
     @property
     def cache(self) -> AsyncCache:
         """Keys that expire, which all members share."""
-        return AsyncCache(partial(self._own_writes.send_on_loop, self._use))
+        send = partial(self._own_writes.send_on_loop, self._use)
+        return AsyncCache(send, reader=partial(reader_of, self._background))
 
     async def _use(self, call: FeatureCall, guard: direct.Guard | None = None) -> bytes:
         return await self._send(SendableUse(call), guard)

@@ -14,12 +14,14 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from rafthttp.client.connection import Frame
 from rafthttp.client.local_socket import LocalSocket
 from rafthttp.client.order import NoMemberError
 from rafthttp.client.pool import Pool
+from rafthttp.features.feature import Features
 from rafthttp.http.headers import Headers
 from rafthttp.http.messages import NOTHING_DONE, ForwardRequest, ForwardResponse
 from rafthttp.http.security.access import Principal
@@ -30,6 +32,7 @@ from rafthttp.node.parts import NodeParts
 from rafthttp.node.role import START_IT, Role
 from rafthttp.node.web_server import has_forking_server, is_served_here
 from rafthttp.node.workers.client_frames import ClientHello
+from rafthttp.node.workers.greeting import connect_feature
 from rafthttp.raft.errors import ConfigError, ForwardError, Outcome
 from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.support.tasks import start_task
@@ -62,6 +65,7 @@ class OwnHost:
 
     Attributes:
         address: of the member, if the settings have one.
+        connect_feature: returns a connection to a feature of the member, by its name.
         on_state_lost: called when a member has ended that had its state only in memory.
         states_lost: how often that has happened.
 
@@ -77,6 +81,7 @@ class OwnHost:
         settings = self._process.settings()
         self.address = settings.address
         hello = ClientHello(name, settings.id, settings.address)
+        self.connect_feature = partial(connect_feature, self._process.place, hello)
         self._socket = LocalSocket(
             lambda: ClientHello(name) if self._process.is_on_thread else hello,
             pool,
@@ -135,6 +140,12 @@ class OwnHost:
     def runs_here(self) -> bool:
         """Whether the node runs in this process. A test's node then hides the real member."""
         return self._process.running is not None
+
+    @property
+    def features(self) -> Features | None:
+        """Those of the member, if it runs in this process."""
+        running = self._process.running
+        return None if running is None else running.features
 
     @property
     def is_real(self) -> bool:

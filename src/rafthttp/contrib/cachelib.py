@@ -40,6 +40,7 @@ class Cache(BaseCache):
         key_prefix: begins each key. `clear` spares others, and keys beyond 1,024 characters.
         members: their addresses. By default they are found as for Django's cache.
         ignore_delete_many_errors: that of `cachelib`.
+        local_reads: whether a member's host reads shared memory; see `rafthttp.cache.Cache`.
         options: `key_file`, `tls`, `path`, `headers` and `timeout` of `Client`.
 
     Attributes:
@@ -61,6 +62,7 @@ class Cache(BaseCache):
         key_prefix: str | None = None,
         members: str | Sequence[str] | None = None,
         ignore_delete_many_errors: bool = True,
+        local_reads: bool = True,
         **options: Any,
     ) -> None:
         if not secret_key or not isinstance(secret_key, str | bytes):
@@ -69,7 +71,9 @@ class Cache(BaseCache):
         self._secret = secret_key.encode() if isinstance(secret_key, str) else secret_key
         self._name = namespace
         self.key_prefix = key_prefix or ""
-        self._keys = caches_for(members, **options).blocking.namespace(namespace, size_max=size_max)
+        self._keys = caches_for(members, **options).blocking.namespace(
+            namespace, size_max=size_max, local_reads=local_reads
+        )
 
     def _key(self, key: str) -> str:
         return signing.storable(self.key_prefix + key)

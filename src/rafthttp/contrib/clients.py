@@ -13,7 +13,9 @@ from rafthttp.contrib.members import find_members, situation
 from rafthttp.contrib.memory import member_in_memory
 from rafthttp.contrib.outages import Outage
 from rafthttp.contrib.reports import report_ignored
+from rafthttp.features.cache.client import reader_of
 from rafthttp.features.cache.handles import AsyncCache, Cache
+from rafthttp.features.cache.local.reader import Reader
 from rafthttp.features.cache.requests import Request
 from rafthttp.features.requests import Decoding
 from rafthttp.http.address_lists import split_list
@@ -50,8 +52,14 @@ class Caches:
         self._listed = listed
         self._options = options
         self._clients = _Clients(None, None, Client(**options), AsyncClient(**options), Outage())
-        self.blocking: Final = Cache(self._send)
-        self.on_loop: Final = AsyncCache(self._send_on_loop)
+        self.blocking: Final = Cache(self._send, reader=self._reader)
+        self.on_loop: Final = AsyncCache(self._send_on_loop, reader=self._reader_on_loop)
+
+    def _reader(self) -> Reader | None:
+        return reader_of(self._current().blocking._background)
+
+    def _reader_on_loop(self) -> Reader | None:
+        return reader_of(self._current().on_loop._background)
 
     def _send(self, request: Request[Any]) -> bytes:
         try:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+import socket
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, TypeAlias, TypeVar
 from zlib import crc32
 
@@ -51,8 +52,20 @@ class Feature:
     def __init__(self, features: Features) -> None:
         """Create the parts. Other features may not exist yet."""
 
+    def attach(self, raft: Raft, last_call: Callable[[str], int]) -> None:
+        """In a member, prepare the server before it applies or acknowledges anything.
+
+        `last_call` returns the last stored entry that may call a command of that name, or 0.
+        """
+
     def start(self, tasks: Supervisor, has_leader: Callable[[], bool], raft: Raft | None) -> None:
         """Start the background tasks. `raft` is the member's server, or None in a worker."""
+
+    async def lead(self, members: Mapping[str, bool | None]) -> None:
+        """On the leader, learn about once a second whether each member runs this program.
+
+        One that runs no `StateMachine` has False. One that is silent, or runs another, has None.
+        """
 
     async def close(self, seconds: float) -> None:
         """Give back what this process holds, within these seconds, before the node stops."""
@@ -86,6 +99,9 @@ class Feature:
         return None
 
     # -- between a worker and its member
+
+    async def serve(self, sock: socket.socket) -> None:
+        """In a member, serve a connection of a process of its host (`Features.connect`)."""
 
     def counts(self) -> Counts:
         """Return what this process has counted, on any thread."""
@@ -128,6 +144,7 @@ class Features:
         owner: the name under which people see this process.
         is_in_memory: whether it is a lone member without a disk, as in tests.
         answered: what the processes of this host have answered.
+        connect: in a worker, returns a connection to a feature of the member, by its name.
         by_name: all features.
         by_request: the same, by each of their `requests`.
     """
@@ -140,7 +157,9 @@ class Features:
         *,
         is_in_memory: bool = False,
         answered: Answered | None = None,
+        connect: Callable[[str], socket.socket] | None = None,
     ) -> None:
+        self.connect = connect
         self.answered = answered or Answered()
         self.is_in_memory = is_in_memory
         self.node, self.cluster, self.owner = node, cluster, owner

@@ -22,6 +22,7 @@ from typing import Any, Final
 
 import msgspec
 
+from rafthttp.features.feature import Features
 from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.http.layer import Layer
 from rafthttp.node.copies.guard import CopyGuard
@@ -98,6 +99,7 @@ class Agreement:
         address_of: returns the address at which to dial a member now.
         fsm: this process's copies of the state machines.
         guard: knows the condition of this member's copy.
+        features: learn what each round has shown of the members' programs.
     """
 
     def __init__(
@@ -107,12 +109,14 @@ class Agreement:
         address_of: Callable[[Leader], ServerAddress],
         fsm: TypedFSM[Any],
         guard: CopyGuard,
+        features: Features,
     ) -> None:
         self._raft = raft
         self._layer = layer
         self._address_of = address_of
         self._fsm = fsm
         self._guard = guard
+        self._features = features
         self._judge = Judge(raft, fsm, self._ask)
         self._swept: Index = 0
         """The last command before the last comparison of the whole state began."""
@@ -249,6 +253,12 @@ class Agreement:
             self._is_sweep_due.set()
         if is_idle:
             await self._sample()
+        programs: dict[str, bool | None] = {one.id: None for one in members}
+        for server_id, report in answered.items():
+            if not report.digest or report.digest.startswith(fsm.digest):
+                programs[server_id] = bool(report.digest)
+        for feature in self._features.by_name.values():
+            await feature.lead(programs)
 
     async def _activate(self, reports: Sequence[StateReport | None], term: int) -> bool:
         """Write an activation if one is due, and return whether it was. Commands may then go on."""

@@ -39,12 +39,12 @@ from rafthttp.node.settings import NO_ADDRESS, NodeSettings, open_identity
 from rafthttp.node.stores import SNAPSHOTS, Stores, as_only_process, open_stores
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import StorageError
-from rafthttp.raft.raft import Raft, reads_of
+from rafthttp.raft.raft import Raft, leases_of, reads_of
 from rafthttp.raft.storage.memory import MemoryStore
 from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.transport.network import NetworkTransport
-from rafthttp.raft.types import ServerAddress, ServerID
+from rafthttp.raft.types import Index, ServerAddress, ServerID
 from rafthttp.state.replica.replay import CHECKPOINTS
 from rafthttp.state.replica.stored_log import LogLandmark, check_marks, find_marks, refuse_format_0
 from rafthttp.state.sessions.first_log import convert_first_log
@@ -112,8 +112,15 @@ class _Stored(NamedTuple):
     """What the start of a `StateMachine` reads before the server owns the stores."""
 
     marks: list[LogLandmark]
+    marked_after: Index
+    """The entries up to here were not read."""
     checkpoints: bytes | None
     is_durable: bool
+
+    def last_call(self, applied: Index, name: str) -> Index:
+        """Return the last entry behind the restored snapshot that may call a command, or 0."""
+        unread = self.marked_after if applied < self.marked_after else 0
+        return max([unread, *(one.log_index for one in self.marks if one.name == name)])
 
 
 class _Owner(Protocol):
@@ -223,6 +230,10 @@ class Assembly:
                 serving=membership.has_state and not membership.is_restoring,
             )
             on_failure.pop_all()  # from now on the server closes its stores and its transport
+        leases_of(raft).forward = leader_client.lease
+        if self._features is not None and stored is not None:
+            for feature in self._features.by_name.values():
+                feature.attach(raft, partial(stored.last_call, raft.applied_index))
         handler.failure = lambda: None if raft.failure is None else why_not_healthy(raft)
         copy = None if stored is None else await self._guard(raft, layer, transport, stored, stack)
         leader_client.asker = reads_of(raft).asker
@@ -342,8 +353,10 @@ class Assembly:
             tasks=tasks,
             features=self._features,
             agreement=None
-            if typed is None or copy is None
-            else Agreement(raft, layer, transport.address_of, typed.fsm, copy.guard),
+            if typed is None or copy is None or self._features is None
+            else Agreement(
+                raft, layer, transport.address_of, typed.fsm, copy.guard, self._features
+            ),
             copy=copy,
             clock=None if typed is None else typed.clock,
             hands_over=self._owner.hands_over,
@@ -368,13 +381,14 @@ class Assembly:
 
 def _read_stored(stores: Stores) -> _Stored:
     is_durable = not isinstance(stores.log, MemoryStore)
-    return _Stored(_find_marks(stores), stores.log.get(CHECKPOINTS), is_durable)
+    return _Stored(*_find_marks(stores), stores.log.get(CHECKPOINTS), is_durable)
 
 
-def _find_marks(stores: Stores) -> list[LogLandmark]:
-    """Read the log behind the newest snapshot."""
+def _find_marks(stores: Stores) -> tuple[list[LogLandmark], Index]:
+    """Read the log behind the newest snapshot, and return where that began, too."""
     try:
         snapshots = () if stores.snapshots is None else stores.snapshots.list()
-        return find_marks(stores.log, snapshots[0].index if snapshots else 0)
+        after = snapshots[0].index if snapshots else 0
+        return find_marks(stores.log, after), after
     except StorageError:  # the server reports it, or does not need these entries
-        return []
+        return [], stores.log.last_index()

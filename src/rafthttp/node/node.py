@@ -14,7 +14,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, Self, TypeVar
 from uuid import UUID
 
+from rafthttp.features.cache.feature import CacheFeature
 from rafthttp.features.cache.handles import AsyncCache
+from rafthttp.features.cache.local.reader import Reader
 from rafthttp.features.feature import Features
 from rafthttp.features.jobs.jobs import Jobs
 from rafthttp.features.locks.block import LockBlock
@@ -215,7 +217,7 @@ class Node(Generic[M]):
         """Declares a function that runs on one process of the cluster at a time."""
         self.task: Final = Tasks(cluster, self.job, self._ask)
         """Declares a function that runs on some process of the cluster after each `enqueue`."""
-        self.cache: Final = AsyncCache(self._use)
+        self.cache: Final = AsyncCache(self._use, reader=self._reader)
         """Keys that expire, which all members share. It needs a node without an `FSM`."""
         arguments = Arguments(settings, stores, connections, autopilot, self._call_timeout)
         self._host = Host(
@@ -866,6 +868,11 @@ class Node(Generic[M]):
                 f"{subject} needs a StateMachine; an FSM has no place for it in its log"
             )
         return features
+
+    def _reader(self) -> Reader | None:
+        if self._runner.serving is None:  # `_use` raises the error
+            return None
+        return self._features("the cache")[CacheFeature].reader
 
     def _home(self) -> Home:
         return self._features("subscribe()")[QueueFeature].home(self._call_timeout)

@@ -31,7 +31,7 @@ from rafthttp.node.monitoring.status_page import status_page
 from rafthttp.node.serving import Standing
 from rafthttp.node.settings import NO_ADDRESS
 from rafthttp.raft.config import Config
-from rafthttp.raft.raft import Raft, is_only_voter
+from rafthttp.raft.raft import Raft, is_only_voter, leases_of
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import Leader, ServerAddress, ServerID
 from rafthttp.state.log_clock import LogClock
@@ -204,6 +204,7 @@ class NodeParts:
             await self.features.close(seconds)
         if seconds > 0:
             await settle_and_hand_over(self.raft, self.handler.call_streams, seconds)
+            await leases_of(self.raft).outlast()
 
     def start_tasks(self, stack: AsyncExitStack) -> None:
         """Start the background tasks. `stack` ends them, and shuts the server down between them."""

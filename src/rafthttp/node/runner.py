@@ -293,7 +293,9 @@ class Runner:
         link = Link(self._host, self._state, typed, tasks, self.arguments.call_timeout, node.config)
         stack.push_async_callback(link.close)
         await link.open()
-        self.worker = worker = WorkerParts(link, typed, node, tasks, node.timeout, answered)
+        self.worker = worker = WorkerParts(
+            link, typed, node, tasks, node.timeout, answered, self._host.place
+        )
         self.settings = replace(settings, id=worker.status.id, address=worker.status.address)
         self._serve(worker, stack)
         worker.start_tasks(stack, self.end_changes)

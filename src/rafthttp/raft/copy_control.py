@@ -37,6 +37,7 @@ class CopyControl:
         driver = self._driver
         self._applier.withheld = reason
         if reason is not None:
+            self._applier.doubt()
             driver.pending.refuse_queued(ShutdownError(reason))
             driver.pending.abort(0, LeadershipLostError(reason))
 

@@ -8,8 +8,8 @@ import pytest
 import uvloop
 
 from rafthttp.node.member_process.passed import PassedSockets
-from rafthttp.node.workers.messages import framed
 from rafthttp.node.workers.passing import PassedRequest
+from rafthttp.raft.support.frames import framed
 
 REQUEST = PassedRequest(b"GET /raft HTTP/1.1\r\nHost: localhost\r\n\r\n")
 

@@ -12,8 +12,9 @@ from harness.waiting import TIMEOUT_SECONDS
 from rafthttp import ConfigError, ShutdownError
 from rafthttp.node.workers import greeting
 from rafthttp.node.workers import host as host_module
-from rafthttp.node.workers.messages import WORKER, Hello, Welcome, framed, read_frame
+from rafthttp.node.workers.messages import WORKER, Hello, Welcome
 from rafthttp.node.workers.passing import Passer
+from rafthttp.raft.support.frames import framed, read_frame
 
 HEAD = """
 from rafthttp import FSM, Node, StateMachine

@@ -10,9 +10,10 @@ import pytest
 from harness.error_ids import details
 from harness.servers.echoing_member import echoing_member, host_at
 from rafthttp.node.workers import passing
-from rafthttp.node.workers.messages import PASSED, framed
+from rafthttp.node.workers.messages import PASSED
 from rafthttp.node.workers.passing import CONFIRMED, PassedRequest, Passer, head_of
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.support.frames import framed
 
 REQUEST = PassedRequest(head_of("GET", "/raft", "1.1", [("Host", "a")]), "https")
 

@@ -26,7 +26,7 @@ _T = TypeVar("_T")
 
 _log: Final = logging.getLogger("rafthttp.contrib.django")
 
-_LAYOUT_OPTIONS: Final = ("NAMESPACE", "SIZE_MAX", "STALE")
+_LAYOUT_OPTIONS: Final = ("NAMESPACE", "SIZE_MAX", "STALE", "LOCAL_READS")
 _CLIENT_OPTIONS: Final = ("KEY_FILE", "TLS", "PATH", "HEADERS", "TIMEOUT")
 
 
@@ -51,7 +51,9 @@ class Cache(BaseCache):
     - `NAMESPACE`: replaces `django` in the names. With a `KEY_PREFIX`, the default is
       `django:PREFIX`, so that `clear` spares the keys of other aliases and projects.
     - `SIZE_MAX`: the limit of each namespace, such as `"256MiB"`, or of some: `{"pages": "1GiB"}`.
-    - `STALE`: if true, reads of pages and other keys are faster, and may lack the latest changes.
+    - `LOCAL_READS`: if false, each read asks the leader. By default, a member's host reads all keys
+      except counters from shared memory, which relies on the speed of clocks.
+    - `STALE`: if true, reads of pages and other keys need no quorum, and may lack recent changes.
       Those of sessions and counters never do.
     - `IGNORE_EXCEPTIONS`: if true and the cluster fails, a read is a miss and a write is dropped.
       `add` and `incr` then return None, and `set_many` all keys. Calls that may concern a session

@@ -51,19 +51,28 @@ class Layout:
     """
 
     def __init__(
-        self, key_prefix: object, namespace: Any = None, size_max: Any = None, stale: Any = False
+        self,
+        key_prefix: object,
+        namespace: Any = None,
+        size_max: Any = None,
+        stale: Any = False,
+        local_reads: Any = True,
     ) -> None:
         self._given_namespace = namespace
         if namespace is None:
             namespace = _default_namespace(key_prefix)
         if not isinstance(namespace, str) or not namespace:
             raise ConfigError(f"NAMESPACE is {namespace!r}; it must be text, such as 'shop'")
-        if not isinstance(stale, bool):
-            raise ConfigError(f"STALE is {stale!r}; it must be True or False")
+        for name, switch in (("STALE", stale), ("LOCAL_READS", local_reads)):
+            if not isinstance(switch, bool):
+                raise ConfigError(f"{name} is {switch!r}; it must be True or False")
         sizes = size_max if isinstance(size_max, Mapping) else dict.fromkeys(_KINDS, size_max)
         if unknown := [kind for kind in sizes if kind not in _KINDS]:
             raise ConfigError(f"SIZE_MAX names {unknown[0]!r}; it may name {', '.join(_KINDS)}")
-        self.spaces = [Requests.of(f"{namespace}/{kind}", sizes.get(kind)) for kind in _KINDS]
+        self.spaces = [
+            Requests.of(f"{namespace}/{kind}", sizes.get(kind), local_reads and kind != "counters")
+            for kind in _KINDS
+        ]
         self._stale = stale
         # Those of REST framework and of django-ratelimit. An empty prefix would match every key.
         ratelimit = getattr(settings, "RATELIMIT_CACHE_PREFIX", "rl:")

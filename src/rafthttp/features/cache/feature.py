@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import socket
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from itertools import compress
 from typing import Final
@@ -11,14 +12,19 @@ from typing import Final
 from rafthttp.features.cache import operations, report
 from rafthttp.features.cache.clock import CacheClock
 from rafthttp.features.cache.evictions import EvictionWatch
-from rafthttp.features.cache.operations import Clear, Get, Operation, Scan
+from rafthttp.features.cache.local import link
+from rafthttp.features.cache.local.entries import SHARE
+from rafthttp.features.cache.local.holder import Holder
+from rafthttp.features.cache.local.keeper import TableKeeper
+from rafthttp.features.cache.local.reader import Reader
+from rafthttp.features.cache.operations import Clear, Fetch, Get, Operation, Scan
 from rafthttp.features.cache.records import BY_SIZE, NAMESPACES_MAX, deadline_of
 from rafthttp.features.cache.scans import Scans
 from rafthttp.features.cache.state import CacheState
 from rafthttp.features.feature import Counts, Family, Feature, Features
 from rafthttp.features.requests import split_index
 from rafthttp.raft.errors import EntryTooLargeError
-from rafthttp.raft.raft import Raft
+from rafthttp.raft.raft import Raft, leases_of
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.state.sessions.envelope import SessionRequest
 
@@ -33,6 +39,7 @@ class CacheFeature(Feature):
         clock: of the cache.
         hits: how many keys the reads of this process have found, by namespace.
         misses: how many they have not found.
+        reader: of this host's table. A member in memory has none, as a test may stop its clock.
     """
 
     requests = (operations.UseCache,)
@@ -49,6 +56,15 @@ class CacheFeature(Feature):
         self._scans = Scans()
         self._answered = features.answered
         self._has_leader: Callable[[], bool] = lambda: False
+        self._connect = features.connect
+        self.reader = None if features.is_in_memory else Reader()
+        self._holder: Holder | None = None
+
+    def attach(self, raft: Raft, last_call: Callable[[str], int]) -> None:
+        """Watch the log for what concerns the tables (`Feature.attach`)."""
+        if self.reader is not None:
+            keeper = TableKeeper(raft, self.state, self._answered, last_call(SHARE))
+            self._holder = Holder(self._cluster, self.clock, leases_of(raft), keeper, self._count)
 
     def start(self, tasks: Supervisor, has_leader: Callable[[], bool], raft: Raft | None) -> None:
         """In a member, remove expired keys, and warn of evictions (`Feature.start`)."""
@@ -60,6 +76,32 @@ class CacheFeature(Feature):
             tasks.keep("reports its clock", partial(self.clock.answer_polls, raft))
             self._evictions = EvictionWatch(self.state, raft)
             tasks.keep("warns of evictions", self._evictions.run, is_needed=False)
+        if self.reader is not None and self._connect is not None:
+            follow = partial(link.follow, self.reader, partial(self._connect, "cache"))
+            tasks.keep("reports local reads", follow, is_needed=False)
+        if self.reader is not None and (holder := self._holder) is not None:
+            count = partial(holder.serve_here, self.reader)
+            tasks.keep("reports local reads", count, is_needed=False)
+            tasks.keep("renews its lease", partial(holder.renew, tasks.owner), is_needed=False)
+
+    async def lead(self, members: Mapping[str, bool | None]) -> None:
+        """Decide whether there may be leases (`Feature.lead`)."""
+        if self._holder is not None:
+            await self._holder.lead(members)
+
+    async def serve(self, sock: socket.socket) -> None:
+        """Give a process the table (`Feature.serve`)."""
+        if self._holder is not None:
+            await self._holder.serve(sock)
+
+    async def close(self, seconds: float) -> None:
+        """End the lease (`Feature.close`)."""
+        self.abandon()
+
+    def abandon(self) -> None:
+        """Do the same as `close`."""
+        if self._holder is not None:
+            self._holder.close()
 
     def answer_stale(self, operation: Operation) -> bytes | None:
         """Answer a read at once, unless this copy lacks an answer of its host, or a key may be due.
@@ -76,6 +118,7 @@ class CacheFeature(Feature):
                 return None
             now_ns = max(self.clock.least_ns(), self.state.clock_ns)
             found = self._find(operation, now_ns)
+        self._add_to_table(operation)
         return self._answer(operation, now_ns, found)
 
     async def answer(
@@ -114,8 +157,19 @@ class CacheFeature(Feature):
         return operations.encode_result((number, position, list(compress(keys, found))))
 
     async def _read(self, get: Get, seconds: float) -> bytes:
+        holder = self._holder if isinstance(get, Fetch) else None
+        if holder is not None and (found := holder.fetch(get)) is not None:
+            return self._answer(get, self.state.clock_ns, found)
         await self._calls.read_index(timeout=seconds)
-        return self._answer(get, *await self._alive(get, seconds))
+        answer = self._answer(get, *await self._alive(get, seconds))
+        self._add_to_table(get)
+        return answer
+
+    def _add_to_table(self, get: Get) -> None:
+        if isinstance(get, Fetch) and self._holder is not None:
+            self._holder.fill(get)
+        elif isinstance(get, Fetch) and self.reader is not None:
+            self.reader.ask_for(get)
 
     async def _alive(self, get: Get, seconds: float) -> tuple[int, list[bytes | None]]:
         """Return the time and the records. The log decides on keys that may be due."""
@@ -171,8 +225,10 @@ class CacheFeature(Feature):
         return report.summarize_cache(figures), "the cache" if figures else None
 
     def metrics(self) -> Iterable[Family]:
-        """Return the figures of each namespace."""
-        return report.cache_metrics(report.figures_of(self.state.namespaces, [self.counts()]))
+        """Return the figures of each namespace, and of local reads."""
+        yield from report.cache_metrics(report.figures_of(self.state.namespaces, [self.counts()]))
+        if self._holder is not None:
+            yield from self._holder.metrics()
 
 
 def _has_due(found: list[bytes | None], now_ns: int) -> bool:

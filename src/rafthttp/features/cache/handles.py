@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any, TypeVar, overload
 
 from rafthttp.features.cache.arguments import Value
+from rafthttp.features.cache.local.reader import Reader
 from rafthttp.features.cache.requests import Request, Requests
 from rafthttp.raft.support.durations import Duration
 
@@ -34,15 +35,23 @@ class Cache:
     """
 
     def __init__(
-        self, send: Callable[[Request[Any]], bytes], requests: Requests | None = None
+        self,
+        send: Callable[[Request[Any]], bytes],
+        requests: Requests | None = None,
+        reader: Callable[[], Reader | None] = lambda: None,
     ) -> None:
         self._send = send
         self._requests = requests or Requests()
+        self._reader = reader
 
     def _run(self, request: Request[_T]) -> _T:
+        if found := request.look_up(self._reader):
+            return found[0]
         return request.result(self._send(request))
 
-    def namespace(self, name: str, *, size_max: int | str | None = None) -> Cache:
+    def namespace(
+        self, name: str, *, size_max: int | str | None = None, local_reads: bool = False
+    ) -> Cache:
         """Return the cache with the keys of another namespace. Nothing is sent.
 
         Beyond its limit, a namespace evicts the oldest keys of its fullest size class. Values of up
@@ -54,8 +63,12 @@ class Cache:
             size_max: the limit, such as `"256MiB"`. A key counts as its own size, that of its value
                 and 200 bytes. Writes set this limit, but lower it only once none has named the
                 higher one for an hour. Without one, the namespace keeps its limit, at first 64 MiB.
+            local_reads: whether `get` and `get_many` read shared memory on a member's host, which
+                is many times as fast. They stay up to date if clocks run at about the same speed.
+                Each write to the namespace then waits for all hosts that read in this way. A
+                client must have been created with the node.
         """
-        return Cache(self._send, Requests.of(name, size_max))
+        return Cache(self._send, Requests.of(name, size_max, local_reads), self._reader)
 
     @overload
     def get(self, key: str, *, stale: bool = False) -> Value | None: ...
@@ -148,17 +161,25 @@ class AsyncCache:
     """`Cache` for `await`, with the same arguments: `Node.cache` and `AsyncClient.cache`."""
 
     def __init__(
-        self, send: Callable[[Request[Any]], Awaitable[bytes]], requests: Requests | None = None
+        self,
+        send: Callable[[Request[Any]], Awaitable[bytes]],
+        requests: Requests | None = None,
+        reader: Callable[[], Reader | None] = lambda: None,
     ) -> None:
         self._send = send
         self._requests = requests or Requests()
+        self._reader = reader
 
     async def _run(self, request: Request[_T]) -> _T:
+        if found := request.look_up(self._reader):
+            return found[0]
         return request.result(await self._send(request))
 
-    def namespace(self, name: str, *, size_max: int | str | None = None) -> AsyncCache:
+    def namespace(
+        self, name: str, *, size_max: int | str | None = None, local_reads: bool = False
+    ) -> AsyncCache:
         """Return the cache with the keys of another namespace; see `Cache.namespace`."""
-        return AsyncCache(self._send, Requests.of(name, size_max))
+        return AsyncCache(self._send, Requests.of(name, size_max, local_reads), self._reader)
 
     @overload
     async def get(self, key: str, *, stale: bool = False) -> Value | None: ...

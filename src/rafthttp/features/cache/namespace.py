@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextvars import ContextVar
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
@@ -34,6 +35,9 @@ write of the earlier release would otherwise evict keys."""
 
 _OLDEST_SHARE: Final = 64
 """`oldest` is filled with this part of all keys, and at least so many."""
+
+EVICTED: Final[ContextVar[list[tuple[Namespace, str]] | None]] = ContextVar("evicted", default=None)
+"""Collects what the running command evicts, if that sets it. Each command has its own context."""
 
 
 @dataclass
@@ -218,6 +222,8 @@ class Namespace:
         before = self.size_bytes
         if self.remove(key) > now_ns:
             self.evictions += 1
+            if (evicted := EVICTED.get()) is not None:
+                evicted.append((self, key))
         return before - self.size_bytes
 
     def _pop(self, key: str) -> bytes:

@@ -70,6 +70,13 @@ class Get(_Operation):
     is_query: ClassVar[bool] = True
 
 
+class Fetch(Get):
+    """Read keys that the table of the caller's host lacks, by its lease if possible, and add them.
+
+    It is only sent while that lease runs, so all members know it.
+    """
+
+
 class Scan(_Operation):
     """List some keys with a prefix; it is never in the log. `scans.py` has the rules.
 
@@ -248,7 +255,7 @@ def list_keys(key: str, length: int) -> list[str]:
 
 
 Change: TypeAlias = Store | Increase | Touch | Delete | Clear | Hit | Announce | Append
-Operation: TypeAlias = Get | Scan | Change
+Operation: TypeAlias = Get | Fetch | Scan | Change
 
 
 class UseCache(Use, frozen=True):

@@ -38,6 +38,8 @@ KEY_COST_BYTES: Final = 200
 BY_SIZE: Final = 7
 """From this version of `ClusterState` on, the cache evicts by size, has pools and scans, names
 the log index in the answer to a change, and trusts no single clock."""
+LOCAL_READS: Final = 9
+"""From this version on, namespaces can be shared, and leaders honour host leases."""
 LEAP_NS: Final = 2 * 10**9
 """How far the clock of one leader can move the time in the log ahead (`clock.py`)."""
 CLOCKS_MIN: Final = 3

@@ -19,7 +19,9 @@ from rafthttp.features.cache.arguments import (
     checked_keys,
     ttl_ns_of,
 )
-from rafthttp.features.cache.operations import Change, Get, Operation
+from rafthttp.features.cache.local.reader import Reader
+from rafthttp.features.cache.local.table import has_lease
+from rafthttp.features.cache.operations import Change, Fetch, Get, Operation
 from rafthttp.features.cache.records import NEVER, deadline_of
 from rafthttp.features.cache.windows import MovingWindow, SlidingWindow
 from rafthttp.features.requests import Use
@@ -47,9 +49,32 @@ class Request(Generic[_T]):
         self._convert = convert
         arguments.check_call_size(len(self.data))
 
+    def look_up(self, reader_of: Callable[[], Reader | None]) -> tuple[_T] | None:
+        """Return the result, if the request need not be sent."""
+        return None
+
     def result(self, answer: bytes) -> _T:
         """Return the result in an answer, or raise its exception."""
         return self._convert(operations.result_of(answer))
+
+
+class LocalRead(Request[_T]):
+    """A read of values that the table of this host may answer."""
+
+    __slots__ = ()
+
+    operation: Get
+
+    def look_up(self, reader_of: Callable[[], Reader | None]) -> tuple[_T] | None:
+        """Return the result if the table has it. Otherwise let the member add the keys."""
+        if (reader := reader_of()) is not None:
+            get = self.operation
+            if (found := reader.find(get.namespace, get.keys)) is not None:
+                return (self._convert((0, found)),)
+            if has_lease(reader.memory):
+                self.operation = Fetch(get.namespace, get.keys)
+                self.data = operations.encode(self.operation)
+        return None
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,27 +84,32 @@ class Requests:
     Attributes:
         name: of the namespace.
         size_bytes_max: its limit, or 0 to leave that as it is.
+        local_reads: whether `get` and `get_many` make a `LocalRead`.
     """
 
     name: str = "default"
     size_bytes_max: int = 0
+    local_reads: bool = False
 
     @classmethod
-    def of(cls, name: str, size_max: int | str | None) -> Requests:
+    def of(cls, name: str, size_max: int | str | None, local_reads: object = False) -> Requests:
         """Check the arguments of `Cache.namespace`."""
         size = 0 if size_max is None else arguments.checked_size(size_max)
-        return cls(arguments.checked_name(name), size)
+        if not isinstance(local_reads, bool):
+            raise ConfigError(f"local_reads is {local_reads!r:.100}; it must be True or False")
+        return cls(arguments.checked_name(name), size, local_reads)
 
-    def _read(
-        self, key: str, convert: Callable[[bytes | None, int], _T], is_stale: bool = False
-    ) -> Request[_T]:
+    def _read(self, key: str, convert: Callable[[bytes | None, int], _T]) -> Request[_T]:
         operation = Get(self.name, [checked_key(key)])
-        return Request(operation, lambda found: convert(found[1][0], found[0]), bool(is_stale))
+        return Request(operation, lambda found: convert(found[1][0], found[0]))
 
     def get(self, key: str, default: _T, is_stale: bool) -> Request[Value | _T]:
         """Return the request for the value of a key."""
-        return self._read(
-            key, lambda one, _: default if one is None else arguments.decode_value(one), is_stale
+        kind = LocalRead if self.local_reads else Request
+        return kind(
+            Get(self.name, [checked_key(key)]),
+            lambda found: default if (one := found[1][0]) is None else arguments.decode_value(one),
+            bool(is_stale),
         )
 
     def get_many(self, keys: Iterable[str], is_stale: bool) -> Request[dict[str, Value]]:
@@ -90,7 +120,8 @@ class Requests:
             pairs = zip(checked, found[1], strict=True)
             return {key: arguments.decode_value(one) for key, one in pairs if one is not None}
 
-        return Request(Get(self.name, checked), convert, bool(is_stale))
+        kind = LocalRead if self.local_reads else Request
+        return kind(Get(self.name, checked), convert, bool(is_stale))
 
     def ttl(self, key: str) -> Request[float | None]:
         """Return the request for the seconds that a key has left."""

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Collection
+
 from rafthttp.features.cache import operations, pools
-from rafthttp.features.cache.namespace import Namespace
+from rafthttp.features.cache.namespace import EVICTED, Namespace
 from rafthttp.features.cache.records import BY_SIZE, CLOCKS_MIN, LEAP_NS, NAMESPACES_MAX
 from rafthttp.features.requests import with_index
 from rafthttp.raft.errors import OverloadedError
@@ -27,6 +29,41 @@ class CacheState(Expiring, FeatureState):
     """The log index of the open poll (`clock.py`), or 0."""
     clocks: dict[str, int]
     """The time of day that each host has reported in it."""
+    shared_namespaces: dict[str, None]
+    """The names of those that tables may have, and whose changes wait for holders of leases."""
+    lease_members: list[str]
+    """The ids of the members that have shown a leader that they know leases."""
+
+    def watch_evictions(self, take: Callable[[str, Collection[str] | None], object] | None) -> None:
+        """Pass on each shared namespace with the keys that it loses, or with None for all."""
+        self._observer = take
+
+    def _report_evictions(self, name: str, keys: Collection[str] | None) -> None:
+        if name in self.shared_namespaces and (take := getattr(self, "_observer", None)):
+            take(name, keys)
+
+    def _report_evicted(self) -> None:
+        if evicted := EVICTED.get():
+            names = {id(space): name for name, space in self.namespaces.items()}
+            for space, key in evicted:
+                self._report_evictions(names[id(space)], (key,))
+
+    @command
+    def share_cache(self, names: list[str]) -> None:
+        """Let tables have the keys of more namespaces, up to `NAMESPACES_MAX` in all."""
+        for name in names:
+            if len(self.shared_namespaces) < NAMESPACES_MAX:
+                self.shared_namespaces[name] = None
+
+    @command
+    def unshare_cache(self) -> None:
+        """Share no namespace until a host asks for it again."""
+        self.shared_namespaces = {}
+
+    @command
+    def confirm_lease_members(self, ids: list[str]) -> None:
+        """Replace `lease_members`."""
+        self.lease_members = ids
 
     def advance_clock(self, least_ns: int) -> int:
         """Ignore the time of an entry that leaps ahead (`Expiring.advance_clock`)."""
@@ -62,6 +99,8 @@ class CacheState(Expiring, FeatureState):
         """Apply one of `operations.Change`, and return its answer; see `with_index`."""
         change = operations.decode_change(operation)
         now_ns = self.advance_clock(least_ns)
+        if self.shared_namespaces:
+            EVICTED.set([])
         known = self.namespaces.get(change.namespace)
         space, entry = known or Namespace(), self.entry
         is_by_size = entry.version >= BY_SIZE
@@ -90,6 +129,7 @@ class CacheState(Expiring, FeatureState):
                 self._count(space, growth)
                 if growth > 0 and self.pool_bytes[space.pool] > space.size_bytes_max:
                     self._make_room(space, change, growth, now_ns)
+        self._report_evicted()
         return with_index(answer, entry.index) if is_by_size else answer
 
     def _broadcast(self, topic: str, body: bytes) -> None:
@@ -111,10 +151,13 @@ class CacheState(Expiring, FeatureState):
     def trim_cache(self, least_ns: int) -> None:
         """Remove some keys that have expired, or that exceed a lowered limit."""
         now_ns, left = self.advance_clock(least_ns), REMOVALS_MAX
+        if self.shared_namespaces:
+            EVICTED.set([])
         for space in self.namespaces.values():
             size_bytes = space.size_bytes
             left -= space.trim(now_ns, left)
             self._count(space, space.size_bytes - size_bytes)
+        self._report_evicted()
 
     @command
     def rewind_cache(self) -> None:
@@ -156,4 +199,5 @@ class CacheState(Expiring, FeatureState):
             new.evictions += len(spaces[name].records)  # for the metrics and the warning
             self._count(spaces[name], -spaces[name].size_bytes)
             spaces[name].clear()
+            self._report_evictions(name, None)
         return name

@@ -31,7 +31,7 @@ CONFIRMATION: Final = ("Raft-Stream", "calls")
 """Members in Go and of earlier versions ignore the query, and accept a Raft stream without this."""
 
 RECEIPT: Final = "receipt"
-OPERATIONS: Final = ("ping", "apply", "read_index", RECEIPT)
+OPERATIONS: Final = ("ping", "apply", "read_index", RECEIPT, "lease")
 """The code of a call is its position here. All other operations need a signed request."""
 
 CLIENT_QUERY: Final = "stream=client"

@@ -46,6 +46,7 @@ from rafthttp.raft.types import Index, Leader, ServerAddress, ServerID
 VERSION: Final = 1
 APPLY: Final = "apply"
 READ_INDEX: Final = "read_index"
+LEASE: Final = "lease"
 
 _OK: Final = 0
 _RAISED: Final = 1
@@ -175,6 +176,19 @@ def decode_read_index(body: bytes) -> tuple[float, Asker | None]:
         raise ForwardFormatError("the timeout is out of bounds")
     is_asker = [type(field) for field in rest[:3]] == [str, int, int]
     return milliseconds / 1000, Asker(*rest[:3]) if is_asker else None
+
+
+def encode_lease(asker: Asker, horizon_ns: int) -> bytes:
+    """Encode the request for a host lease. Its answer is that of `read_index`."""
+    return msgpack.packb((VERSION, horizon_ns, *asker))
+
+
+def decode_lease(body: bytes) -> tuple[Asker, int]:
+    """Decode what `encode_lease` wrote, or raise `ForwardFormatError`."""
+    fields = _unpack(body, 5)[1:5]
+    if [type(field) for field in fields] != [int, str, int, int]:
+        raise ForwardFormatError("the request for a lease has other fields")
+    return Asker(*fields[1:]), fields[0]
 
 
 def encode_answers(answers: Sequence[object]) -> bytes:

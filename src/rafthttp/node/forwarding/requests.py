@@ -337,8 +337,18 @@ class LeaderClient:
             RaftError: always definite, as a read changes nothing.
         """
         body = messages.encode_read_index(timeout, self.asker())
+        return await self._ask_for_index(leader, messages.READ_INDEX, body, timeout)
+
+    async def lease(self, leader: Leader, timeout: float, horizon_ns: int) -> Index:
+        """Ask the leader for a host lease; otherwise the same as `read_index`."""
+        if (asker := self.asker()) is None:
+            raise UnknownLeaderError("this server follows no leader")
+        body = messages.encode_lease(asker, horizon_ns)
+        return await self._ask_for_index(leader, messages.LEASE, body, timeout)
+
+    async def _ask_for_index(self, leader: Leader, op: str, body: bytes, timeout: float) -> Index:
         response = await self.calls.call(
-            self.locate(leader), messages.READ_INDEX, body, timeout, _INDEX_RESPONSE_BYTES_MAX
+            self.locate(leader), op, body, timeout, _INDEX_RESPONSE_BYTES_MAX
         )
         return messages.decode_index(leader, messages.body_of(leader, response))
 

@@ -41,9 +41,10 @@ from rafthttp.node.workers.forks import keep_from_children
 from rafthttp.node.workers.host import Host
 from rafthttp.node.workers.launch import Order
 from rafthttp.node.workers.log_lines import LOG_FORMAT
-from rafthttp.node.workers.messages import Report, framed
+from rafthttp.node.workers.messages import Report
 from rafthttp.node.workers.starting import Starting
 from rafthttp.raft.errors import RaftHttpError
+from rafthttp.raft.support.frames import framed
 
 _IMPORT_SECONDS_MAX: Final = 60
 """An import that hangs must not keep others from starting a member."""

@@ -14,9 +14,9 @@ from rafthttp.node.monitoring.poll import IGNORED_ERRORS, OUTAGE
 from rafthttp.node.parts import NodeParts
 from rafthttp.node.served import ServedNode
 from rafthttp.node.workers import questions
-from rafthttp.node.workers.messages import framed, receive_frame
 from rafthttp.node.workers.questions import Question, Reply, decode, encode
 from rafthttp.raft.errors import Outcome, RaftHttpError, VersionError
+from rafthttp.raft.support.frames import framed, receive_frame
 
 
 async def answer_call(node: ServedNode, name: str, body: bytes) -> bytes:

@@ -18,7 +18,7 @@ from rafthttp.http.streams.call_frames import CLIENT_OPERATIONS
 from rafthttp.node.assembly import FORWARD_EXTRA_BYTES
 from rafthttp.node.served import ServedNode, refusal_of_other
 from rafthttp.node.workers.client_frames import ClientHello, welcome
-from rafthttp.node.workers.messages import receive_frame
+from rafthttp.raft.support.frames import receive_frame
 from rafthttp.raft.transport.socket_stream import TransportStream
 
 
@@ -47,6 +47,17 @@ class LocalClients:
         stream.write(welcome(b"" if self._node._runner.keeps_data else self._memory))
         answer = answer_by(self._forward, Headers(()), Principal(hello.name), hello.name)
         self._calls.serve(stream, answer, self._node.timeout)
+
+    async def serve_feature(self, sock: socket.socket, descriptors: list[int]) -> None:
+        """Pass a connection to the feature that it names, unless it is for another node."""
+        for descriptor in descriptors:
+            os.close(descriptor)
+        name, hello = await receive_frame(sock, tuple[str, ClientHello])
+        running = self._node._runner.running
+        if running is None or refusal_of_other(self._node, hello.server_id, hello.address):
+            return
+        if running.features is not None and name in running.features.by_name:
+            await running.features.by_name[name].serve(sock)
 
     async def close(self) -> None:
         """End all connections, each once its call is answered."""

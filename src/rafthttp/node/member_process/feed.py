@@ -19,7 +19,7 @@ from rafthttp.node.member_process.feed_cursor import Cursor
 from rafthttp.node.member_process.status import status_of
 from rafthttp.node.served import ServedNode
 from rafthttp.node.workers.link_format import Answer, Begin, Channel, ToMember, ToWorker
-from rafthttp.node.workers.messages import Hello, Welcome, framed
+from rafthttp.node.workers.messages import Hello, Welcome
 from rafthttp.raft.errors import (
     CommandError,
     ForwardError,
@@ -31,6 +31,7 @@ from rafthttp.raft.errors import (
     describe_failure,
 )
 from rafthttp.raft.raft import applied_reader
+from rafthttp.raft.support.frames import framed
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.types import State

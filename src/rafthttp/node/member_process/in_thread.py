@@ -160,6 +160,7 @@ class MemberThread:
         services: dict[bytes, Serve] = {
             messages.PASSED: passed.serve,
             messages.CLIENT: clients.serve,
+            messages.FEATURE: clients.serve_feature,
             messages.QUESTION: partial(serve_question, node),
         }
         server = LocalServer(node._host.place(), services, "the member's thread")

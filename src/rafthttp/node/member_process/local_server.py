@@ -14,6 +14,7 @@ from typing import Final, TypeAlias
 from rafthttp.node.workers.forks import keep_from_children
 from rafthttp.node.workers.place import Place
 from rafthttp.raft.storage.private_files import FILE_MODE
+from rafthttp.raft.support.frames import receive_descriptors
 from rafthttp.raft.support.supervisor import Supervisor
 
 Serve: TypeAlias = Callable[[socket.socket, list[int]], Awaitable[None]]
@@ -71,7 +72,7 @@ class LocalServer:
         with sock, suppress(ConnectionError):
             if not _is_own_user(sock):
                 return
-            kind, descriptors = await _first_byte(sock)
+            kind, descriptors = await receive_descriptors(sock, 1)
             if (serve := self._services.get(kind)) is not None:
                 await serve(sock, descriptors)
             else:
@@ -85,19 +86,3 @@ def _is_own_user(sock: socket.socket) -> bool:
         return True
     _, user, _ = struct.unpack("iII", sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
     return bool(user == os.geteuid())
-
-
-async def _first_byte(sock: socket.socket) -> tuple[bytes, list[int]]:
-    loop = asyncio.get_running_loop()
-    while True:
-        with suppress(BlockingIOError):
-            kind, descriptors, _, _ = socket.recv_fds(sock, 1, 1)
-            for descriptor in descriptors:
-                os.set_inheritable(descriptor, False)
-            return kind, descriptors
-        readable = asyncio.Event()
-        loop.add_reader(sock.fileno(), readable.set)
-        try:
-            await readable.wait()
-        finally:
-            loop.remove_reader(sock.fileno())

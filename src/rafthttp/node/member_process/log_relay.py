@@ -19,7 +19,7 @@ from contextlib import suppress
 from typing import Any, Final, Self
 
 from rafthttp.node.workers.log_lines import IS_REPORTED, Levels, handlers_now, record_of
-from rafthttp.node.workers.messages import framed, receive_frame
+from rafthttp.raft.support.frames import framed, receive_frame
 from rafthttp.raft.support.supervisor import Supervisor
 
 _ANSWER_SECONDS: Final = 0.25

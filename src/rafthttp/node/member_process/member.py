@@ -34,10 +34,11 @@ from rafthttp.node.parts import HAND_OVER_SECONDS
 from rafthttp.node.served import ServedNode
 from rafthttp.node.workers import messages
 from rafthttp.node.workers.launch import Order
-from rafthttp.node.workers.messages import Hello, Welcome, framed, receive_frame
+from rafthttp.node.workers.messages import Hello, Welcome
 from rafthttp.node.workers.place import Occupation, Place
 from rafthttp.node.workers.processes import Process
 from rafthttp.raft.errors import ConfigError, DirectoryInUseError, RaftError
+from rafthttp.raft.support.frames import framed, receive_frame
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.types import ServerID
@@ -117,6 +118,7 @@ class Member(ABC):
             services: dict[bytes, Serve] = {
                 messages.PASSED: passed.serve,
                 messages.CLIENT: clients.serve,
+                messages.FEATURE: clients.serve_feature,
                 messages.QUESTION: partial(serve_question, node),
                 messages.WORKER: self._serve_worker,
                 messages.SUCCESSOR: self._serve_successor,

@@ -29,19 +29,13 @@ from rafthttp.node.served import ServedNode, refusal_of_other
 from rafthttp.node.workers import messages
 from rafthttp.node.workers.greeting import SILENT_SECONDS, kill_silent
 from rafthttp.node.workers.launch import Order
-from rafthttp.node.workers.messages import (
-    REPORT_SECONDS,
-    Hello,
-    Report,
-    Welcome,
-    framed,
-    receive_frame,
-)
+from rafthttp.node.workers.messages import REPORT_SECONDS, Hello, Report, Welcome
 from rafthttp.node.workers.origin import MAIN_NAMES
 from rafthttp.node.workers.place import Mark
 from rafthttp.node.workers.starting import Attempt, Starting, is_locked
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.storage.lock import LOCK_FILE
+from rafthttp.raft.support.frames import framed, receive_frame
 from rafthttp.raft.support.tasks import start_task
 
 _log: Final = logging.getLogger("rafthttp.workers")

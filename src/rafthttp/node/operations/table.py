@@ -21,7 +21,7 @@ from rafthttp.node.agreement import Agreement, answer_state_request
 from rafthttp.node.copies.repair import COPY
 from rafthttp.node.copies.reports import STATE
 from rafthttp.node.forwarding import format as messages
-from rafthttp.node.forwarding.format import APPLY, READ_INDEX
+from rafthttp.node.forwarding.format import APPLY, LEASE, READ_INDEX
 from rafthttp.node.given_state import TypedState
 from rafthttp.node.monitoring.poll import REPORT
 from rafthttp.node.operations import administrators
@@ -30,7 +30,7 @@ from rafthttp.node.operations.client_format import CALL
 from rafthttp.node.operations.clients import ClientEndpoint
 from rafthttp.node.parts import NodeOfParts, NodeParts
 from rafthttp.raft.errors import RaftError, ShutdownError
-from rafthttp.raft.raft import reads_of
+from rafthttp.raft.raft import leases_of, reads_of
 
 
 def operation_table(
@@ -54,6 +54,7 @@ def operation_table(
     table: dict[str, ForwardHandler] = {
         APPLY: partial(answer_member, apply, parts),
         READ_INDEX: partial(answer_member, read_index, parts),
+        LEASE: partial(answer_member, lease, parts),
         RECEIPT: partial(answer_member, take_receipt, parts),
         REPORT: partial(answer_member, report, parts),
         "leave": partial(administrators.answer, administrators.leave, node),
@@ -136,6 +137,12 @@ async def read_index(parts: NodeParts, request: ForwardRequest) -> ForwardRespon
     if asker is None or asker.commit_index < index:
         raft.flush_commit()  # the follower that asked waits until it hears of this commit
     return ForwardResponse(200, messages.encode_answers([index]))
+
+
+async def lease(parts: NodeParts, request: ForwardRequest) -> ForwardResponse:
+    """Grant a host lease, and return its read index."""
+    granting = leases_of(parts.raft).grant(*messages.decode_lease(request.body))
+    return ForwardResponse(200, messages.encode_answers([await _result_or_error(granting)]))
 
 
 async def take_receipt(parts: NodeParts, request: ForwardRequest) -> ForwardResponse:

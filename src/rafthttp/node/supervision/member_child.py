@@ -20,11 +20,12 @@ from rafthttp.node.supervision.children import Children
 from rafthttp.node.supervision.release import Release
 from rafthttp.node.workers import messages
 from rafthttp.node.workers.launch import Order, member_command
-from rafthttp.node.workers.messages import REPORT_SECONDS, Hello, Report, Supervision, receive_frame
+from rafthttp.node.workers.messages import REPORT_SECONDS, Hello, Report, Supervision
 from rafthttp.node.workers.origin import Origin
 from rafthttp.node.workers.place import Place
 from rafthttp.node.workers.processes import Process
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.support.frames import receive_frame
 from rafthttp.raft.support.tasks import start_task
 
 

@@ -11,7 +11,8 @@ from __future__ import annotations
 import msgspec
 
 from rafthttp.http.streams.call_frames import frame
-from rafthttp.node.workers.messages import CLIENT, framed
+from rafthttp.node.workers.messages import CLIENT
+from rafthttp.raft.support.frames import framed
 
 
 class ClientHello(msgspec.Struct, frozen=True):

@@ -8,17 +8,20 @@ import signal
 import socket
 import threading
 import time
+from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from typing import Final
 
 from msgspec.structs import replace
 
 from rafthttp.features.answered import Answered
+from rafthttp.node.workers.client_frames import ClientHello
 from rafthttp.node.workers.launch import POLL_SECONDS
-from rafthttp.node.workers.messages import WORKER, Hello, Welcome, framed, read_frame
+from rafthttp.node.workers.messages import FEATURE, WORKER, Hello, Welcome
 from rafthttp.node.workers.place import Place
 from rafthttp.node.workers.processes import Process
 from rafthttp.raft.errors import ShutdownError
+from rafthttp.raft.support.frames import framed, read_frame
 
 _log: Final = logging.getLogger("rafthttp.workers")
 
@@ -68,6 +71,20 @@ def greet(
             silence.check()
             stop.wait(POLL_SECONDS)
     raise ShutdownError("this worker is stopping")
+
+
+def connect_feature(place: Callable[[], Place], hello: ClientHello, name: str) -> socket.socket:
+    """Return a connection to a feature of the member. It does not block, and neither does this.
+
+    Raises:
+        OSError: no member listens, or it is busy.
+        ConfigError: a setting is malformed.
+    """
+    with ExitStack() as stack:
+        sock = stack.enter_context(place().connect(0))
+        sock.sendall(FEATURE + framed((name, hello)))
+        stack.pop_all()
+    return sock
 
 
 def kill_silent(occupant: Process) -> None:

@@ -40,13 +40,14 @@ from rafthttp.node.settings import NodeSettings
 from rafthttp.node.workers.greeting import LOOK_SECONDS, greet
 from rafthttp.node.workers.launch import POLL_SECONDS, Order, import_django_urls, launch
 from rafthttp.node.workers.log_lines import follow_log, log_to_server
-from rafthttp.node.workers.messages import NOTICE, Hello, framed
+from rafthttp.node.workers.messages import NOTICE, Hello
 from rafthttp.node.workers.origin import Origin
 from rafthttp.node.workers.place import Mark, Place
 from rafthttp.node.workers.processes import Process, birth, master, supervisor, tell_supervisor
 from rafthttp.raft.errors import ConfigError, ShutdownError
 from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.support.backoff import backoff
+from rafthttp.raft.support.frames import framed
 from rafthttp.raft.support.generations import generation
 from rafthttp.raft.support.inputs import parse_switch
 from rafthttp.raft.support.threads import start_thread

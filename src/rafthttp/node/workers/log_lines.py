@@ -18,9 +18,10 @@ from typing import Final
 
 import msgspec
 
-from rafthttp.node.workers.messages import LOG, framed, read_frame
+from rafthttp.node.workers.messages import LOG
 from rafthttp.node.workers.place import Place
 from rafthttp.raft.support.backoff import backoff
+from rafthttp.raft.support.frames import framed, read_frame
 from rafthttp.raft.support.generations import generation
 
 LOG_FORMAT: Final = "%(asctime)s [%(process)d] %(levelname)s %(name)s: %(message)s"

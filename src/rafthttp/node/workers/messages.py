@@ -6,10 +6,7 @@ one end, so a message only ever gains fields, and these have defaults.
 
 from __future__ import annotations
 
-import asyncio
-import socket
-import struct
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -29,6 +26,8 @@ LOG: Final = b"L"
 """A worker offers to log the member's lines (`log_lines.py`)."""
 QUESTION: Final = b"Q"
 """One question of `questions.py` and its answer follow."""
+FEATURE: Final = b"F"
+"""The name of a feature and a `ClientHello` follow. Then `Feature.serve` has the connection."""
 
 BEGIN: Final = b"B"
 STOP: Final = b"S"
@@ -36,10 +35,6 @@ STOP: Final = b"S"
 
 REPORT_SECONDS: Final = 1.0
 """Between two reports of that member."""
-
-_LENGTH: Final = struct.Struct(">I")
-
-_T = TypeVar("_T")
 
 
 class Hello(msgspec.Struct, frozen=True):
@@ -158,51 +153,3 @@ class Report(msgspec.Struct, frozen=True):
     is_replaced: bool = False
     jobs_in_workers: bool | None = None
     modules: tuple[str, ...] = ()
-
-
-def framed(value: object) -> bytes:
-    """Return a message with its length in front."""
-    data = msgspec.msgpack.encode(value)
-    return _LENGTH.pack(len(data)) + data
-
-
-def read_frame(sock: socket.socket, kind: type[_T]) -> _T:
-    """Read one message from a blocking socket, and nothing behind it.
-
-    Raises:
-        OSError: the connection has ended, or the message cannot be read.
-    """
-
-    def exactly(size: int) -> bytearray:
-        data = bytearray()
-        while len(data) < size:
-            data += _some(sock.recv(size - len(data)))
-        return data
-
-    return _decode(exactly(_LENGTH.unpack(exactly(_LENGTH.size))[0]), kind)
-
-
-async def receive_frame(sock: socket.socket, kind: type[_T]) -> _T:
-    """Do the same as `read_frame`, with a socket that does not block."""
-    loop = asyncio.get_running_loop()
-
-    async def exactly(size: int) -> bytearray:
-        data = bytearray()
-        while len(data) < size:
-            data += _some(await loop.sock_recv(sock, min(size - len(data), 1 << 18)))
-        return data
-
-    return _decode(await exactly(_LENGTH.unpack(await exactly(_LENGTH.size))[0]), kind)
-
-
-def _some(piece: bytes) -> bytes:
-    if not piece:
-        raise ConnectionResetError("the other process has closed the connection")
-    return piece
-
-
-def _decode(data: bytearray, kind: type[_T]) -> _T:
-    try:
-        return msgspec.msgpack.decode(data, type=kind)
-    except msgspec.MsgspecError as error:
-        raise ConnectionError(f"a message of the other process cannot be read: {error}") from None

@@ -27,9 +27,10 @@ from rafthttp.http.messages import NOTHING_DONE, Response, text_response
 from rafthttp.http.probes import is_probe
 from rafthttp.http.streams.handshake import printable, response_parser
 from rafthttp.node.workers.host import Host
-from rafthttp.node.workers.messages import PASSED, framed
+from rafthttp.node.workers.messages import PASSED
 from rafthttp.node.workers.place import Mark
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.support.frames import framed
 
 CONFIRMED: Final = b"+"
 

@@ -15,8 +15,9 @@ from rafthttp.features.feature import no_reports
 from rafthttp.node.forwarding.format import Failure
 from rafthttp.node.membership.health import ClusterHealth
 from rafthttp.node.serving import Standing
-from rafthttp.node.workers.messages import QUESTION, framed, read_frame
+from rafthttp.node.workers.messages import QUESTION
 from rafthttp.node.workers.place import Place
+from rafthttp.raft.support.frames import framed, read_frame
 from rafthttp.raft.types import Leader, ServerAddress, ServerID
 
 OVERVIEW: Final = "overview"

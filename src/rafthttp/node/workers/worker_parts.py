@@ -28,7 +28,10 @@ from rafthttp.node.serving import Standing
 from rafthttp.node.settings import NO_ADDRESS
 from rafthttp.node.web_server import call_while_port_is_closed
 from rafthttp.node.workers import questions
+from rafthttp.node.workers.client_frames import ClientHello
+from rafthttp.node.workers.greeting import connect_feature
 from rafthttp.node.workers.link import Link
+from rafthttp.node.workers.place import Place
 from rafthttp.node.workers.questions import MemberStatus, Question, Reply, decode, encode
 from rafthttp.raft.errors import Outcome, RaftError
 from rafthttp.raft.support.supervisor import Supervisor
@@ -51,6 +54,7 @@ class WorkerParts:
         tasks: those of the node.
         timeout: that of the node.
         answered: has joined the member's table.
+        place: returns where the member listens.
 
     Attributes:
         status: the latest that the member has sent.
@@ -65,6 +69,7 @@ class WorkerParts:
         tasks: Supervisor,
         timeout: float,
         answered: Answered,
+        place: Callable[[], Place],
     ) -> None:
         self._link = link
         self._timeout = timeout
@@ -74,7 +79,8 @@ class WorkerParts:
         self.status = decode(link.status, MemberStatus)
         link.on_status = lambda: self._note(decode(link.status, MemberStatus))
         self.name = tasks.owner = f"{self.status.id} (worker {os.getpid()})"
-        self.features = Features(node, typed.cluster, self.name, answered=answered)
+        connect = partial(connect_feature, place, ClientHello(self.name, self.status.id))
+        self.features = Features(node, typed.cluster, self.name, answered=answered, connect=connect)
         self._typed = typed
         typed.withheld = lambda: self.status.standing.withheld
         self._note(self.status)

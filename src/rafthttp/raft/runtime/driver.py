@@ -150,6 +150,8 @@ class Driver:
         self.closed = False
         self.last_snapshot: tuple[float, Callable[[], bool]] | None = None
         """The seconds for a snapshot at the shutdown, and what says whether to take one."""
+        self.on_elected: Callable[[], None] | None = None
+        """Called at the first entry of each leadership, before any server has it."""
 
     def start(self) -> None:
         """Start the transport, the snapshots and the first turn."""
@@ -364,6 +366,8 @@ class Driver:
         """
         again = ready.soft_state is not None or ready.configuration_changed
         if ready.noop is not None:
+            if self.on_elected is not None:
+                self.on_elected()
             record = encode_log(ready.noop, self.core.term, LogType.NOOP, b"", b"", self._wall_ns())
             self.cache.append([record], [decode_log(record)])
         if ready.soft_state is not None or ready.configuration_changed:

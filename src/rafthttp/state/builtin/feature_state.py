@@ -17,7 +17,7 @@ class FeatureState(StateMachine):
             List those that are frequent, so that they cost the other features nothing.
     """
 
-    __slots__ = ()
+    __slots__ = ("_observer",)  # for a feature of this process; it is no part of the state
 
     quiet_commands: ClassVar[tuple[str, ...]] = ()
 

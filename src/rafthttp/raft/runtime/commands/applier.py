@@ -47,6 +47,7 @@ class Applier:
         on_batch: called after each batch.
         replacements: how often the whole state was replaced.
         on_progress: called after each batch and each replacement, behind the results.
+        on_doubt: see `doubt`.
         ended: whether the state machine must no longer be used, because it failed or the server
             stops.
         has_failed: whether it has failed, perhaps in the middle of an entry.
@@ -89,6 +90,12 @@ class Applier:
         self.on_batch: Callable[[], None] | None = None
         self.replacements = 0
         self.on_progress: Callable[[], None] | None = None
+        self.on_doubt: Callable[[], None] | None = None
+
+    def doubt(self) -> None:
+        """Report that what was read of the state no longer counts: it is replaced or withheld."""
+        if self.on_doubt is not None:
+            self.on_doubt()
 
     def advance(self, to: Index) -> None:
         """Apply everything up to `to`, which is committed."""
@@ -126,6 +133,7 @@ class Applier:
         """
         self._holder.release()
         if applied is not None:
+            self.doubt()
             self.applied = self._target = applied
             self.replacements += 1
             self.withheld = None

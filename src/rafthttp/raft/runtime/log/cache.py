@@ -8,6 +8,7 @@ decoded only once.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from rafthttp.raft.types import Index, Log
@@ -53,6 +54,8 @@ class LogCache:
         self._bytes = 0
         self._retained_bytes_max = retained_bytes_max
         self._unapplied_bytes_max = unapplied_bytes_max
+        self.on_append: Callable[[list[Log]], None] | None = None
+        """Gets all new entries of the log, before this server sends or acknowledges them."""
 
     @property
     def last(self) -> Index:
@@ -91,6 +94,8 @@ class LogCache:
         self._records += records
         self._logs += logs
         self._bytes += size_of(records)
+        if self.on_append is not None:
+            self.on_append(logs)
 
     def replace_from(self, index: Index, records: list[bytes], logs: list[Log]) -> None:
         """Replace all records from `index` on."""

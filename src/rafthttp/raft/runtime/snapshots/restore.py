@@ -124,6 +124,7 @@ class StateRestorer:
             with suppress(NothingNewToSnapshotError):
                 await owner.snapshots.take()
         await owner.applier.hold()
+        owner.applier.doubt()
         previous = PreviousState(self._fsm, owner, worker, self._set_progress)
         has_begun = False
 
@@ -281,6 +282,8 @@ class StateRestorer:
         try:
             try:
                 await worker.call(snapshot_bytes.copy, source, target, progress)
+                while (left_ns := core.leases.free_ns - owner.now_ns()) > 0:  # noqa: ASYNC110 - a timer may be early
+                    await asyncio.sleep(left_ns / 1e9 + 0.001)
                 self._copying = None
                 if not core.snapshots.on_restore_arrived(index, term, owner.now_ns()):
                     raise LeadershipLostError(

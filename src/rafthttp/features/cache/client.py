@@ -1,0 +1,46 @@
+"""The cache's `Part` of a client: the reader of its host's table."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from rafthttp.client.background import Background
+from rafthttp.client.sender import Sender
+from rafthttp.features.cache.local import link
+from rafthttp.features.cache.local.reader import Reader
+
+
+class CacheOfClient:
+    """Implements `Part`."""
+
+    def __init__(self, sender: Sender) -> None:
+        self._sender = sender
+        self.reader: Reader | None = None
+
+    def start(self) -> None:
+        """Wait for the first local read, if the client has a node."""
+        if (own_host := self._sender.own_host) is not None and sys.platform == "linux":
+            self.reader = Reader()
+            follow = partial(link.follow, self.reader, partial(own_host.connect_feature, "cache"))
+            self._sender.tasks.keep("reports local reads", follow, is_needed=False)
+
+    def close(self, background: Background) -> None:
+        """Wait for nothing."""
+
+    def abandon(self) -> None:
+        """Give up the table."""
+        self.reader = None
+
+
+def reader_of(background_of: Callable[[], Background]) -> Reader | None:
+    """Return the reader for a client's call: that of a member in this process, or else its own."""
+    background = background_of()
+    if background.own_host is None:
+        return None
+    features = background.own_host.features
+    owner: Any = background.parts[CacheOfClient] if features is None else features.by_name["cache"]
+    reader: Reader | None = owner.reader
+    return reader

@@ -1,0 +1,1 @@
+"""Local reads: a process reads shared memory while its member has a lease (ADR 25)."""

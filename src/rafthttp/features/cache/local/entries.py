@@ -1,0 +1,79 @@
+"""What a log entry may do to the cache, as far as that is known before it is applied."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+from typing import Final, NamedTuple
+
+from msgspec import MsgspecError, Struct, msgpack
+
+from rafthttp.features.cache import operations
+from rafthttp.features.cache.operations import Delete, Hit, Increase, Store, Touch
+from rafthttp.features.cache.records import NEVER
+from rafthttp.raft.types import Log
+from rafthttp.state.encoding.methods import head_of
+from rafthttp.state.sessions import envelope
+
+SHARE: Final = "raft.share_cache"
+_CHANGE: Final = "raft.change_cache"
+_POLLED: Final = "raft.report_clock"
+"""It may move the clock to a time that an earlier entry has brought."""
+_EMPTYING: Final = ("raft.unshare_cache", "raft.rewind_cache")
+TIMED: Final = (_CHANGE, _POLLED, "raft.trim_cache", "raft.change_queues", "raft.consume")
+"""All commands that call `advance_clock`."""
+
+_NAMES: Final = {head_of(name): name for name in (*TIMED, *_EMPTYING)}
+
+
+def _pattern(*heads: bytes) -> re.Pattern[bytes]:
+    rest = envelope.ENVELOPE_SIZE_BYTES - len(envelope.MAGIC)
+    parts = re.escape(envelope.MAGIC), rest, b"|".join(map(re.escape, heads))
+    return re.compile(b"(?:%b.{%d})?(%b)" % parts, re.DOTALL)
+
+
+is_share: Final = _pattern(head_of(SHARE)).match
+_match: Final = _pattern(*_NAMES).match
+
+
+class _Arguments(Struct, gc=False):
+    least_ns: int
+    operation: bytes = b""
+
+
+_decode: Final = msgpack.Decoder(tuple[bool, _Arguments]).decode
+
+
+class Effect(NamedTuple):
+    """What an entry may change, apart from evictions.
+
+    Attributes:
+        time_ns: the furthest that it may move the clock.
+        namespace: of its keys; empty if it names none.
+        keys: None for any key of that namespace, or of all.
+    """
+
+    time_ns: int
+    namespace: str = ""
+    keys: Collection[str] | None = ()
+
+
+def effect_of(log: Log) -> Effect | None:
+    """Return None for an entry that leaves the cache alone. A damaged one may change anything."""
+    if (head := _match(log.data)) is None:
+        return None
+    name = _NAMES[head[1]]
+    if name in _EMPTYING:
+        return Effect(0, keys=None)
+    if name == _POLLED:
+        return Effect(NEVER)
+    try:
+        _, arguments = _decode(memoryview(log.data)[head.end() :])
+        time_ns = max(arguments.least_ns, log.appended_at_ns or 0)
+        if name != _CHANGE:
+            return Effect(time_ns)
+        change = operations.decode_change(arguments.operation)
+    except (MsgspecError, ValueError, RecursionError):
+        return Effect(NEVER, keys=None)
+    names_all = isinstance(change, Store | Increase | Touch | Delete | Hit)
+    return Effect(time_ns, change.namespace, operations.keys_of(change) if names_all else None)

@@ -1,0 +1,76 @@
+"""The connection on which a process gets its member's table, and reports its reads.
+
+member:   the table's layout and its own clock, with the descriptor
+process:  any number of `Report`s, each with its length in front
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import mmap
+import os
+import socket
+import struct
+from collections.abc import Callable
+from contextlib import ExitStack
+from typing import Final
+
+from rafthttp.features.cache.local.reader import REPORT_SECONDS, Reader, Report
+from rafthttp.features.cache.local.table import LAYOUT, NO_TABLE, SIZE_BYTES
+from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.runtime.clock import boot_ns
+from rafthttp.raft.support.frames import framed, receive_descriptors, receive_frame
+
+_log: Final = logging.getLogger("rafthttp.node")
+
+_OFFER: Final = struct.Struct(">BQ")
+
+
+async def serve(sock: socket.socket, descriptor: int, take: Callable[[Report], None]) -> None:
+    """Be the member's end, until the connection ends with `ConnectionError`."""
+    socket.send_fds(sock, [_OFFER.pack(LAYOUT, boot_ns())], [descriptor])
+    while True:
+        take(await receive_frame(sock, Report))
+        await asyncio.sleep(0)  # many reports may be waiting
+
+
+async def follow(reader: Reader, connect: Callable[[], socket.socket]) -> None:
+    """Give a reader the table of each member of its host, from its first read until cancelled."""
+    while True:
+        await reader.is_used.wait()
+        try:
+            began_ns = boot_ns()
+            with connect() as sock:
+                reader.memory = await _receive_table(sock, began_ns)
+                async with asyncio.TaskGroup() as group:
+                    reporting = group.create_task(_report(reader, sock))
+                    await asyncio.get_running_loop().sock_recv(sock, 1)  # the member has ended
+                    reporting.cancel()
+        except* (OSError, ConfigError) as errors:
+            _log.debug("reads of the cache ask a member for now: %r", errors.exceptions[0])
+        finally:
+            reader.memory = NO_TABLE
+        reader.take_report()
+        await asyncio.sleep(REPORT_SECONDS)
+
+
+async def _receive_table(sock: socket.socket, began_ns: int) -> mmap.mmap:
+    offer, descriptors = await receive_descriptors(sock, _OFFER.size)
+    with ExitStack() as stack:
+        for descriptor in descriptors:
+            stack.callback(os.close, descriptor)
+        if not descriptors or len(offer) != _OFFER.size:
+            raise ConnectionError("the member has no table")
+        layout, clock_ns = _OFFER.unpack(offer)
+        if layout != LAYOUT:
+            raise ConnectionError("the member's table is of another release")
+        if not began_ns <= clock_ns <= boot_ns():
+            raise ConnectionError("the member has another clock, as in another time namespace")
+        return mmap.mmap(descriptors[0], SIZE_BYTES, access=mmap.ACCESS_READ)
+
+
+async def _report(reader: Reader, sock: socket.socket) -> None:
+    while True:
+        await asyncio.get_running_loop().sock_sendall(sock, framed(reader.take_report()))
+        await reader.wait_for_report()

@@ -1,0 +1,95 @@
+"""`Reader`: one process's reads of its host's table, of which the member learns only by reports."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+from msgspec import Struct
+
+from rafthttp.features.cache.local import table
+from rafthttp.features.cache.operations import Fetch
+from rafthttp.raft.support.tasks import post
+
+REPORT_SECONDS: Final = 0.5
+_LACKING_MAX: Final = 256
+
+
+class Tally(Struct, array_like=True, gc=False):
+    """The local reads of one namespace.
+
+    Attributes:
+        hits: calls that the table has answered.
+        misses: the other calls.
+        keys: how many the hits have asked for.
+        missing: how many of those did not exist.
+    """
+
+    hits: int = 0
+    misses: int = 0
+    keys: int = 0
+    missing: int = 0
+
+
+class Report(Struct, array_like=True):
+    """The reads since the last report by namespace, and those whose keys the table should get."""
+
+    tallies: dict[str, Tally]
+    lacking: list[Fetch]
+
+
+class Reader:
+    """Any thread may call `find`. All else belongs to the event loop that has created it.
+
+    Attributes:
+        memory: the table.
+        is_used: set while there is something to report.
+    """
+
+    def __init__(self) -> None:
+        self.memory: table.Memory = table.NO_TABLE
+        self.is_used = asyncio.Event()
+        self._loop = asyncio.get_running_loop()
+        self._tallies: dict[str, Tally] = {}
+        self._lacking: deque[Fetch] = deque(maxlen=_LACKING_MAX)
+        self._is_urgent = asyncio.Event()
+
+    def find(self, namespace: str, keys: Sequence[str]) -> list[bytes | None] | None:
+        """Do the same as `table.find`, and count the call."""
+        found = table.find(self.memory, namespace, keys)
+        if (tally := self._tallies.get(namespace)) is None:
+            tally = self._tallies.setdefault(namespace, Tally())
+            post(self._loop, self.is_used.set)
+        if found is None:
+            tally.misses += 1
+        else:
+            count, missing = len(found), found.count(None)
+            tally.hits += 1
+            tally.keys += count
+            tally.missing += missing
+        return found
+
+    def ask_for(self, fetch: Fetch) -> None:
+        """Report a read at once that a worker has answered from its own copy."""
+        self._lacking.append(fetch)
+        self.is_used.set()
+        self._is_urgent.set()
+
+    def take_report(self) -> Report:
+        """Return what there is to report."""
+        self.is_used.clear()
+        self._is_urgent.clear()
+        tallies, self._tallies = self._tallies, {}
+        report = Report(tallies.copy(), list(self._lacking))  # another thread may still add to it
+        self._lacking.clear()
+        return report
+
+    async def wait_for_report(self) -> None:
+        """Wait until the next report is due."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(REPORT_SECONDS):
+                await self._is_urgent.wait()
+        await self.is_used.wait()

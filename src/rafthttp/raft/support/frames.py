@@ -1,0 +1,81 @@
+"""Messages and descriptors on a Unix socket between the processes of one host."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import struct
+from contextlib import suppress
+from typing import Final, TypeVar
+
+import msgspec
+
+_LENGTH: Final = struct.Struct(">I")
+
+_T = TypeVar("_T")
+
+
+def framed(value: object) -> bytes:
+    """Return a message with its length in front."""
+    data = msgspec.msgpack.encode(value)
+    return _LENGTH.pack(len(data)) + data
+
+
+def read_frame(sock: socket.socket, kind: type[_T]) -> _T:
+    """Read one message from a blocking socket, and nothing behind it.
+
+    Raises:
+        OSError: the connection has ended, or the message cannot be read.
+    """
+
+    def exactly(size: int) -> bytearray:
+        data = bytearray()
+        while len(data) < size:
+            data += _some(sock.recv(size - len(data)))
+        return data
+
+    return _decode(exactly(_LENGTH.unpack(exactly(_LENGTH.size))[0]), kind)
+
+
+async def receive_frame(sock: socket.socket, kind: type[_T]) -> _T:
+    """Do the same as `read_frame`, with a socket that does not block."""
+    loop = asyncio.get_running_loop()
+
+    async def exactly(size: int) -> bytearray:
+        data = bytearray()
+        while len(data) < size:
+            data += _some(await loop.sock_recv(sock, min(size - len(data), 1 << 18)))
+        return data
+
+    return _decode(await exactly(_LENGTH.unpack(await exactly(_LENGTH.size))[0]), kind)
+
+
+def _some(piece: bytes) -> bytes:
+    if not piece:
+        raise ConnectionResetError("the other process has closed the connection")
+    return piece
+
+
+def _decode(data: bytearray, kind: type[_T]) -> _T:
+    try:
+        return msgspec.msgpack.decode(data, type=kind)
+    except msgspec.MsgspecError as error:
+        raise ConnectionError(f"a message of the other process cannot be read: {error}") from None
+
+
+async def receive_descriptors(sock: socket.socket, size: int) -> tuple[bytes, list[int]]:
+    """Return up to `size` bytes of a socket that does not block, and at most one descriptor."""
+    loop = asyncio.get_running_loop()
+    while True:
+        with suppress(BlockingIOError):
+            data, descriptors, _, _ = socket.recv_fds(sock, size, 1)
+            for descriptor in descriptors:
+                os.set_inheritable(descriptor, False)
+            return data, descriptors
+        readable = asyncio.Event()
+        loop.add_reader(sock.fileno(), readable.set)
+        try:
+            await readable.wait()
+        finally:
+            loop.remove_reader(sock.fileno())

@@ -1,0 +1,118 @@
+"""An entry changes no more than its effect and its evictions say."""
+
+import inspect
+import random
+from contextlib import suppress
+
+import pytest
+
+from harness.cache_copies import Copies
+from rafthttp import Log
+from rafthttp.features.cache import operations, state
+from rafthttp.features.cache.local.entries import TIMED, Effect, effect_of, is_share
+from rafthttp.features.cache.records import NEVER
+from rafthttp.features.cache.requests import Requests
+from rafthttp.features.cache.windows import MovingWindow
+from rafthttp.raft.types import LogType
+from rafthttp.state.builtin.state import ClusterState
+from rafthttp.state.sessions import envelope
+
+SPACES = ["a", "django:1/other", "django:2/other", "django:3/other"]
+
+
+def entry_of(function, *args):
+    return Copies().members[0].fsm.encode(function, args, {})[1]
+
+
+def effect(data, time_ns=5):
+    return effect_of(Log(1, 1, LogType.COMMAND, data, appended_at_ns=time_ns))
+
+
+def test_every_command_with_a_time_is_known():
+    commands = ClusterState._define().commands()
+    has_time = [k for k, v in commands.items() if "least_ns" in str(inspect.signature(v.function))]
+    assert sorted(has_time) == sorted(TIMED)
+
+
+@pytest.mark.parametrize("size", [1, 70_000, 4 << 20])
+def test_a_change_names_its_keys_in_any_envelope(size):
+    data = entry_of(ClusterState.change_cache, 7, Requests().store("k", bytes(size), 1, True).data)
+    number = envelope.SessionRequest(b"\n" * 16, 10, 10)
+    for entry in (data, envelope.numbered(number, None, data), envelope.once("key", None, data)):
+        time_ns, namespace, keys = effect(entry)
+        assert (time_ns, namespace, list(keys)) == (7, "default", ["k"])
+    assert effect(data[:-1]) == Effect(NEVER, keys=None)
+
+
+def test_other_entries():
+    share = entry_of(ClusterState.share_cache, ["n"])
+    assert is_share(share)
+    assert is_share(envelope.once("key", None, share))
+    assert not is_share(entry_of(ClusterState.change_queues, 1, share))
+    assert effect(entry_of(ClusterState.change_queues, 1, share)) == Effect(5)
+    assert effect(entry_of(ClusterState.report_clock, "n1", 1, 1, False)) == Effect(NEVER)
+    assert effect(entry_of(ClusterState.unshare_cache)).keys is None
+    assert effect(entry_of(ClusterState.withdraw, "lock", "request")) is None
+
+
+def random_request(rng):
+    requests = Requests(rng.choice(SPACES), rng.choice([1500, 3000]))
+    keys, ttl = rng.sample("abcdefghijklmnop", 3), rng.choice([None, None, 0, 2, 9000])
+    value = rng.choice([1, rng.randbytes(9), rng.randbytes(600)])
+    common = [
+        requests.store_many(dict.fromkeys(keys, value), ttl, rng.random() < 0.8),
+        requests.incr(keys[0], 1, ttl, True),
+        requests.touch(keys, ttl),
+        requests.delete(keys[:1]),
+        requests.hit(MovingWindow, "window", 5, 3, 1),
+        requests.announce(keys[0], b"v", ttl),
+        requests.append("list", keys[0], value, ttl, 3000),
+    ]
+    return rng.choice([*common * 5, requests.clear()])
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_what_no_effect_or_eviction_names_stays_as_it_is(seed, monkeypatch):
+    rng, copies, kept, evictions = random.Random(seed), Copies(), {}, []
+    copies._call(ClusterState.share_cache, SPACES)
+    monkeypatch.setattr(state, "NAMESPACES_MAX", 3 + seed % 2)
+    apply = copies._apply
+
+    def remove(namespace, keys):
+        for one in [
+            one for one in kept if one[0] == namespace and (keys is None or one[1] in keys)
+        ]:
+            del kept[one]
+
+    def apply_and_compare(entry):
+        time_ns, namespace, keys = effect(entry, copies.now_ns)
+        remove(namespace, keys)
+        answer, spaces = apply(entry), copies.state.namespaces
+        assert copies.state.clock_ns <= time_ns
+        now = {
+            (name, key): one.find(key, time_ns)
+            for name, one in spaces.items()
+            for key in one.records
+        }
+        alive = {k: v for k, v in kept.items() if v and operations.deadline_of(v) > time_ns}
+        assert alive.items() <= now.items()
+        for name, key in {one for one in now if now[one]} - alive.keys():
+            assert name == namespace
+            assert keys is None or key in keys
+        kept.update(now)
+        return answer
+
+    copies.state.watch_evictions(lambda *one: evictions.append(remove(*one)))
+    copies._apply = apply_and_compare
+    for _ in range(500):
+        copies.seconds += rng.choice([0, 0, 0.5, 1500])
+        with suppress(*operations.REFUSALS):
+            copies.cache._run(random_request(rng))
+        copies.trim()
+    assert len(evictions) > 20
+
+
+def test_only_so_many_namespaces_are_shared():
+    copies = Copies()
+    copies._call(ClusterState.share_cache, [str(one) for one in range(1200)])
+    assert len(copies.state.shared_namespaces) == 1000

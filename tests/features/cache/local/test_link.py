@@ -1,0 +1,79 @@
+"""A process takes only a table that it can trust, and gives it up with its member."""
+
+import asyncio
+import logging
+import socket
+import sys
+from contextlib import asynccontextmanager, closing, suppress
+
+import pytest
+
+from harness.waiting import until
+from rafthttp.features.cache.local import link
+from rafthttp.features.cache.local.reader import Reader, Tally
+from rafthttp.features.cache.local.table import LAYOUT, NO_TABLE, Table, name_of
+from rafthttp.features.cache.operations import Fetch
+from rafthttp.features.cache.records import NEVER
+from rafthttp.raft.runtime.clock import boot_ns
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux can seal a file")
+
+
+@asynccontextmanager
+async def following(serve):
+    """Yield a reader, and the tasks. The last is the member's end of the latest connection."""
+
+    async def member(sock):
+        with sock, closing(Table()) as table, suppress(ConnectionError):
+            table.publish(NEVER, 0)
+            table.add(name_of("n", "k"), b"")
+            await serve(sock, table.descriptor)
+
+    def connect():
+        ends = socket.socketpair()
+        for end in ends:
+            end.setblocking(False)
+        tasks.append(group.create_task(member(ends[0])))
+        return ends[1]
+
+    async with asyncio.TaskGroup() as group:
+        tasks = [group.create_task(link.follow(reader := Reader(), connect))]
+        yield reader, tasks
+        tasks[0].cancel()
+
+
+async def test_a_reader_reports_and_finds_the_next_member(monkeypatch):
+    monkeypatch.setattr(link, "REPORT_SECONDS", 0)
+    reports = []
+    async with following(lambda *ends: link.serve(*ends, reports.append)) as (reader, tasks):
+        assert reader.find("n", ["k"]) is None
+        await until(lambda: reports)
+        assert reader.find("n", ["k"]) == [None]
+        reader.ask_for(fetch := Fetch("n", ["other"]))
+        await until(lambda: reports[1:])
+        assert [one.tallies["n"] for one in reports[:2]] == [Tally(misses=1), Tally(1, 0, 1, 1)]
+        assert reports[1].lacking == [fetch]
+        tasks[-1].cancel()
+        await until(lambda: reader.memory is NO_TABLE)
+        await until(lambda: reader.find("n", ["k"]))
+
+
+@pytest.mark.parametrize(
+    ("layout", "ahead_ns", "cause"),
+    [
+        (None, 0, "no table"),
+        (LAYOUT + 1, 0, "another release"),
+        (LAYOUT, 10**12, "another clock"),
+        (LAYOUT, -(10**10), "another clock"),
+    ],
+)
+async def test_a_table_of_another_release_or_clock_is_not_used(layout, ahead_ns, cause, caplog):
+    async def offer(sock, descriptor):
+        if layout is not None:
+            socket.send_fds(sock, [link._OFFER.pack(layout, boot_ns() + ahead_ns)], [descriptor])
+
+    caplog.set_level(logging.DEBUG, "rafthttp")
+    async with following(offer) as (reader, _):
+        reader.find("n", ["k"])
+        await until(lambda: cause in caplog.text)
+        assert reader.memory is NO_TABLE

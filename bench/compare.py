@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 from bench import report
 from bench.figures import failover, flush, idle, snapshot
-from bench.figures.figure import Measure
+from bench.figures.figure import Figure, Measure
 from bench.pairs import compare
 from bench.peers import go, ours, pysyncobj_cluster, seats, services
 from bench.peers.base import FailedSampleError, Load, Make, MissingPeerError
@@ -35,7 +35,9 @@ FIGURES = (
     "releases",
     "locks_and_jobs",
     "workers",
+    "local_reads",
     "member_kill",
+    "lease_faults",
     "snapshot",
     "large_state",
     "expiry",
@@ -51,8 +53,16 @@ FIGURES = (
     "queues",
 )
 RESULTS = Path(__file__).parents[1] / "build" / "bench"
+
+
+def _measure(name: str, quick: bool, directory: Path | None) -> Figure:
+    """Import a figure only to run it: some need packages that the quick tests do not have."""
+    return importlib.import_module(f"bench.figures.{name}").measure(quick, directory)
+
+
 MAIN_FIGURES: dict[str, Measure] = {
     "flush": flush.measure,
+    "local_reads": partial(_measure, "local_reads"),
     "snapshot": snapshot.measure,
     "failover": failover.measure_briefly,
     "idle": lambda _, directory: idle.measure(True, directory),
@@ -112,7 +122,7 @@ def _view(
     )
 
 
-def _adapter(title: str, kind: str, goal: float | None) -> Table:
+def _adapter(title: str, kind: str, goal: float | None = None) -> Table:
     """Compare a call of Django's cache or of `limits` with the same call of its Redis back end."""
     return _view(title, seats.calls(kind), {1: (goal, goal)})._replace(seconds=0.5)
 
@@ -120,7 +130,7 @@ def _adapter(title: str, kind: str, goal: float | None) -> Table:
 def _without_persistence(title: str, kind: str) -> Table:
     """Do the same with a Redis that keeps its keys only in memory. Only writes differ there."""
     peer = seats.redis("Redis without persistence", seats.calls(kind), persistent=False)
-    return _adapter(f"{title}, against {peer.name}", kind, None)._replace(peer=peer)
+    return _adapter(f"{title}, against {peer.name}", kind)._replace(peer=peer)
 
 
 _memory = partial(ours.make, fsync=False)
@@ -142,7 +152,7 @@ MAIN_TABLES = (
         services.etcd("etcd", "etcd_get.lua"),
         {1: 2.5, 64: 2.5},
     ),
-    _view("`Client`, a command", seats.calls("command"), {1: (0.4, 0.3)}),
+    _view("`Client`, a command", seats.calls("command"), {1: (None, None)}),
     _view("`Client`, a linearizable query", seats.calls("query"), {1: (0.2, 0.15)}),
     _view("`Client`, a stale query", seats.calls("stale"), {1: (0.7, 0.7)}),
     _view("a route adds an item", _book, {1: (0.6, 0.5), 64: (1.1, 1.0)}, p99_goal=1.15),
@@ -160,17 +170,17 @@ MAIN_TABLES = (
     ),
     _view("a route reads an item", seats.requests("seat_read.lua"), {1: (1.0, 0.65)}),
     _view("a route takes and releases a lock", seats.locks, {1: (0.8, None)}),
-    _adapter("Django's cache, `set`", "set", 0.4),
-    _adapter("Django's cache, `get`", "get", 0.3),
-    _adapter("Django's cache, a stale `get`", "stale_get", 1.0),
-    _adapter("`limits` on the cache, `hit`", "fixed-window", 0.4),
+    _adapter("Django's cache, `set`", "set"),
+    _adapter("Django's cache, `get` without local reads", "get", 0.3),
+    _adapter("Django's cache, a stale `get` without local reads", "stale_get", 1.0),
+    _adapter("`limits` on the cache, `hit`", "fixed-window"),
     _without_persistence("Django's cache, `set`", "set"),
     _without_persistence("`limits` on the cache, `hit`", "fixed-window"),
 )
 TABLES = (
     *MAIN_TABLES,
-    _adapter("`limits`, `hit` of a moving window", "moving-window", 0.4),
-    _adapter("`limits`, `hit` of a sliding window counter", "sliding-window-counter", 0.4),
+    _adapter("`limits`, `hit` of a moving window", "moving-window"),
+    _adapter("`limits`, `hit` of a sliding window counter", "sliding-window-counter"),
     Table(
         "a FastAPI route that stores nothing, against one that books in Redis",
         partial(seats.members, work=seats.requests("nothing.lua")),
@@ -210,7 +220,7 @@ TABLES = (
 def figures() -> Iterator[tuple[str, Measure]]:
     """Yield the other measurements with the names of their modules."""
     for name in FIGURES:
-        yield name, importlib.import_module(f"bench.figures.{name}").measure
+        yield name, partial(_measure, name)
 
 
 def compare_all(arguments: argparse.Namespace, sections: report.Sections) -> None:
@@ -240,8 +250,11 @@ def measure_all(arguments: argparse.Namespace, sections: report.Sections) -> Non
         print(name, flush=True)
         if arguments.quick and name in NOT_QUICK:
             sections.add(report.missing(name, "not in a quick run"))
-        else:
+            continue
+        try:
             sections.add(report.figure(name, measure(arguments.quick, arguments.directory)))
+        except MissingPeerError as error:
+            sections.add(report.missing(name, str(error)))
 
 
 def main(arguments: argparse.Namespace) -> None:

@@ -30,9 +30,12 @@ def machine() -> str:
 
 
 def markdown(
-    rows: Sequence[Row], summaries: Iterable[Sequence[str]], missing: Mapping[str, str]
+    rows: Sequence[Row],
+    summaries: Iterable[Sequence[str]],
+    missing: Mapping[str, str],
+    tables: Iterable[Sequence[Sequence[str]]] = (),
 ) -> str:
-    """Return the machine, the tables of rates and of `Figure.summary`, and what is missing."""
+    """Return the machine, the tables of rates and of the figures, and what is missing."""
     date, python = time.strftime("%B %Y"), platform.python_version()
     parts = [f"Measured in {date} on {machine()}, with CPython {python} and uvloop.\n"]
     of_views = {row["title"] for row in rows if row["load"]["on_follower"]}
@@ -45,6 +48,7 @@ def markdown(
         parts.append(_table(heads, (_rates(title, others) for title in titles)))
     if medians := list(summaries):
         parts.append(_table(["median", "raft-http, plain Python", "others"], medians))
+    parts += (_table(table[0], table[1:]) for table in tables if table)
     parts += (f"Not measured: {title}. {why}.\n" for title, why in missing.items())
     return "\n".join(parts)
 

@@ -184,7 +184,9 @@ class Sections:
         rows = [row for each in found for row in each.data.get("rows", ())]
         summaries = [line for each in found for line in each.data.get("summary", ())]
         missed = {each.title: each.data["why"] for each in found if "why" in each.data}
-        (self._directory / "performance.md").write_text(page.markdown(rows, summaries, missed))
+        tables = [each.data.get("table", ()) for each in found]
+        text = page.markdown(rows, summaries, missed, tables)
+        (self._directory / "performance.md").write_text(text)
         try:
             if rows:
                 page.plot(rows, self._directory / "performance.svg")

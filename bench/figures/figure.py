@@ -39,12 +39,14 @@ class Figure:
     Attributes:
         missing: the systems that are not installed.
         summary: the rows for `docs/performance.md`: what was measured, our median, the others'.
+        table: a table of its own for that page. The first row has the heads.
     """
 
     title: str
     lines: Sequence[Line]
     missing: Sequence[str] = ()
     summary: Sequence[tuple[str, str, str]] = ()
+    table: Sequence[Sequence[str]] = ()
 
     def markdown(self) -> str:
         """Return the table. Missed goals are marked."""

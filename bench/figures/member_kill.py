@@ -12,12 +12,12 @@ import os
 import signal
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
 
 from bench.figures.figure import Figure, Line, main, times_line
-from harness.hosts import Hosts, gunicorn, supervised
+from harness.hosts import Host, Hosts, gunicorn, supervised
 
 GOAL_MS: Final = 300.0
 _SETTLE_SECONDS: Final = 1.5
@@ -29,18 +29,26 @@ SERVERS: Final = {
 }
 
 
-def _next_write_ms(hosts: Hosts, *, is_whole_host: bool) -> float:
+def next_write_ms(
+    hosts: Hosts,
+    write: Callable[[Host], object] = lambda host: host.write("text"),
+    prepare: Callable[[], object] = lambda: None,
+    *,
+    is_whole_host: bool = False,
+) -> float:
+    """Call `prepare`, kill the leader, time a write at another host, and restart the leader."""
     leader = hosts.leader()
     other = hosts.others(leader)[0]
     for host in hosts:
         host.wait_for_workers()
-    other.write("before")
+    write(other)
     time.sleep(_SETTLE_SECONDS)
     victims = list(leader.processes()) if is_whole_host else [leader.member()]
+    prepare()
     began = time.perf_counter()
     for pid in victims:
         os.kill(pid, signal.SIGKILL)
-    other.write("after")
+    write(other)
     ms = (time.perf_counter() - began) * 1000
     if not is_whole_host:
         leader.wait_ready()
@@ -52,7 +60,7 @@ def _next_write_ms(hosts: Hosts, *, is_whole_host: bool) -> float:
 
 def _lines(name: str, hosts: Hosts, rounds: int) -> Iterator[Line]:
     pairs = [
-        [_next_write_ms(hosts, is_whole_host=is_whole) for is_whole in (False, True)]
+        [next_write_ms(hosts, is_whole_host=is_whole) for is_whole in (False, True)]
         for _ in range(rounds)
     ]
     yield times_line(f"{name}: the member process", [pair[0] for pair in pairs], GOAL_MS)

@@ -30,9 +30,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from bench.figures.figure import Figure, Line, main, spread, times_line
-from bench.peers.base import MissingPeerError, free_ports, wait_until
-from bench.peers.seats import redis_program
-from bench.peers.services import quiet
+from bench.peers.base import MissingPeerError
+from bench.peers.seats import start_redis
 from harness.servers.processes import serve_cluster
 from rafthttp import Log, StateMachine
 from rafthttp.features.queues import calls
@@ -122,11 +121,7 @@ def _rate(times: dict[str, float]) -> float:
 
 
 def _redis(stack: ExitStack, directory: Path) -> Broker:
-    (port,) = free_ports(1)
-    command = [redis_program(needs_waitaof=False), "--bind", "127.0.0.1", "--port", str(port)]
-    command += ["--dir", str(directory), "--save", "", "--appendonly", "yes"]
-    stack.callback(stack.enter_context(quiet([*command, "--appendfsync", "always"])).kill)
-    wait_until(lambda: any(directory.glob("appendonly*")), "the start of Redis")
+    port = start_redis(stack, directory)
     return Broker(stack, directory / "redis.runs", {"QUEUE_BROKER": f"redis://127.0.0.1:{port}"})
 
 

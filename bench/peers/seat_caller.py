@@ -4,7 +4,8 @@
 
 It calls the member at URL. With `REDIS_PORT` in the environment, it calls that Redis instead. The
 kinds `command`, `query` and `stale` use a `Client` or redis-py. `set`, `get` and `stale_get` use
-Django's cache. The name of a strategy of `limits`, such as `fixed-window`, uses its `hit`.
+Django's cache without local reads. The name of a strategy of `limits`, such as `fixed-window`, uses
+its `hit`.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ def _django(kind: str, url: str) -> Calls:
     ours = {
         "BACKEND": "rafthttp.contrib.django.Cache",
         "LOCATION": url,
-        "OPTIONS": {"STALE": kind == "stale_get"},
+        "OPTIONS": {"STALE": kind == "stale_get", "LOCAL_READS": False},
     }
     redis = {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": _REDIS_URL}
     settings.configure(SECRET_KEY="bench", CACHES={"default": redis if _REDIS_PORT else ours})

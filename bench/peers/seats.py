@@ -10,11 +10,20 @@ import subprocess
 import sys
 import urllib.request
 from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 from typing import TypeAlias
 
 from bench.peers import ours, services
-from bench.peers.base import FailedSampleError, Load, Make, MissingPeerError, Sample, free_ports
+from bench.peers.base import (
+    FailedSampleError,
+    Load,
+    Make,
+    MissingPeerError,
+    Sample,
+    free_ports,
+    wait_until,
+)
 from bench.peers.services import Client, HttpCluster
 from rafthttp import form_cluster
 
@@ -99,6 +108,20 @@ def redis(name: str, work: Work, *, replicas: int = 0, persistent: bool = True) 
         return _serve([port], [{**os.environ, **settings}], work, *servers)
 
     return Make(name, start)
+
+
+def start_redis(stack: ExitStack, directory: Path) -> int:
+    """Start a Redis that flushes each write and ends with `stack`, and return its port.
+
+    Raises:
+        MissingPeerError: Redis is not installed.
+    """
+    (port,) = free_ports(1)
+    command = [redis_program(needs_waitaof=False), "--bind", "127.0.0.1", "--port", str(port)]
+    command += ["--dir", str(directory), "--save", "", "--appendonly", "yes"]
+    stack.callback(stack.enter_context(services.quiet([*command, "--appendfsync", "always"])).kill)
+    wait_until(lambda: any(directory.glob("appendonly*")), "the start of Redis")
+    return port
 
 
 def redis_program(*, needs_waitaof: bool) -> str:

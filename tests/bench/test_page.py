@@ -56,6 +56,13 @@ def test_the_report_names_only_what_was_not_measured(tmp_path) -> None:
     ]
 
 
+def test_a_figure_can_have_a_table_of_its_own(tmp_path) -> None:
+    sections = report.Sections(tmp_path, ["figure"], keep=False)
+    sections.add(report.figure("figure", Figure("A figure", [], table=[["a", "b"], ["1", "2"]])))
+    sections.write()
+    assert "| a | b |\n|---|---|\n| 1 | 2 |\n" in (tmp_path / "performance.md").read_text()
+
+
 def test_the_page_has_each_main_row() -> None:
     text = PAGE.read_text()
     for table in compare.MAIN_TABLES:

@@ -228,10 +228,11 @@ async def test_a_session_that_the_cluster_has_forgotten_is_replaced() -> None:
 
 async def test_threads_share_a_client_whose_own_thread_ends_with_it() -> None:
     async with lone_node() as node:
-        client = Client([node.address])
+        client, earlier = Client([node.address]), threading.enumerate()
         calls = [asyncio.to_thread(client.call, Counter.add) for _ in range(30)]
         assert sorted(await asyncio.gather(*calls)) == list(range(1, 31))
-        (thread,) = (one for one in threading.enumerate() if one.name == "rafthttp-client")
+        started = set(threading.enumerate()).difference(earlier)
+        (thread,) = (one for one in started if one.name == "rafthttp-client")
         del client, calls
         gc.collect()
         await until(lambda: not thread.is_alive())

@@ -89,7 +89,7 @@ def quick(node_id: str, **changes: Any) -> Config:
 
 
 @asynccontextmanager
-async def cluster(size: int = 3, **options: Any) -> AsyncGenerator[list[Node]]:
+async def cluster(size: int = 3, config=quick, **options: Any) -> AsyncGenerator[list[Node]]:
     """Members in one event loop; the first leads."""
     listeners = [loopback_listener() for _ in range(size)]
     addresses = [address_of(listener) for listener in listeners]
@@ -98,7 +98,7 @@ async def cluster(size: int = 3, **options: Any) -> AsyncGenerator[list[Node]]:
         for number, listener in enumerate(listeners, 1):
             node = Node(
                 Recorder(),
-                config=quick(f"n{number}"),
+                config=config(f"n{number}"),
                 **in_memory(number, addresses),
                 **options,
             )
@@ -155,7 +155,8 @@ async def test_an_exception_of_the_state_machine_reaches_the_caller() -> None:
 
 async def test_a_command_is_not_affected_by_others_that_share_its_request() -> None:
     """They share one request to the leader: a timeout of days, answers that cannot cross, 75 MB."""
-    async with cluster() as nodes:
+    patient = {"heartbeat_timeout": 5, "election_timeout": 5, "leader_lease_timeout": 5}
+    async with cluster(config=lambda node_id: Config(node_id, **patient)) as nodes:
         days = (float("inf"), 1e6)
         odd = [nodes[1].apply(b"\x01", timeout=timeout) for timeout in days]
         odd += [nodes[1].apply(data) for data in (b"raise", b"object", b"tuple as key")]

@@ -59,7 +59,7 @@ def test_the_page_lists_exactly_the_tasks_that_the_code_gives_to_a_supervisor():
         if "tasks." in (source := path.read_text()):
             started = dict(started_in(ast.parse(source)))
             is_of_client = bool({"client", "contrib"} & set(path.parts[-3:])) or any(
-                map(path.match, ("locks/remote_claims.py", "queues/client.py"))
+                map(path.match, ("locks/remote_claims.py", "features/*/client.py"))
             )
             if not is_of_client:
                 of_node |= started

@@ -20,10 +20,14 @@ from rafthttp.features.cache.requests import Request
 from rafthttp.features.requests import Decoding
 from rafthttp.http.address_lists import split_list
 from rafthttp.node.guesses import callers
+from rafthttp.node.guesses.runners import is_test_process
 from rafthttp.raft.errors import RaftError
 from rafthttp.raft.support.effects import note_effect
+from rafthttp.raft.support.generations import generation
 
 _T = TypeVar("_T")
+
+_NO_WORKER: Final = (0, None, None)
 
 
 class _Clients(NamedTuple):
@@ -52,11 +56,23 @@ class Caches:
         self._listed = listed
         self._options = options
         self._clients = _Clients(None, None, Client(**options), AsyncClient(**options), Outage())
-        self.blocking: Final = Cache(self._send, reader=self._reader)
+        self._of_worker: tuple[int, _Clients | None, Reader | None] = _NO_WORKER
+        self.blocking: Final = Cache(self._send, reader=self.reader)
         self.on_loop: Final = AsyncCache(self._send_on_loop, reader=self._reader_on_loop)
 
-    def _reader(self) -> Reader | None:
-        return reader_of(self._current().blocking._background)
+    def reader(self) -> Reader | None:
+        """Return the reader for a blocking call.
+
+        Finding the members takes a quarter of a local read. A worker has its node for good, so it
+        does that only for the calls that it sends.
+        """
+        own, clients, reader = self._of_worker
+        if own != generation() or clients is not self._clients or reader is None:
+            clients = self._current()
+            reader, node = reader_of(clients.blocking._background), clients.outage.node
+            is_worker = node is not None and node.process.is_worker and not is_test_process()
+            self._of_worker = (generation(), clients, reader) if is_worker else _NO_WORKER
+        return reader
 
     def _reader_on_loop(self) -> Reader | None:
         return reader_of(self._current().on_loop._background)

@@ -112,11 +112,13 @@ class Cache(BaseCache):
 
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
         """Return the value of a key, or `default`."""
-        return self._run(self._calls.get(key, default, version))
+        place = self._calls.place(key, version)
+        found = self._calls.look_up(place, default)
+        return found[0] if found else self._run(self._calls.get(place, default))
 
     async def aget(self, key: Any, default: Any = None, version: int | None = None) -> Any:
         """Do the same as `get`."""
-        return await self._run_on_loop(self._calls.get(key, default, version))
+        return await self._run_on_loop(self._calls.get(self._calls.place(key, version), default))
 
     def set(
         self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None

@@ -15,6 +15,8 @@ from rafthttp.contrib.django.ignoring import ignoring
 from rafthttp.contrib.django.layout import Layout, Place, may_match_only_copy
 from rafthttp.contrib.django.plans import Plan
 from rafthttp.contrib.django.sessions import SessionReads, UnusedCopies
+from rafthttp.contrib.signing import decode
+from rafthttp.features.cache.arguments import decode_value
 from rafthttp.features.cache.scans import escaped
 from rafthttp.raft.support.durations import Duration
 
@@ -69,9 +71,21 @@ class Calls:
     def _is_unused_copy(self, place: Place) -> bool:
         return self._ignores and place.is_session and not place.is_only_copy
 
-    def get(self, key: Any, default: object, version: int | None) -> Plan[Any]:
+    def look_up(self, place: Place, default: object) -> tuple[Any] | None:
+        """Return the result of a blocking `get` if this host's table has it, without a plan."""
+        space = place.space
+        if not space.local_reads or (self._ignores and self._is_unused_copy(place)):
+            return None
+        reader = self._caches.reader()
+        if reader is None or (found := reader.find(space.name, (place.key,))) is None:
+            return None
+        if place.is_only_copy:
+            self._sessions.failed = None
+        stored = None if found[0] is None else plans.trusted(place, decode_value(found[0]))
+        return (default if stored is None else decode(stored),)
+
+    def get(self, place: Place, default: object) -> Plan[Any]:
         """Read a value."""
-        place = self.place(key, version)
         if place.is_only_copy:
             return self._sessions.get(place, default)
         if self._is_unused_copy(place):

@@ -84,13 +84,13 @@ def just(result: _T) -> Plan[_T]:
 
 def get(place: Place, default: object) -> Plan[Any]:
     """Return a value, or `default`."""
-    found = _trusted(place, (yield place.space.get(place.key, None, place.is_stale)))
+    found = trusted(place, (yield place.space.get(place.key, None, place.is_stale)))
     return default if found is None else (yield from _converting(decode, found))
 
 
 def has_key(place: Place) -> Plan[bool]:
     """Return whether `get` would find a value."""
-    return _trusted(place, (yield place.space.get(place.key, None, place.is_stale))) is not None
+    return trusted(place, (yield place.space.get(place.key, None, place.is_stale))) is not None
 
 
 def store(place: Place, value: object, ttl: _Ttl) -> Plan[None]:
@@ -107,7 +107,7 @@ def add(place: Place, value: object, ttl: _Ttl) -> Plan[bool]:
     """Store a value unless the key has a trusted one, and return whether it was stored."""
     encoded = yield from _encoded(place, value)
     stored = yield place.space.get(place.key, None, False)
-    if _trusted(place, stored) is not None:
+    if trusted(place, stored) is not None:
         return False
     if stored is not None and not (yield from _remove_untrusted(place, stored)):
         return False
@@ -189,7 +189,7 @@ def get_many(keys: Mapping[Place, _T]) -> Plan[dict[_T, Any]]:
     def read(space: Requests, part: list[Place]) -> Plan[None]:
         values = yield space.get_many([place.key for place in part], part[0].is_stale)
         for place in part:
-            if (one := _trusted(place, values.get(place.key))) is not None:
+            if (one := trusted(place, values.get(place.key))) is not None:
                 found[place] = yield from _converting(decode, one)
 
     yield from _in_parts(keys, read)
@@ -268,7 +268,8 @@ def _converting(convert: Callable[..., _T], *args: object) -> Plan[_T]:
         return converted
 
 
-def _trusted(place: Place, stored: Value | None) -> int | memoryview | None:
+def trusted(place: Place, stored: Value | None) -> int | memoryview | None:
+    """Return what `decode` takes, or None for a value that is missing or has another signature."""
     try:
         return None if stored is None else signing.verify(place.space.name, place.key, stored)
     except UntrustedValueError as error:

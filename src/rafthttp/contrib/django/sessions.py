@@ -30,16 +30,16 @@ class SessionReads:
     """
 
     def __init__(self) -> None:
-        self._failed: _Unread | None = None
+        self.failed: _Unread | None = None
 
     def get(self, place: Place, default: object) -> plans.Plan[Any]:
         """Return a session, `default`, or an object that raises the error of the read."""
         try:
             session = yield from plans.get(place, default)
         except (RaftHttpError, RuntimeError) as error:  # the second: it would block its own node
-            session = self._failed = _Unread(place, error)
+            session = self.failed = _Unread(place, error)
         else:
-            self._failed = None
+            self.failed = None
         return session
 
     def check_write(self, place: Place) -> None:
@@ -48,9 +48,9 @@ class SessionReads:
         Django reads a session just before it saves it, so that it does not undo a logout. It would
         take the result of a failed read as proof that the session still exists.
         """
-        failed = self._failed
+        failed = self.failed
         if failed is not None and failed.place == place:
-            self._failed = None
+            self.failed = None
             raise failed.error
 
 

@@ -16,5 +16,8 @@ def encode(namespace: str, key: str, value: object) -> Value:
 
 def verify(namespace: str, key: str, stored: Value) -> int | memoryview:
     """Return the integer or the pickle in a stored value, or raise `UntrustedValueError`."""
-    secrets = map(force_bytes, (settings.SECRET_KEY, *settings.SECRET_KEY_FALLBACKS))
-    return signing.verify(secrets, namespace, key, stored)
+    try:
+        return signing.verify((force_bytes(settings.SECRET_KEY),), namespace, key, stored)
+    except signing.UntrustedValueError:
+        secrets = map(force_bytes, settings.SECRET_KEY_FALLBACKS)
+        return signing.verify(secrets, namespace, key, stored)

@@ -71,6 +71,7 @@ class LocalRead(Request[_T]):
             get = self.operation
             if (found := reader.find(get.namespace, get.keys)) is not None:
                 return (self._convert((0, found)),)
+            reader.count_miss(get.namespace)
             if has_lease(reader.memory):
                 self.operation = Fetch(get.namespace, get.keys)
                 self.data = operations.encode(self.operation)

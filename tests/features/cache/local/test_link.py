@@ -47,6 +47,7 @@ async def test_a_reader_reports_and_finds_the_next_member(monkeypatch):
     reports = []
     async with following(lambda *ends: link.serve(*ends, reports.append)) as (reader, tasks):
         assert reader.find("n", ["k"]) is None
+        reader.count_miss("n")
         await until(lambda: reports)
         assert reader.find("n", ["k"]) == [None]
         reader.ask_for(fetch := Fetch("n", ["other"]))
@@ -55,7 +56,7 @@ async def test_a_reader_reports_and_finds_the_next_member(monkeypatch):
         assert reports[1].lacking == [fetch]
         tasks[-1].cancel()
         await until(lambda: reader.memory is NO_TABLE)
-        await until(lambda: reader.find("n", ["k"]))
+        await until(lambda: reader.find("n", ["k"]) or reader.count_miss("n"))
 
 
 @pytest.mark.parametrize(
@@ -74,6 +75,6 @@ async def test_a_table_of_another_release_or_clock_is_not_used(layout, ahead_ns,
 
     caplog.set_level(logging.DEBUG, "rafthttp")
     async with following(offer) as (reader, _):
-        reader.find("n", ["k"])
+        reader.count_miss("n")
         await until(lambda: cause in caplog.text)
         assert reader.memory is NO_TABLE

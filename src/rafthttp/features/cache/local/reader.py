@@ -42,7 +42,7 @@ class Report(Struct, array_like=True):
 
 
 class Reader:
-    """Any thread may call `find`. All else belongs to the event loop that has created it.
+    """Any thread may read and count. All else belongs to the event loop that has created it.
 
     Attributes:
         memory: the table.
@@ -58,19 +58,24 @@ class Reader:
         self._is_urgent = asyncio.Event()
 
     def find(self, namespace: str, keys: Sequence[str]) -> list[bytes | None] | None:
-        """Do the same as `table.find`, and count the call."""
+        """Do the same as `table.find`, and count a hit."""
         found = table.find(self.memory, namespace, keys)
-        if (tally := self._tallies.get(namespace)) is None:
-            tally = self._tallies.setdefault(namespace, Tally())
-            post(self._loop, self.is_used.set)
-        if found is None:
-            tally.misses += 1
-        else:
+        if found is not None:
             count, missing = len(found), found.count(None)
+            tally = self._tallies.get(namespace) or self._new_tally(namespace)
             tally.hits += 1
             tally.keys += count
             tally.missing += missing
         return found
+
+    def count_miss(self, namespace: str) -> None:
+        """Count a read that asks a member."""
+        (self._tallies.get(namespace) or self._new_tally(namespace)).misses += 1
+
+    def _new_tally(self, namespace: str) -> Tally:
+        tally = self._tallies.setdefault(namespace, Tally())
+        post(self._loop, self.is_used.set)
+        return tally
 
     def ask_for(self, fetch: Fetch) -> None:
         """Report a read at once that a worker has answered from its own copy."""

@@ -55,6 +55,12 @@ class CacheClock(LogClock):
         await self.poll(seconds)
         return self.least_ns(), max(ends - time.monotonic(), seconds / 10)
 
+    async def for_read(self, seconds: float) -> int:
+        """Return `estimate_ns`, after a `poll` if needed."""
+        if self._machine.clock_ns and self.is_in_doubt(self.least_ns()):
+            await self.poll(seconds)
+        return self.estimate_ns()
+
     async def poll(self, seconds: float) -> None:
         """Let the members' clocks bring the time in the log up to date.
 

@@ -173,10 +173,8 @@ class CacheFeature(Feature):
 
     async def _alive(self, get: Get, seconds: float) -> tuple[int, list[bytes | None]]:
         """Return the time and the records. The log decides on keys that may be due."""
-        if self.state.clock_ns and self.clock.is_in_doubt(self.clock.least_ns()):
-            await self.clock.poll(seconds)
-        now_ns, clock_ns = self.clock.estimate_ns(), self.state.clock_ns
-        found = self._find(get, clock_ns)
+        now_ns = await self.clock.for_read(seconds)
+        found = self._find(get, self.state.clock_ns)
         if _has_due(found, now_ns):
             await self.clock.catch_up(seconds)
             now_ns = self.state.clock_ns

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any, TypeVar, overload
 
@@ -172,6 +173,7 @@ class AsyncCache:
 
     async def _run(self, request: Request[_T]) -> _T:
         if found := request.look_up(self._reader):
+            await asyncio.sleep(0)  # a task that polls a key must not block the one that writes it
             return found[0]
         return request.result(await self._send(request))
 

@@ -75,6 +75,15 @@ async def test_clients_read_the_table_and_the_metrics_count_each_read(tmp_path):
         await until(lambda: metrics(node)["cache_lease"])
 
 
+async def test_a_hit_lets_other_tasks_run(tmp_path):
+    async with Node(Empty, data_dir=tmp_path) as node:
+        await warm(node, "k")
+        ran = []
+        asyncio.get_running_loop().call_soon(ran.append, True)
+        await local(node).get("k")
+        assert ran
+
+
 async def test_an_evicted_key_leaves_the_table_alone(tmp_path):
     async with Node(Empty, data_dir=tmp_path) as node:
         cache = local(node, size_max=500)

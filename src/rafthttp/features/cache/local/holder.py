@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
+from rafthttp.features.cache.clock import CacheClock
 from rafthttp.features.cache.local import link, table
 from rafthttp.features.cache.local.keeper import TableKeeper
 from rafthttp.features.cache.local.reader import Reader, Report
@@ -22,7 +23,6 @@ from rafthttp.raft.errors import CommandError, OverloadedError, RaftError
 from rafthttp.raft.leasing import Leases
 from rafthttp.raft.support.backoff import backoff
 from rafthttp.state.builtin_client import ClusterClient
-from rafthttp.state.log_clock import LogClock
 
 _log: Final = logging.getLogger("rafthttp.node")
 
@@ -54,7 +54,7 @@ class Holder:
     def __init__(
         self,
         cluster: ClusterClient,
-        clock: LogClock,
+        clock: CacheClock,
         leases: Leases,
         keeper: TableKeeper,
         count: Callable[[str, int, int], None],
@@ -151,7 +151,8 @@ class Holder:
         names, self._wanted = self._wanted.difference(state.shared_namespaces), set()
         if names:
             await self._cluster.call_within(_CALL_SECONDS, CacheState.share_cache, sorted(names))
-        lease = await self._leases.request(self._clock.estimate_ns() + _HORIZON_NS)
+        now_ns = await self._clock.for_read(_CALL_SECONDS)
+        lease = await self._leases.request(now_ns + _HORIZON_NS)
         if lease is not None and state.shared_namespaces and self._keeper.table is not None:
             self._keeper.table.publish(lease.ends_ns, max(lease.horizon_ns, state.clock_ns))
 

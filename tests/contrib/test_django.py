@@ -92,6 +92,36 @@ class Trap:
         return pytest.fail, ("an untrusted value was unpickled",)
 
 
+async def test_a_local_read_has_the_rules_of_any_other(tmp_path, monkeypatch):
+    async with Node(data_dir=tmp_path) as node:
+        cache, sent = Cache("", {}), []
+        spy_on(cache, monkeypatch, sent.append)
+
+        async def read_locally(key):
+            while True:
+                sent.clear()
+                both = [await asyncio.to_thread(cache.get, key, "no"), await cache.aget(key, "no")]
+                if not sent:
+                    return both
+
+        for key, value in ((SESSION, {"a": 1}), (PAGE, None), (DB_SESSION, 0), ("é" * 2000, "")):
+            assert await read_locally(key) == ["no"] * 2
+            await cache.aset(key, value)
+            assert await read_locally(key) == [value] * 2
+        await cache.aset("trap", Trap())
+        settings.SECRET_KEY = "second"
+        assert await read_locally("trap") == await read_locally(SESSION) == ["no"] * 2
+        settings.SECRET_KEY_FALLBACKS = ["first"]
+        assert await read_locally(SESSION) == [{"a": 1}] * 2
+
+        ignoring = Cache("", {"OPTIONS": {"IGNORE_EXCEPTIONS": True}})
+        assert await asyncio.to_thread(ignoring.get, DB_SESSION) is None
+        await asyncio.to_thread(Cache("", {"OPTIONS": {"LOCAL_READS": False}}).get, SESSION)
+        await asyncio.to_thread(cache.get, "rl:1")
+        assert [type(one.operation) for one in sent] == [Get, Get]
+        assert "django/counters" not in node.process.typed.cluster.state.shared_namespaces
+
+
 async def test_random_calls_in_both_forms_agree_with_a_dictionary():
     rng, model = random.Random(1), {}
     keys = ["a", 7, "é", "\ud800", "x" * 2000, "x" * 2000 + "y", SESSION, PAGE, "rl:1"]
@@ -340,6 +370,7 @@ async def test_an_outage_fails_the_request_and_logs_nobody_out(monkeypatch):
     [
         ({"MAX_ENTRIES": 5}, "no option MAX_ENTRIES. Its OPTIONS are NAMESPACE, SIZE_MAX, STALE"),
         ({"STALE": "false"}, "True or False"),
+        ({"local_reads": "0"}, "LOCAL_READS is '0'; it must be True or False"),
         ({"NAMESPACE": ""}, "must be text"),
         ({"SIZE_MAX": "much"}, "size_max"),
         ({"SIZE_MAX": {"page": "1GiB"}}, "sessions, counters, pages, other"),

@@ -40,7 +40,7 @@ class Cache(BaseCache):
         key_prefix: begins each key. `clear` spares others, and keys beyond 1,024 characters.
         members: their addresses. By default they are found as for Django's cache.
         ignore_delete_many_errors: that of `cachelib`.
-        local_reads: whether a member's host reads shared memory; see `rafthttp.cache.Cache`.
+        local_reads: whether a member's host reads shared memory; as for `node.cache.namespace`.
         options: `key_file`, `tls`, `path`, `headers` and `timeout` of `Client`.
 
     Attributes:

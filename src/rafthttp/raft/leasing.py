@@ -83,16 +83,19 @@ class Leases:
         """Pass an entry to `HostLeases.on_entry`."""
         self._rules.on_entry(index, rows, time_ns, self._applier.applied)
 
+    @property
+    def _is_readable(self) -> bool:
+        applier = self._applier
+        return not (applier.is_held or applier.ended or applier.withheld is not None)
+
     def has_applied(self, index: Index) -> bool:
         """Return whether the state has an entry, if the log has it, and may be read now."""
-        applier = self._applier
-        if applier.is_held or applier.ended or applier.withheld is not None:
-            return False
-        return min(index, self._driver.core.last_index) <= applier.applied
+        last_index = self._driver.core.last_index
+        return self._is_readable and min(index, last_index) <= self._applier.applied
 
     def is_settled(self, row: int) -> bool:
         """Return whether the table may get the applied value of a key."""
-        return self.has_applied(0) and self._rules.is_settled(row, self._applier.applied)
+        return self._is_readable and self._rules.is_settled(row, self._applier.applied)
 
     async def request(self, horizon_ns: int) -> Lease | None:
         """Return a lease by `boot_ns`, to publish before any `await`; None if it came too late.
@@ -110,7 +113,7 @@ class Leases:
         else:
             index = await self.forward(leader, _REQUEST_SECONDS, horizon_ns)
         await self._calls.before(self._applier.wait(index), deadline, "this member is behind")
-        if not self.has_applied(index):
+        if not self._is_readable:
             return None
         return self._rules.accept(request, index, self._applier.applied)
 
@@ -122,7 +125,8 @@ class Leases:
         """
         driver, deadline = self._driver, self._calls.begin(_REQUEST_SECONDS)
         driver.check_leads()
-        if why := "the leader has none" if self._owner is None else self._owner.why_no_leases():
+        owner = self._owner
+        if why := "the leader stores no cache" if owner is None else owner.why_no_leases():
             raise OverloadedError(why)
         core, member = driver.core, driver.config.local_id if asker is None else asker.id
         if (refusal := self._rules.grant(member, horizon_ns, self._now_ns())) is not None:

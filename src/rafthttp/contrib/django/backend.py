@@ -51,7 +51,7 @@ class Cache(BaseCache):
     - `NAMESPACE`: replaces `django` in the names. With a `KEY_PREFIX`, the default is
       `django:PREFIX`, so that `clear` spares the keys of other aliases and projects.
     - `SIZE_MAX`: the limit of each namespace, such as `"256MiB"`, or of some: `{"pages": "1GiB"}`.
-    - `LOCAL_READS`: if false, each read asks the leader. By default, a member's host reads all keys
+    - `LOCAL_READS`: if false, each read asks a member. By default, a member's host reads all keys
       except counters from shared memory, which relies on the speed of clocks.
     - `STALE`: if true, reads of pages and other keys need no quorum, and may lack recent changes.
       Those of sessions and counters never do.

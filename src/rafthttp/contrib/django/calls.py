@@ -85,7 +85,7 @@ class Calls:
         return (default if stored is None else decode(stored),)
 
     def get(self, place: Place, default: object) -> Plan[Any]:
-        """Read a value."""
+        """Read a value. `look_up` must give the same results."""
         if place.is_only_copy:
             return self._sessions.get(place, default)
         if self._is_unused_copy(place):

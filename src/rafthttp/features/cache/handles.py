@@ -79,7 +79,7 @@ class Cache:
         """Return the value of a key, or `default` if it is missing or has expired.
 
         With `stale`, one member answers from its own copy, which may lack the latest changes of
-        other hosts. That is faster, and needs a quorum only if the copy lacks a change made here.
+        other hosts. That needs no leader and no quorum, unless the copy lacks a change made here.
         """
         return self._run(self._requests.get(key, default, stale))
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from itertools import islice
@@ -36,8 +37,8 @@ write of the earlier release would otherwise evict keys."""
 _OLDEST_SHARE: Final = 64
 """`oldest` is filled with this part of all keys, and at least so many."""
 
-EVICTED: Final[ContextVar[list[tuple[Namespace, str]] | None]] = ContextVar("evicted", default=None)
-"""Collects what the running command evicts, if that sets it. Each command has its own context."""
+ON_EVICTION: Final[ContextVar[Callable[[Namespace, str], None]]] = ContextVar("on_eviction")
+"""Gets each key that the running command evicts. Each command has a context of its own."""
 
 
 @dataclass
@@ -222,8 +223,8 @@ class Namespace:
         before = self.size_bytes
         if self.remove(key) > now_ns:
             self.evictions += 1
-            if (evicted := EVICTED.get()) is not None:
-                evicted.append((self, key))
+            if (report := ON_EVICTION.get(None)) is not None:
+                report(self, key)
         return before - self.size_bytes
 
     def _pop(self, key: str) -> bytes:

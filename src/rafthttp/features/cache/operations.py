@@ -6,6 +6,8 @@ of an exception and its text.
 To add a call to the cache, write a class here and add it to `Change`. Raise `ClusterState.version`,
 and set the class's `since` to it. Then add its request to `requests.py`, and its methods to
 `handles.py`. Never change the fields or the effect of an existing class, because logs have it.
+If `keys_of` returns every key that it may change, list it in `local/entries.py`. Otherwise each
+call empties the tables of local reads.
 """
 
 from __future__ import annotations
@@ -73,7 +75,7 @@ class Get(_Operation):
 class Fetch(Get):
     """Read keys that the table of the caller's host lacks, by its lease if possible, and add them.
 
-    It is only sent while that lease runs, so all members know it.
+    Clients send it only under a lease, which proves that all members know this operation.
     """
 
 

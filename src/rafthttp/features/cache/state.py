@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from functools import partial
 
 from rafthttp.features.cache import operations, pools
-from rafthttp.features.cache.namespace import EVICTED, Namespace
+from rafthttp.features.cache.namespace import ON_EVICTION, Namespace
 from rafthttp.features.cache.records import BY_SIZE, CLOCKS_MIN, LEAP_NS, NAMESPACES_MAX
 from rafthttp.features.requests import with_index
 from rafthttp.raft.errors import OverloadedError
@@ -42,11 +43,10 @@ class CacheState(Expiring, FeatureState):
         if name in self.shared_namespaces and (take := getattr(self, "_observer", None)):
             take(name, keys)
 
-    def _report_evicted(self) -> None:
-        if evicted := EVICTED.get():
-            names = {id(space): name for name, space in self.namespaces.items()}
-            for space, key in evicted:
-                self._report_evictions(names[id(space)], (key,))
+    def _on_eviction(self, names: dict[int, str], space: Namespace, key: str) -> None:
+        if not names:  # a namespace does not know its name
+            names.update({id(one): name for name, one in self.namespaces.items()})
+        self._report_evictions(names.get(id(space), ""), (key,))
 
     @command
     def share_cache(self, names: list[str]) -> None:
@@ -66,7 +66,12 @@ class CacheState(Expiring, FeatureState):
         self.lease_members = ids
 
     def advance_clock(self, least_ns: int) -> int:
-        """Ignore the time of an entry that leaps ahead (`Expiring.advance_clock`)."""
+        """Ignore the time of an entry that leaps ahead (`Expiring.advance_clock`).
+
+        A command calls this before it changes a key, and must be listed in `local/entries.py`.
+        """
+        if self.shared_namespaces:
+            ON_EVICTION.set(partial(self._on_eviction, {}))
         entry, now_ns = self.entry, max(self.clock_ns, least_ns)
         if is_by_size := entry.version >= BY_SIZE:
             self.cache_index = entry.index
@@ -99,8 +104,6 @@ class CacheState(Expiring, FeatureState):
         """Apply one of `operations.Change`, and return its answer; see `with_index`."""
         change = operations.decode_change(operation)
         now_ns = self.advance_clock(least_ns)
-        if self.shared_namespaces:
-            EVICTED.set([])
         known = self.namespaces.get(change.namespace)
         space, entry = known or Namespace(), self.entry
         is_by_size = entry.version >= BY_SIZE
@@ -129,7 +132,6 @@ class CacheState(Expiring, FeatureState):
                 self._count(space, growth)
                 if growth > 0 and self.pool_bytes[space.pool] > space.size_bytes_max:
                     self._make_room(space, change, growth, now_ns)
-        self._report_evicted()
         return with_index(answer, entry.index) if is_by_size else answer
 
     def _broadcast(self, topic: str, body: bytes) -> None:
@@ -151,13 +153,10 @@ class CacheState(Expiring, FeatureState):
     def trim_cache(self, least_ns: int) -> None:
         """Remove some keys that have expired, or that exceed a lowered limit."""
         now_ns, left = self.advance_clock(least_ns), REMOVALS_MAX
-        if self.shared_namespaces:
-            EVICTED.set([])
         for space in self.namespaces.values():
             size_bytes = space.size_bytes
             left -= space.trim(now_ns, left)
             self._count(space, space.size_bytes - size_bytes)
-        self._report_evicted()
 
     @command
     def rewind_cache(self) -> None:

@@ -1,20 +1,21 @@
 """An entry changes no more than its effect and its evictions say."""
 
-import inspect
 import random
 from contextlib import suppress
+from typing import get_args
 
 import pytest
 
 from harness.cache_copies import Copies
 from rafthttp import Log
 from rafthttp.features.cache import operations, state
-from rafthttp.features.cache.local.entries import TIMED, Effect, effect_of, is_share
+from rafthttp.features.cache.local.entries import Effect, effect_of, is_share
 from rafthttp.features.cache.records import NEVER
 from rafthttp.features.cache.requests import Requests
 from rafthttp.features.cache.windows import MovingWindow
 from rafthttp.raft.types import LogType
 from rafthttp.state.builtin.state import ClusterState
+from rafthttp.state.encoding.methods import head_of
 from rafthttp.state.sessions import envelope
 
 SPACES = ["a", "django:1/other", "django:2/other", "django:3/other"]
@@ -28,10 +29,17 @@ def effect(data, time_ns=5):
     return effect_of(Log(1, 1, LogType.COMMAND, data, appended_at_ns=time_ns))
 
 
-def test_every_command_with_a_time_is_known():
-    commands = ClusterState._define().commands()
-    has_time = [k for k, v in commands.items() if "least_ns" in str(inspect.signature(v.function))]
-    assert sorted(has_time) == sorted(TIMED)
+def test_every_command_has_an_effect_or_is_known_to_leave_keys_and_clock_alone():
+    harmless = """acquire activate begin begin_attempt compare confirm_lease_members declare end
+        end_attempt expire expire_all find_holders poll_clocks release renew share_cache withdraw"""
+    found = [name for name in ClusterState._define().commands() if effect(head_of(name)) is None]
+    assert sorted(found) == [f"raft.{name}" for name in harmless.split()]
+
+
+def test_the_random_requests_have_every_operation():
+    rng = random.Random(0)
+    kinds = {type(random_request(rng).operation) for _ in range(300)}
+    assert kinds == set(get_args(operations.Change))
 
 
 @pytest.mark.parametrize("size", [1, 70_000, 4 << 20])

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from msgspec import MsgspecError, Struct, msgpack
 
 from rafthttp.features.cache import operations
-from rafthttp.features.cache.operations import Delete, Hit, Increase, Store, Touch
+from rafthttp.features.cache.operations import Announce, Delete, Hit, Increase, Store, Touch
 from rafthttp.features.cache.records import NEVER
 from rafthttp.raft.types import Log
 from rafthttp.state.encoding.methods import head_of
@@ -20,10 +20,12 @@ _CHANGE: Final = "raft.change_cache"
 _POLLED: Final = "raft.report_clock"
 """It may move the clock to a time that an earlier entry has brought."""
 _EMPTYING: Final = ("raft.unshare_cache", "raft.rewind_cache")
-TIMED: Final = (_CHANGE, _POLLED, "raft.trim_cache", "raft.change_queues", "raft.consume")
-"""All commands that call `advance_clock`."""
+_TIMED: Final = (_CHANGE, _POLLED, "raft.trim_cache", "raft.change_queues", "raft.consume")
+"""All commands of `ClusterState` that call `advance_clock`."""
+_NAMING_ALL: Final = frozenset({Store, Announce, Increase, Touch, Delete, Hit})
+"""The operations that change only their `keys_of`. `Append` makes up further keys."""
 
-_NAMES: Final = {head_of(name): name for name in (*TIMED, *_EMPTYING)}
+_NAMES: Final = {head_of(name): name for name in (*_TIMED, *_EMPTYING)}
 
 
 def _pattern(*heads: bytes) -> re.Pattern[bytes]:
@@ -75,5 +77,5 @@ def effect_of(log: Log) -> Effect | None:
         change = operations.decode_change(arguments.operation)
     except (MsgspecError, ValueError, RecursionError):
         return Effect(NEVER, keys=None)
-    names_all = isinstance(change, Store | Increase | Touch | Delete | Hit)
+    names_all = type(change) in _NAMING_ALL
     return Effect(time_ns, change.namespace, operations.keys_of(change) if names_all else None)

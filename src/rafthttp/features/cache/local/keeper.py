@@ -15,7 +15,7 @@ from rafthttp.raft.raft import Raft, leases_of
 from rafthttp.raft.types import Index, Log
 
 _ROWS: Final = 1 << 14
-"""Many more than the changes that are under way. Keys that share a row wait for each other."""
+"""This bounds the core's memory. A key is not added while another of its row is being changed."""
 
 
 class TableKeeper:
@@ -90,7 +90,7 @@ class TableKeeper:
                 self._leases.note(log.index, rows, time_ns)
 
     def _remove(self, namespace: str, keys: Collection[str] | None) -> list[int] | None:
-        """Remove keys, or with None all of any namespace, and return their rows."""
+        """Remove keys, and return their rows. With None, empty the table and end the lease."""
         if keys is None:
             self.forget()
             return None

@@ -37,6 +37,7 @@ async def serve(sock: socket.socket, descriptor: int, take: Callable[[Report], N
 
 async def follow(reader: Reader, connect: Callable[[], socket.socket]) -> None:
     """Give a reader the table of each member of its host, from its first read until cancelled."""
+    logged = ""
     while True:
         await reader.is_used.wait()
         try:
@@ -48,7 +49,9 @@ async def follow(reader: Reader, connect: Callable[[], socket.socket]) -> None:
                     await asyncio.get_running_loop().sock_recv(sock, 1)  # the member has ended
                     reporting.cancel()
         except* (OSError, ConfigError) as errors:
-            _log.debug("reads of the cache ask a member for now: %r", errors.exceptions[0])
+            if logged != (cause := str(errors.exceptions[0])):
+                _log.info("process %d has no local reads of the cache: %s", os.getpid(), cause)
+                logged = cause
         finally:
             reader.memory = NO_TABLE
         reader.take_report()
@@ -61,7 +64,7 @@ async def _receive_table(sock: socket.socket, began_ns: int) -> mmap.mmap:
         for descriptor in descriptors:
             stack.callback(os.close, descriptor)
         if not descriptors or len(offer) != _OFFER.size:
-            raise ConnectionError("the member has no table")
+            raise ConnectionError("the member offers no table, as without a data directory")
         layout, clock_ns = _OFFER.unpack(offer)
         if layout != LAYOUT:
             raise ConnectionError("the member's table is of another release")

@@ -78,7 +78,7 @@ class Reader:
         return tally
 
     def ask_for(self, fetch: Fetch) -> None:
-        """Report a read at once that a worker has answered from its own copy."""
+        """Ask the member now to add keys that this worker has read from its own copy."""
         self._lacking.append(fetch)
         self.is_used.set()
         self._is_urgent.set()

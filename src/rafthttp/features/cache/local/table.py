@@ -45,12 +45,12 @@ NO_TABLE: Final = bytes(_HEAD_BYTES)
 
 
 def name_of(namespace: str, key: str) -> bytes:
-    """Return bytes with which those of no other key begin."""
+    """Encode a key, so that no encoding is a prefix of another."""
     return f"{len(namespace)}:{namespace}{len(key)}:{key}".encode()
 
 
 def find(memory: Memory, namespace: str, keys: Iterable[str]) -> list[bytes | None] | None:
-    """Return for each key its record, or None if it is missing. Return None after a miss."""
+    """Return each key's record (None if it does not exist), or None if the table cannot answer."""
     head = memory[:_HEAD_BYTES]
     ends_ns, horizon_ns, epoch, end = _HEAD.unpack_from(head)
     if boot_ns() >= ends_ns or crc32(head) != _WHOLE:

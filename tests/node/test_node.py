@@ -179,7 +179,8 @@ def count_forwards(leader: Node) -> list[ForwardRequest]:
     assert inner is not None
 
     async def counting(request: ForwardRequest) -> ForwardResponse:
-        seen.append(request)
+        if request.op != "report":  # members ask for these at any time
+            seen.append(request)
         return await inner(request)
 
     handler.forward = counting

@@ -629,7 +629,7 @@ class Node(Generic[M]):
 
     @refusable
     async def read_index(self, *, timeout: Duration | None = None) -> Index:
-        """Wait until local reads are linearizable, and return the log index they include.
+        """Wait until reads of this copy are linearizable, and return the log index they include.
 
         Raises:
             RaftError: always definite, as a read changes nothing.
@@ -637,7 +637,7 @@ class Node(Generic[M]):
         return await self._for_call().requests.read_index(_seconds(timeout))
 
     async def linearizable(self, *, timeout: Duration | None = None) -> None:
-        """Wait until local reads are linearizable. Read the state machine after this returns.
+        """Wait until reads of this copy are linearizable. Read the state machine afterwards.
 
         Raises:
             RaftError: as `read_index`.

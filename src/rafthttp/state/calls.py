@@ -29,7 +29,7 @@ class ReadIndex(Protocol):
     """Waits until this process's copy has every change answered before; see `Node.read_index`."""
 
     def __call__(self, *, timeout: float | None = None) -> Awaitable[Any]:
-        """Return when local reads are up to date."""
+        """Return when this copy is up to date."""
         ...
 
 

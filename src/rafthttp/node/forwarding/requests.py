@@ -158,7 +158,7 @@ class BaseRequests(ABC):
         return await self._session_client.open(self._seconds(timeout))
 
     def read_index(self, timeout: float | None) -> Awaitable[Index]:
-        """Wait until a local read is linearizable; see `Node.read_index`."""
+        """Wait until a read of this copy is linearizable; see `Node.read_index`."""
         return self._retry_read(self._attempt_read, self._seconds(timeout), _HARMLESS)
 
     async def close(self) -> None:

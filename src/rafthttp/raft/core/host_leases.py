@@ -135,7 +135,9 @@ class HostLeases:
 
     def _has_applied(self, index: Index, applied: Index) -> bool:
         server = self._server
-        return server.installing is None and min(index, server.log.last_index) <= applied
+        if server.installing is not None or applied < server.snapshot_index:
+            return False  # the entries in a snapshot never arrive, and may change any key
+        return min(index, server.log.last_index) <= applied
 
     def accept(self, request: LeaseRequest, index: Index, applied: Index) -> Lease | None:
         """Return the lease that a leader has granted at a read index, if it may begin (rule 2).

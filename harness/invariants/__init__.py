@@ -13,6 +13,7 @@
 | `order` | purged <= snapshot <= applied <= committed <= last | §5.3, §7 |
 | `configurations` | one change at a time, after a commit in the leader's own term | thesis §4.1 |
 | `fresh_reads` | a read sees what was committed when it was requested | §8, thesis §6.4 |
+| `fresh_tables` | a host reads only the newest committed values by lease | `core.host_leases` |
 | `healed` | without faults, the cluster recovers and has lost no acknowledged command | §5.4.3 |
 | `bounded` | a limit on elections and snapshots per second | thesis §9.3 |
 | `linearizable` | one order explains everything that the clients saw | §8, thesis §6.3 |

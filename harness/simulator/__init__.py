@@ -11,6 +11,8 @@ injected, and the invariants of `harness.invariants` are checked after every ste
 end. Within a time limit the cluster must elect a leader and agree again, must still have every
 acknowledged command, and what the clients saw must be linearizable. A failure is an
 `AssertionError` that names the broken property.
+
+`lease_cluster` runs such histories with hosts that read by lease.
 """
 
 from harness.simulator.faults import Faults

@@ -103,14 +103,17 @@ class Cluster(Scene):
                 self.voters[server_id] = voter
                 continue
             skew = self.faults.skew_ppm_max
-            process = Process(
-                self, number, self._config(server_id, rng), int((2 * rng.random() - 1) * skew)
+            process = self._make_process(
+                number, self._config(server_id, rng), int((2 * rng.random() - 1) * skew)
             )
             if server_id in voters:
                 process.disk.hard_state = HardState(1, None)
                 process.disk.entries = [first]
                 process.disk.configurations = ((1, configuration),)
             self.processes[server_id] = self.voters[server_id] = process
+
+    def _make_process(self, number: int, config: CoreConfig, skew_ppm: int) -> Process:
+        return Process(self, number, config, skew_ppm)
 
     def _config(self, server_id: ServerID, rng: random.Random) -> CoreConfig:
         faults, timeout = self.faults, ELECTION_TIMEOUT_NS

@@ -63,6 +63,7 @@ class Installer:
             rpc, header.term, snapshot.last_index, snapshot.last_term, now
         ):
             self._current = (rpc, True)
+            server.on_replacing()
             world = server.cluster.world
             world.after(world.below(_RENAME_NS_MAX), self._renamed, life, rpc, snapshot)
         server.settle()

@@ -7,6 +7,8 @@ no response. All other messages are independent and may overtake each other.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from harness.cores.answers import hand_over_answer
 from harness.cores.requests import hand_over_request
 from harness.cores.server import (
@@ -100,6 +102,16 @@ class Network:
         arrives = self._arrival_ns(message)
         if arrives is not None:
             self._world.at(arrives, self._deliver, message)
+
+    def carry(
+        self, source: ServerID, target: ServerID, action: Callable[..., None], *args: object
+    ) -> None:
+        """Send a message that is not Raft's: call `action` when it arrives, unless it is lost."""
+        pair = (source, target)
+        if source == target:
+            self._world.after(0, action, *args)
+        elif pair not in self.blocked and self._chance.random() >= self._faults.drop_chance:
+            self._world.at(self._delay(pair), action, *args)
 
     def _message(self, source: Process, target: ServerID, body: Request) -> Message:
         self._numbers += 1

@@ -183,7 +183,14 @@ class Process:
             random.Random(self.cluster.world.rng.random()),  # noqa: S311 - histories must repeat
             self.local_ns(),
         )
+        self._on_started()
         self.settle()
+
+    def _on_started(self) -> None:
+        """Let a subclass act before the first `Ready` of a new core."""
+
+    def on_replacing(self) -> None:
+        """Let a subclass act when a snapshot begins to replace the state."""
 
     def lose_disk(self) -> None:
         """Lose the disk. The server starts anew once no configuration counts it (S62)."""

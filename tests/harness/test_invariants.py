@@ -11,6 +11,7 @@ import pytest
 
 from harness import invariants
 from harness.cores.server import Disk, Entry, Frame
+from harness.cores.table import Cache, Change, Record
 from harness.invariants import Checks, InvariantError
 from harness.invariants.acknowledged import check_reply, check_request, check_vote
 from harness.invariants.bounded import Bounded
@@ -18,6 +19,7 @@ from harness.invariants.configurations import check_pending, check_proposed
 from harness.invariants.durable_commit import DurableCommit
 from harness.invariants.election_safety import ElectionSafety
 from harness.invariants.fresh_reads import FreshReads
+from harness.invariants.fresh_tables import check_hits
 from harness.invariants.healed import Acknowledged, check_healed
 from harness.invariants.leader_append_only import LeaderAppendOnly
 from harness.invariants.leader_completeness import check_leader_completeness
@@ -272,6 +274,12 @@ def _fresh_reads() -> Broken:
     return lambda: reads.on_confirmed(B, 3, 4)
 
 
+def _fresh_tables() -> Broken:
+    cache, hits = Cache().after(2, Change((0,), 0, 9)), [(0, Record(2, 9))]
+    check_hits(A, hits, cache.after(3, Change((1,), 8)))
+    return lambda: check_hits(A, hits, cache.after(3, Change((1,), 9)))
+
+
 def _healed(
     leaders: list[ServerID], states: list[tuple[ServerID, Index, int]], payload: object
 ) -> Broken:
@@ -335,6 +343,7 @@ CASES: list[tuple[str, Callable[[], Broken]]] = [
     ("configurations", _configurations_proposed),
     ("configurations", _configurations_before_own_term),
     ("fresh_reads", _fresh_reads),
+    ("fresh_tables", _fresh_tables),
     ("healed", lambda: _healed([A, B], [(A, 2, 9), (B, 2, 9)], "x")),
     ("healed", lambda: _healed([A], [(A, 2, 9), (B, 1, 8)], "x")),
     ("healed", lambda: _healed([A], [(A, 2, 9), (B, 2, 9)], "lost")),

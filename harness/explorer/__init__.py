@@ -9,12 +9,13 @@ expire, and any write may be lost.
 - `frozen` turns a real `Consensus` into a hashable value, so that equal states are recognised and
   each step is computed once.
 - `server` is one server: the core, its log, its disk, and what a driver does with a `Ready`.
+- `host` adds the table that a host reads by lease.
 - `cluster` combines the servers into the state of a cluster, lists the events that may happen next,
-  and checks every step. Its checks and its disk share no code with the simulators.
+  and checks every step. Its checks of Raft and its disk share no code with the simulators.
 - `search` visits the states: all of them, nearest first, or distant ones by random walks. It also
   checks that a cluster recovers from any state.
 - `scenarios` defines which servers there are and which events may happen. All events happen at one
-  instant, so leases and promises never expire.
+  instant, so leases and promises never expire. Only host leases do, by an event.
 
 The explorer needs the interpreted package, because compiled classes do not list their attributes.
 """

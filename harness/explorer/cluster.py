@@ -12,16 +12,19 @@ from typing import NamedTuple
 from harness.cores.server import Answer, Entry, Frame, SnapshotFrame, TimeoutNow
 from harness.explorer.disk import Disk
 from harness.explorer.frozen import NOW_NS
+from harness.explorer.host import WRITES, LiveHost, cache_after
 from harness.explorer.server import (
     Applied,
     BecameLeader,
     Event,
     FrozenServer,
+    Granted,
     LiveServer,
     Packet,
     position,
 )
 from harness.invariants import InvariantError
+from harness.invariants.fresh_tables import check_hits
 from rafthttp.raft.core.messages import HardState, Heartbeat, VoteReply, VoteRequest
 from rafthttp.raft.core.ready import CoreConfig
 from rafthttp.raft.types import (
@@ -79,6 +82,7 @@ class Scenario:
         lease_reads: whether leaders take leases, which never expire here.
         pre_vote: whether servers hold a pre-vote before they campaign.
         inflight_max: how many frames a leader sends before it gets a reply.
+        holders: the IDs of the servers that request host leases.
     """
 
     servers: str
@@ -92,6 +96,7 @@ class Scenario:
     lease_reads: bool = False
     pre_vote: bool = True
     inflight_max: int = 1
+    holders: str = ""
 
 
 class View(NamedTuple):
@@ -161,12 +166,14 @@ class Explorer:
         values: the state of every server that was ever seen, by its number.
         views: the view of each of them.
         steps: how many steps of cores were computed.
+        hits: how many reads from the tables of hosts were checked.
     """
 
     scenario: Scenario
     values: list[FrozenServer] = field(default_factory=list[FrozenServer])
     views: list[View] = field(default_factory=list[View])
     steps: int = 0
+    hits: int = 0
 
     def __post_init__(self) -> None:
         scenario = self.scenario
@@ -217,7 +224,7 @@ class Explorer:
 
     def _live(self, value: FrozenServer) -> LiveServer:
         scenario = self.scenario
-        return LiveServer(
+        return (LiveHost if scenario.holders else LiveServer)(
             value,
             self._configs[value.id],
             keeps_writes=scenario.keeps_writes,
@@ -267,9 +274,19 @@ class Explorer:
         if event.kind == "lose_leader":  # it times out, but its vote requests are lost
             after = self._apply(cluster, event.server, event._replace(kind="time_out"))
             return after and self._without_pre_votes(after, event.server)
+        if event.kind == "wait":
+            return self._wait(cluster)
         if event.kind == "wipe":  # from now on, fewer disks than a quorum may hold an entry
             cluster = cluster._replace(voters=())
         return self._apply(cluster, event.server, event)
+
+    def _wait(self, cluster: ClusterState) -> ClusterState:
+        """Let all host leases end, also those on their way, before any table is read again."""
+        packets = frozenset(p for p in cluster.packets if not isinstance(p.body, Granted))
+        cluster = cluster._replace(packets=packets)
+        for server in self.ids:
+            cluster = self._apply(cluster, server, Event("wait", server)) or cluster
+        return cluster
 
     def _spend(self, cluster: ClusterState, kind: str) -> ClusterState:
         if kind not in self.names:
@@ -297,6 +314,8 @@ class Explorer:
             cluster = self._check_event(cluster, server, seen)
         self._check_durable(cluster)
         self._check_leases(cluster)
+        if self.scenario.holders and event != Event("wait", server):
+            self._check_tables(cluster)
         return cluster._replace(packets=self._useful_packets(cluster))
 
     def _campaign(self, cluster: ClusterState, event: Event) -> ClusterState | None:
@@ -388,6 +407,12 @@ class Explorer:
             if index is not None and index < len(cluster.committed):
                 raise InvariantError(f"fresh reads: {server} reads at {index} by its lease")
 
+    def _check_tables(self, cluster: ClusterState) -> None:
+        for value in (self.values[number] for number in cluster.servers):
+            if hits := value.host.hits():
+                self.hits += len(hits)
+                check_hits(value.id, hits, cache_after(entry for entry, _ in cluster.committed))
+
     # -- what may happen next
 
     def events(self, cluster: ClusterState) -> list[Event | Packet]:
@@ -406,7 +431,16 @@ class Explorer:
             events += _events_of_any_role(server, seen, may)
             if seen.state is State.LEADER:
                 events += self._events_of_leader(server, seen, may)
+                if may("grant") and self._is_confirmed(cluster, seen):
+                    events += (Event("grant", server, holder) for holder in self.scenario.holders)
+        if may("wait"):
+            events.append(Event("wait", self.ids[0]))
         return events
+
+    def _is_confirmed(self, cluster: ClusterState, leader: View) -> bool:
+        """Return whether a quorum would answer this leader's heartbeats now."""
+        voters = [self.view(cluster, voter.id) for voter in leader.configuration.voters]
+        return sum(v.term <= leader.term for v in voters) >= leader.configuration.quorum_size
 
     def _events_of_leader(
         self, server: ServerID, seen: View, may: Callable[[str], bool]
@@ -417,6 +451,8 @@ class Explorer:
                 yield Event(kind, server)
         if may("propose") and seen.proposes:
             yield Event("propose", server, f"{server}{seen.term}")
+        if may("write") and seen.proposes:
+            yield from (Event("write", server, change) for change in WRITES)
         if may("change") and seen.changes:
             for name, suffrage in self.scenario.changes:
                 new = _changed(seen.configuration, name, suffrage)
@@ -490,7 +526,7 @@ def _can_matter(packet: Packet, source: View, target: View) -> bool:
     if target.state is None:
         return False
     if not isinstance(body, Answer):
-        if isinstance(body, TimeoutNow):
+        if isinstance(body, TimeoutNow | Granted):
             return True
         term = body.header.term if isinstance(body, Frame | SnapshotFrame) else body.term
         return not term < target.term <= source.term

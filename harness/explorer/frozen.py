@@ -16,6 +16,7 @@ from msgspec import Struct
 
 from rafthttp.raft.core.clients import Clients
 from rafthttp.raft.core.consensus import Consensus
+from rafthttp.raft.core.host_leases import HostLeases
 from rafthttp.raft.core.leadership import Leadership
 from rafthttp.raft.core.lease import ReadLease, ReadRounds
 from rafthttp.raft.core.ready import CoreConfig, Ready, SoftState
@@ -59,10 +60,16 @@ _TIMERS: Final[Mapping[str, object]] = {
 # Not part of the value; `thaw` makes new ones.
 _REBUILT: Final = frozenset(
     {
+        "_bars",
+        "_credit",
+        "_peers",
+        "_quorum_indexes",
+        "_quorum_ns",
         "_server",
         "_soft_state",
         "clients",
         "config",
+        "leases",
         "out",
         "requests",
         "responses",
@@ -165,7 +172,7 @@ def thaw(value: Any, config: CoreConfig) -> Any:
     elif kind is Leadership and not config.lease_reads:
         made.reads, made.read_lease = ReadRounds(), ReadLease(1)
     elif kind is RoleChanges and made.leadership is not None:
-        made.leadership._server = made.server
+        _attach(made.leadership, made.server)
     elif kind is Consensus:
         role = made._role
         server = made._server = role.server
@@ -173,3 +180,29 @@ def thaw(value: Any, config: CoreConfig) -> Any:
         made.requests, made.responses = RequestHandlers(role), Responses(role)
         made.clients, made.snapshots = Clients(role), SnapshotEvents(role)
     return made
+
+
+def _attach(leadership: Leadership, server: ServerState) -> None:
+    """Give a thawed leadership its server. Its holders forget how fast each peer was."""
+    leadership._server = server
+    holders = leadership.holders
+    if holders is not None:
+        holders._server, holders._peers = server, leadership.peers
+        holders._bars, holders._credit = {}, {}
+        holders._quorum_ns, holders._quorum_indexes = [NOW_NS], [server.commit_index]
+
+
+def freeze_leases(core: Consensus, config: CoreConfig) -> tuple[object, ...]:
+    """Return the value of `core.leases`. `freeze` leaves it out, as most scenarios have none."""
+    return tuple(freeze(getattr(core.leases, name), config) for name in _of_host_leases())
+
+
+def thaw_leases(core: Consensus, value: tuple[object, ...], config: CoreConfig) -> None:
+    """Give a thawed core its `leases`."""
+    core.leases = HostLeases(core._role)
+    for name, part in zip(_of_host_leases(), value, strict=True):
+        setattr(core.leases, name, thaw(part, config))
+
+
+def _of_host_leases() -> list[str]:
+    return [name for name in _slots(HostLeases) if name not in ("_role", "_server")]

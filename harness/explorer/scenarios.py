@@ -97,6 +97,61 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
         lease_reads=True,
         has_leader=True,
     ),
+    # One host reads by lease during two writes and a restart.
+    "one_table": Scenario(
+        "abc",
+        "abc",
+        {"grant": 2, "write": 2, "crash": 1, "wait": 1},
+        has_leader=True,
+        holders="c",
+    ),
+    # The same while the leader restores a backup, and commits entries that no holder must have.
+    "table_and_backup": Scenario(
+        "abc",
+        "abc",
+        {"grant": 2, "restore": 1, "propose": 3, "wait": 1},
+        has_leader=True,
+        holders="c",
+    ),
+    # All hosts read by lease while leaders and members change.
+    "tables_and_members": Scenario(
+        "abcd",
+        "abc",
+        {
+            "grant": 6,
+            "wait": 3,
+            "write": 4,
+            "change": 2,
+            "transfer": 2,
+            "time_out": 2,
+            "lose_leader": 2,
+            "crash": 1,
+        },
+        _ANY_OF_FOUR,
+        has_leader=True,
+        holders="abcd",
+    ),
+    # All hosts read by lease while snapshots and a backup replace their state.
+    "tables_and_snapshots": Scenario(
+        "abc",
+        "abc",
+        {
+            "grant": 6,
+            "wait": 3,
+            "write": 4,
+            "propose": 1,
+            "compact": 2,
+            "restore": 1,
+            "lose_stream": 2,
+            "time_out": 2,
+            "lose_leader": 2,
+            "crash": 1,
+        },
+        keeps_writes=True,
+        keeps_installs=True,
+        has_leader=True,
+        holders="abc",
+    ),
 }
 
 HEALING: Final = ("elections", "elections_without_pre_vote", "membership", "snapshots")

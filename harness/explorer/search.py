@@ -33,7 +33,10 @@ _WEIGHTS: Final = {
     "flush": _ORDINARY,
     "readmit": 6.0,
     "install": 4.0,
+    "grant": 3.0,
     "propose": 2.0,
+    "write": 0.7,
+    "wait": 0.5,
     "change": 2.0,
     "heartbeat": 2.0,
     "time_out": 1.2,
@@ -239,6 +242,8 @@ def with_leader(explorer: Explorer) -> ClusterState:
     start = explorer.start
     cluster = heal(explorer, start, random.Random(3))  # noqa: S311 - it must repeat
     assert cluster is not None, "a new cluster elects a leader"
+    if explorer.scenario.holders:
+        cluster = _try(explorer, cluster, Event("wait", explorer.ids[0]))
     return cluster._replace(left=start.left)
 
 

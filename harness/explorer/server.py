@@ -37,7 +37,15 @@ _RPC = 1
 _INSTALL_RPC = 2
 _READIES_MAX = 50
 
-Body: TypeAlias = Frame | VoteRequest | SnapshotFrame | TimeoutNow | Answer
+
+class Granted(NamedTuple):
+    """A leader's answer to a request for a host lease."""
+
+    term: Term
+    read_index: Index
+
+
+Body: TypeAlias = Frame | VoteRequest | SnapshotFrame | TimeoutNow | Answer | Granted
 
 
 class Packet(NamedTuple):
@@ -84,6 +92,7 @@ class FrozenServer(NamedTuple):
         held: replies that wait for a write: the number of the write, the request, the reply.
         install: the snapshot that is being installed, or the backup that is being restored.
         is_visible: whether a restart would already start from `install`.
+        host: a `FrozenHost`, in scenarios with host leases.
     """
 
     id: ServerID
@@ -95,6 +104,7 @@ class FrozenServer(NamedTuple):
     held: tuple[tuple[int, Packet, Reply], ...] = ()
     install: Packet | Snapshot | None = None
     is_visible: bool = False
+    host: Any = None
 
 
 class LiveServer:
@@ -207,7 +217,17 @@ class LiveServer:
         self.writes, self.held, self.install, self.is_visible = (), (), None, False
         generator: Any = FixedRandom()
         self.core = Consensus(self._config, state, generator, now_ns)
+        self._started(self.core, now_ns)
         self.settle()
+
+    def _started(self, core: Consensus, now_ns: int) -> None:
+        """Let a subclass act before the first `Ready` of a new core."""
+
+    def _appended(self, core: Consensus, first: Index) -> None:
+        """Let a subclass act on the new entries from `first` on."""
+
+    def _replacing(self, core: Consensus) -> None:
+        """Let a subclass act before and after a snapshot replaces the state."""
 
     def _on_time_out(self, core: Consensus, _: None) -> bool:
         core._role.timeout_ns = -1
@@ -224,9 +244,10 @@ class LiveServer:
             core.tick(NOW_NS)
         return core.state is not State.LEADER
 
-    def _on_propose(self, core: Consensus, payload: str) -> bool:
+    def _on_propose(self, core: Consensus, payload: object) -> bool:
         core.clients.propose((ENTRY_BYTES,), NOW_NS)
         self.log += (Entry(core.term, payload),)
+        self._appended(core, core.last_index)
         return True
 
     def _on_change(self, core: Consensus, configuration: Configuration) -> bool:
@@ -309,6 +330,7 @@ class LiveServer:
             if core.snapshots.on_arrived(_INSTALL_RPC, frame.header.term, index, term, NOW_NS):
                 self.is_visible = True
                 self.disk = self.disk._replace(snapshot=snapshot)
+                self._replacing(core)
             return True
         is_inside = core.term_at(index) == term
         if (
@@ -323,6 +345,7 @@ class LiveServer:
             and not is_inside
         ):
             self.below, self.log = snapshot.state, ()
+        self._replacing(core)
         return True
 
     def _on_break_install(self, core: Consensus, _: None) -> bool:
@@ -347,6 +370,7 @@ class LiveServer:
         )
         self.is_visible = True
         self.disk = self.disk._replace(snapshot=self.install)
+        self._replacing(core)
         return True
 
     def _restore(self, core: Consensus, backup: Snapshot) -> bool:
@@ -358,6 +382,7 @@ class LiveServer:
             NOW_NS,
         )
         self.below, self.log = backup.state, ()
+        self._replacing(core)
         self.install, self.is_visible = None, False
         return True
 
@@ -374,6 +399,7 @@ class LiveServer:
                 if new is not None:
                     first, entries = new
                     self.log = self.log[: first - self.base - 1] + entries
+                    self._appended(core, first)
             case SnapshotFrame(ask, snapshot):
                 if self.install is not None:
                     return False

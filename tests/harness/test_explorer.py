@@ -29,6 +29,7 @@ def test_random_walks_break_no_invariant(name: str) -> None:
     found = walk(explorer, 1, events=2_000, begin=begin)
     assert not found.broken, str(found)
     assert found.states > 200
+    assert explorer.hits > 100 or not explorer.scenario.holders
 
 
 @pytest.mark.parametrize("name", HEALING)
@@ -62,4 +63,6 @@ def test_a_core_can_be_restored_from_its_value() -> None:
     "mutant", [m for m in MUTANTS if m.explorer_scenario], ids=lambda m: m.name
 )
 def test_the_explorer_finds_a_bug_that_needs_an_exact_order_of_events(mutant: Mutant) -> None:
-    assert caught_by_explorer(mutant) is not None
+    broken = caught_by_explorer(mutant)
+    assert broken is not None
+    assert broken.startswith("fresh tables: ") or not SCENARIOS[mutant.explorer_scenario].holders

@@ -14,6 +14,7 @@ from harness.mutants.detection import (
     SEEDS_MAX,
     caught_by_dialogue,
     caught_by_explorer,
+    caught_by_hosts,
     caught_by_link_check,
     caught_by_releases,
     caught_by_replicas,
@@ -51,6 +52,9 @@ def _detect(mutant: Mutant, dialogues: Path, seeds: int) -> dict[str, str | None
     if mutant.in_simulator:
         found = caught_by_simulator(mutant, range(seeds))
         by["simulator"] = None if found is None else f"seed {found.seed}: {found.text}"
+    if mutant.lease_seed is not None:
+        found = caught_by_hosts(mutant)
+        by["hosts"] = None if found is None else f"seed {found.seed}: {found.text}"
     if mutant.in_replicas:
         by["replicas"] = caught_by_replicas(mutant)
     if mutant.explorer_scenario is not None:

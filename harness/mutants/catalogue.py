@@ -9,6 +9,7 @@ from harness.mutants import (
     elections,
     found_by_explorer,
     found_by_tests,
+    host_leases,
     membership,
     releases,
     replication,
@@ -40,4 +41,8 @@ MUTANTS: Final = (
     ),
     *(Mutant(plant.__name__, plant, failing_test=test) for plant, test in found_by_tests.BUGS),
     *(Mutant(plant.__name__, plant, expected_release=found) for plant, found in releases.BUGS),
+    *(
+        Mutant(plant.__name__, plant, lease_seed=seed, explorer_scenario=scenario)
+        for plant, seed, scenario in host_leases.BUGS
+    ),
 )

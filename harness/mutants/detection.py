@@ -21,6 +21,7 @@ from harness.seeds import Failure
 from harness.server_simulator import simulate_servers
 from harness.server_simulator.releases import simulate_releases
 from harness.simulator.cluster import Cluster
+from harness.simulator.lease_cluster import LeaseCluster
 from harness.simulator.schedule import EVENTS
 from rafthttp.testing.state_machines import simulate
 
@@ -88,6 +89,19 @@ def caught_by_simulator(mutant: Mutant, seeds: Iterable[int]) -> Failure | None:
                 Cluster(seed).run(EVENTS)
             except AssertionError as error:
                 return Failure(seed, f"{type(error).__name__}: {error}")
+    return None
+
+
+def caught_by_hosts(mutant: Mutant) -> Failure | None:
+    """Return the first seed in which a host reads a stale value by lease, or None."""
+    assert mutant.lease_seed is not None
+    with planted(mutant):
+        for seed in range(mutant.lease_seed, mutant.lease_seed + SEEDS_MAX):
+            try:
+                LeaseCluster(seed).run()
+            except AssertionError as error:
+                if str(error).startswith("fresh tables: "):
+                    return Failure(seed, str(error))
     return None
 
 

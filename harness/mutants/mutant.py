@@ -60,6 +60,7 @@ class Mutant(NamedTuple):
         expected_failure: what `harness.server_simulator` must report.
         failing_test: a test, by its pytest ID.
         expected_release: what `harness.server_simulator.releases` must report.
+        lease_seed: the seed from which on `LeaseCluster` must soon find a stale read.
     """
 
     name: str
@@ -72,6 +73,7 @@ class Mutant(NamedTuple):
     expected_failure: ExpectedFailure | None = None
     failing_test: str | None = None
     expected_release: ExpectedRelease | None = None
+    lease_seed: int | None = None
 
     @property
     def rule(self) -> str:

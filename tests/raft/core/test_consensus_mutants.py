@@ -14,6 +14,7 @@ from harness.mutants import MUTANTS, Mutant, planted
 from harness.mutants.detection import (
     SEEDS_MAX,
     caught_by_dialogue,
+    caught_by_hosts,
     caught_by_replicas,
     caught_by_servers,
     caught_by_simulator,
@@ -29,7 +30,7 @@ BY_NAME = {mutant.name: mutant for mutant in MUTANTS}
 def test_every_mutant_has_a_checker_that_must_catch_it() -> None:
     assert len(MUTANTS) >= 30
     assert len(BY_NAME) == len(MUTANTS)
-    assert all(any(mutant[2:]) for mutant in MUTANTS)
+    assert all(any(mutant[2:]) or mutant.lease_seed == 0 for mutant in MUTANTS)
     assert sum(mutant.in_simulator for mutant in MUTANTS) >= 15
     assert all(mutant.rule for mutant in MUTANTS)
 
@@ -43,6 +44,14 @@ def test_a_dialogue_catches_the_mutant(mutant: Mutant) -> None:
 @pytest.mark.parametrize("mutant", [m for m in MUTANTS if m.in_simulator], ids=lambda m: m.name)
 def test_the_simulator_catches_the_mutant(mutant: Mutant) -> None:
     assert caught_by_simulator(mutant, range(SEEDS_MAX)) is not None
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "mutant", [m for m in MUTANTS if m.lease_seed is not None], ids=lambda m: m.name
+)
+def test_a_stale_read_of_a_simulated_host_reveals_the_mutant(mutant: Mutant) -> None:
+    assert caught_by_hosts(mutant) is not None
 
 
 @pytest.mark.parametrize("mutant", [m for m in MUTANTS if m.in_replicas], ids=lambda m: m.name)

@@ -323,7 +323,8 @@ class Explorer:
         after, own = self._apply(cluster, event.server, event), event.server
         if after is None:
             return None
-        for ask in [a for a in after.packets if a.source == own and _is_pre_vote(a)]:
+        asks = [a for a in after.packets if a.source == own and _is_pre_vote(a)]
+        for ask in sorted(asks, key=lambda packet: packet.target):
             step = self._step(after.servers[self._at[ask.target]], ask)
             for answer in () if step is None else step.sent:
                 if answer.target == own and isinstance(answer.body, Answer):

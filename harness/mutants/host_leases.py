@@ -7,9 +7,9 @@ from typing import Any, Final
 
 from harness.cores.table import Change, Table
 from harness.mutants.mutant import Patch
-from rafthttp.raft.core import holders
-from rafthttp.raft.core.holders import LEASE_NS, Holders
-from rafthttp.raft.core.host_leases import HostLeases, LeaseRequest
+from rafthttp.raft.core.host_leases import holders
+from rafthttp.raft.core.host_leases.holders import LEASE_NS, Holders
+from rafthttp.raft.core.host_leases.rules import HostLeases, LeaseRequest
 from rafthttp.raft.core.leadership import Leadership
 from rafthttp.raft.core.membership import ConfigurationHistory
 from rafthttp.raft.core.role import RoleChanges

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from rafthttp.raft.core.commitment import leader_commit, quorum_index, shown_commit
-from rafthttp.raft.core.holders import Holders
+from rafthttp.raft.core.host_leases.holders import Holders
 from rafthttp.raft.core.lease import (
     ReadLease,
     ReadRounds,

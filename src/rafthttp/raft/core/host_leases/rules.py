@@ -6,7 +6,7 @@ The core knows neither the table nor its keys. It gets a number for each key, it
    acknowledges. It adds a key again only once that entry is applied (`is_settled`).
 2. A lease is a read index. It ends `LEASE_NS` after the request was *sent*, and begins once the
    index is applied (`accept`).
-3. For `HOLD_NS` after a request, the leader commits no such entry that the holder lacks.
+3. For `HOLD_NS` after a request, the leader commits no change of keys that the holder lacks.
 4. A new leader treats every member as a holder for `HOLD_NS`, and holds its first entry.
 5. A restarted member does nothing for `HOLD_NS`, because its earlier table may still be read.
 6. The removal of a member and the restore of a backup wait until leases have ended, because later
@@ -31,7 +31,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from rafthttp.raft.core.holders import HOLD_NS, LEASE_NS, Refusal
+from rafthttp.raft.core.host_leases.holders import HOLD_NS, LEASE_NS, Refusal
 from rafthttp.raft.core.role import RoleChanges
 from rafthttp.raft.types import Index, ServerID, Term
 
@@ -52,13 +52,13 @@ class Lease(NamedTuple):
 
 
 class _LatestTime:
-    """The latest time among the entries behind an index."""
+    """The latest time among the entries after an index."""
 
     __slots__ = ("_entries",)
 
     def __init__(self) -> None:
         self._entries: deque[tuple[Index, int]] = deque()
-        """Each has a later time than all behind it."""
+        """Each has a later time than all after it."""
 
     def add(self, index: Index, time_ns: int) -> None:
         entries = self._entries
@@ -66,7 +66,7 @@ class _LatestTime:
             time_ns = max(time_ns, entries.pop()[1])  # a truncated one may stand for earlier ones
         entries.append((index, time_ns))
 
-    def behind(self, index: Index, last_index: Index) -> int:
+    def after(self, index: Index, last_index: Index) -> int:
         entries = self._entries
         while entries and min(entries[0][0], last_index) <= index:
             entries.popleft()
@@ -74,7 +74,7 @@ class _LatestTime:
 
 
 class HostLeases:
-    """Takes the events of host leases. A cluster that has none reports none."""
+    """Takes the events of host leases."""
 
     __slots__ = ("_floor", "_marks", "_role", "_server", "_unapplied", "_unheld")
 
@@ -112,7 +112,7 @@ class HostLeases:
         else:
             for row in rows:
                 self._marks[row] = index
-        self._unapplied.behind(applied, index)
+        self._unapplied.after(applied, index)
         self._unapplied.add(index, time_ns)
         leadership = self._role.leadership
         if leadership is not None:
@@ -121,7 +121,7 @@ class HostLeases:
             if rows is None or rows or is_beyond:
                 holders.held.append(index)
             else:
-                self._unheld.behind(self._server.commit_index, index)
+                self._unheld.after(self._server.commit_index, index)
                 self._unheld.add(index, time_ns)
 
     def on_replaced(self) -> None:
@@ -149,7 +149,7 @@ class HostLeases:
             return None
         if not self._has_applied(self._floor, applied):
             return None
-        coming_ns = self._unapplied.behind(applied, server.log.last_index)
+        coming_ns = self._unapplied.after(applied, server.log.last_index)
         return Lease(request.sent_ns + LEASE_NS, max(request.horizon_ns, coming_ns))
 
     # -- the leader
@@ -171,7 +171,7 @@ class HostLeases:
         members = server.members
         if members.latest.get(member) is None or members.committed.get(member) is None:
             return Refusal.NOT_READY
-        if horizon_ns < self._unheld.behind(server.commit_index, server.log.last_index):
+        if horizon_ns < self._unheld.after(server.commit_index, server.log.last_index):
             return Refusal.CLOCK
         holders = leadership.use_holders()
         refusal = None if member == server.local_id else holders.refusal(member, now_ns)

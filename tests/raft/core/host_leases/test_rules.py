@@ -5,8 +5,8 @@ from __future__ import annotations
 import random
 
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.holders import HOLD_NS, LEASE_NS
-from rafthttp.raft.core.host_leases import Lease, LeaseRequest
+from rafthttp.raft.core.host_leases.holders import HOLD_NS, LEASE_NS
+from rafthttp.raft.core.host_leases.rules import Lease, LeaseRequest
 from rafthttp.raft.core.messages import HardState
 from rafthttp.raft.core.ready import CoreConfig, InitialState
 from rafthttp.raft.types import Configuration, Server, ServerAddress, ServerID

@@ -7,7 +7,7 @@ import random
 import pytest
 
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.holders import Refusal
+from rafthttp.raft.core.host_leases.holders import Refusal
 from rafthttp.raft.core.messages import HardState, Send
 from rafthttp.raft.core.ready import CoreConfig, InitialState
 from rafthttp.raft.types import Configuration, Server, ServerAddress, ServerID

@@ -22,7 +22,7 @@ from django.utils.asyncio import async_unsafe
 from fastapi import FastAPI
 
 from harness.servers.in_process import address_of, loopback_listener, served
-from rafthttp import EntryTooLargeError, Node, TimedOutError
+from rafthttp import ConfigError, EntryTooLargeError, Node, TimedOutError
 from rafthttp.contrib import clients
 from rafthttp.contrib.django import Cache, backend, plans
 from rafthttp.features.cache.operations import Get
@@ -120,6 +120,19 @@ async def test_a_local_read_has_the_rules_of_any_other(tmp_path, monkeypatch):
         await asyncio.to_thread(cache.get, "rl:1")
         assert [type(one.operation) for one in sent] == [Get, Get]
         assert "django/counters" not in node.process.typed.cluster.state.shared_namespaces
+
+
+async def test_a_session_that_cannot_be_asked_for_does_not_count_as_missing(monkeypatch):
+    async with Node():
+        with pytest.raises(RuntimeError, match="would block"):
+            Cache("", {}).get("other")
+        unread = Cache("", {}).get(SESSION)
+        with pytest.raises(RuntimeError, match="would block"):
+            unread["user"]
+    monkeypatch.setenv("RAFTHTTP_ROLE", "unknown")
+    unread = Cache("", {}).get(SESSION)
+    with pytest.raises(ConfigError, match="RAFTHTTP_ROLE"):
+        unread["user"]
 
 
 async def test_random_calls_in_both_forms_agree_with_a_dictionary():

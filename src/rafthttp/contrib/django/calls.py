@@ -18,7 +18,9 @@ from rafthttp.contrib.django.sessions import SessionReads, UnusedCopies
 from rafthttp.contrib.signing import decode
 from rafthttp.features.cache.arguments import decode_value
 from rafthttp.features.cache.scans import escaped
+from rafthttp.raft.errors import RaftHttpError
 from rafthttp.raft.support.durations import Duration
+from rafthttp.raft.support.green_threads import let_others_run
 
 _T = TypeVar("_T")
 
@@ -76,9 +78,13 @@ class Calls:
         space = place.space
         if not space.local_reads or (self._ignores and self._is_unused_copy(place)):
             return None
-        reader = self._caches.reader()
+        try:
+            reader = self._caches.reader()
+        except (RaftHttpError, RuntimeError):  # the plan meets it, and must not log the user out
+            return None
         if reader is None or (found := reader.find(space.name, (place.key,))) is None:
             return None
+        let_others_run()
         if place.is_only_copy:
             self._sessions.failed = None
         stored = None if found[0] is None else plans.trusted(place, decode_value(found[0]))

@@ -10,6 +10,7 @@ from rafthttp.features.cache.arguments import Value
 from rafthttp.features.cache.local.reader import Reader
 from rafthttp.features.cache.requests import Request, Requests
 from rafthttp.raft.support.durations import Duration
+from rafthttp.raft.support.green_threads import let_others_run
 
 _T = TypeVar("_T")
 
@@ -47,6 +48,7 @@ class Cache:
 
     def _run(self, request: Request[_T]) -> _T:
         if found := request.look_up(self._reader):
+            let_others_run()
             return found[0]
         return request.result(self._send(request))
 

@@ -41,6 +41,12 @@ def uses_gevent() -> bool:
     return monkey is not None and any(map(monkey.is_module_patched, ("threading", "socket")))
 
 
+def let_others_run() -> None:
+    """Under gevent, yield as a call that waits would. The caller may be polling in a loop."""
+    if "gevent.monkey" in sys.modules and uses_gevent():
+        sys.modules["gevent"].sleep(0)
+
+
 def original(module: str, name: str) -> Any:
     """Return a function of the standard library as it was before gevent replaced it."""
     return sys.modules["gevent.monkey"].get_original(module, name)

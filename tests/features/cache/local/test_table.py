@@ -9,6 +9,7 @@ from contextlib import closing
 
 import pytest
 
+from rafthttp.features.cache.local import memory as sealing
 from rafthttp.features.cache.local import table as tables
 from rafthttp.features.cache.local.table import Table, find, has_lease, name_of
 from rafthttp.features.cache.records import NEVER, record_of
@@ -141,8 +142,24 @@ def test_a_process_with_the_descriptor_can_only_read(table):
     assert b"rafthttp-cache" not in open_files
 
 
+FORK = """
+import os
+from rafthttp.features.cache.local.table import Table
+table = Table()
+if child := os.fork():
+    os.waitpid(child, 0)
+files = [os.path.realpath(f"/proc/self/fd/{one}") for one in os.listdir("/proc/self/fd")]
+print("rafthttp-cache" in f"{open('/proc/self/maps').read()} {files}")
+"""
+
+
+@on_linux
+def test_a_forked_child_of_the_member_has_no_table():
+    assert subprocess.check_output([sys.executable, "-c", FORK]).split() == [b"False", b"True"]
+
+
 def test_without_sealed_files_it_serves_only_its_own_process(monkeypatch):
-    monkeypatch.delattr(os, "memfd_create", raising=False)
+    monkeypatch.setattr(sealing, "_NO_RESIZING_AND_NO_FUTURE_WRITE", 1 << 30)
     with closing(Table()) as table:
         table.publish(NEVER, 0)
         table.add(name_of("n", "k"), b"")

@@ -4,22 +4,24 @@
     buckets   four tags, then for each the position, size and checksum of a record
     records   each begins with `name_of` its key; nothing follows if the key is missing
 
-It may lose any record. No process takes a lock, and none relies on the order in which a processor
-shows writes: what fails its checksum is a miss. Tags and checksums begin with the epoch, so a new
-epoch empties the table at once. That also happens when it is full.
+It may lose any record. No process takes a lock: what is torn fails its checksum, and is a miss.
+Tags and checksums begin with the epoch, so a new epoch empties the table at once. That also happens
+when it is full.
+
+A removal must be visible before the member acknowledges it, or publishes a lease or a value that
+follows it. The log's write lies between, with the locks of its thread. A reader computes a bucket's
+address from the head, so even a processor with weak ordering reads the head first.
 """
 
 from __future__ import annotations
 
 import mmap
-import os
 import struct
-import sys
 from collections.abc import Iterable
-from contextlib import suppress
 from typing import Final, TypeAlias
 from zlib import crc32
 
+from rafthttp.features.cache.local.memory import SealedMemory
 from rafthttp.features.cache.records import NEVER, deadline_of
 from rafthttp.raft.runtime.clock import boot_ns
 
@@ -37,8 +39,6 @@ _BUCKET: Final = struct.Struct(f"<{4 * _WAYS}I")
 _BUCKET_BYTES: Final = _BUCKET.size
 _BUCKETS: Final = 1 << 16
 _RECORDS_AT: Final = (1 + _BUCKETS) * _BUCKET_BYTES
-_SEAL_FUTURE_WRITE: Final = 0x10
-"""Of fcntl(2), since Linux 5.1. Python has a name for it only from 3.13 on."""
 
 Memory: TypeAlias = mmap.mmap | bytes
 NO_TABLE: Final = bytes(_HEAD_BYTES)
@@ -83,11 +83,10 @@ def _record(memory: Memory, name: bytes, epoch: int, end: int) -> bytes | None:
 
 
 class Table:
-    """The member's side. Only the pages that it has used take memory.
+    """The member's side.
 
     Attributes:
-        descriptor: with which another process can map it, only for reading. None on a system that
-            cannot ensure that.
+        descriptor: see `SealedMemory`.
         memory: for `find`.
 
     Raises:
@@ -95,8 +94,8 @@ class Table:
     """
 
     def __init__(self) -> None:
-        self.descriptor: int | None
-        self.descriptor, self.memory = _sealed_memory() or (None, mmap.mmap(-1, SIZE_BYTES))
+        self._sealed = SealedMemory(SIZE_BYTES)
+        self.descriptor, self.memory = self._sealed.descriptor, self._sealed.mapping
         self._ends_ns = self._horizon_ns = self._epoch = 0
         self._end = _RECORDS_AT
 
@@ -138,11 +137,9 @@ class Table:
         self._write_head()
 
     def close(self) -> None:
-        """End the lease. The memory is freed once no thread or process has it any more."""
+        """End the lease. Nothing may be changed afterwards."""
         self.publish(0, 0)
-        if self.descriptor is not None:
-            os.close(self.descriptor)
-            self.descriptor = None
+        self._sealed.close()
 
     def _replace(self, name: bytes, place: tuple[int, int, int] | None) -> None:
         """Rewrite the bucket of a key. A full one loses its oldest record."""
@@ -162,22 +159,3 @@ class Table:
     def _write_head(self) -> None:
         head = _HEAD.pack(self._ends_ns, self._horizon_ns, self._epoch, self._end)
         self.memory[:_HEAD_BYTES] = head + crc32(head).to_bytes(4, "little")
-
-
-def _sealed_memory() -> tuple[int, mmap.mmap] | None:
-    """Return a file without a name, and the only mapping through which it can ever be changed."""
-    if sys.platform == "linux":
-        import fcntl
-
-        with suppress(OSError, AttributeError):  # a sandbox, an old kernel or an old C library
-            file = os.memfd_create("rafthttp-cache", os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING)
-            try:
-                os.fchmod(file, 0o400)
-                os.ftruncate(file, SIZE_BYTES)
-                memory = mmap.mmap(file, SIZE_BYTES)
-                seals = _SEAL_FUTURE_WRITE | fcntl.F_SEAL_SHRINK | fcntl.F_SEAL_GROW
-                fcntl.fcntl(file, fcntl.F_ADD_SEALS, seals)
-                return os.dup(file), memory
-            finally:
-                os.close(file)
-    return None

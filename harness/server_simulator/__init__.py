@@ -31,7 +31,8 @@ The faults are those of `harness.simulator`, translated to streams and files:
 `locks`, `upgrades` and `releases` run applications with a `StateMachine` on the same simulated
 servers. `locks` also raises errors in the tasks of its nodes (`task_faults`). `overload` sends
 more than slow links or disks carry, `changing_leaders` lets a lock's holder die, and `cache` gives
-one server a wrong time of day. `queues` runs tasks and broadcasts.
+one server a wrong time of day. `queues` runs tasks and broadcasts, and `local_reads` checks what
+hosts read under their leases.
 
 Not simulated here: `duplicate_chance`, because TCP delivers nothing twice, and `go_followers`,
 `go_crash_rate` and `go_campaigns`, because tests/interop runs real members in Go.

@@ -1,4 +1,4 @@
-"""Three simulated servers that run an application with a `StateMachine`."""
+"""Simulated servers that run an application with a `StateMachine`."""
 
 from __future__ import annotations
 
@@ -69,6 +69,7 @@ class Hosts:
         rng: decides everything that is random.
         program: see `Host`.
         work: see `Host`.
+        count: of the servers.
 
     Attributes:
         all: the servers. None is started yet.
@@ -88,11 +89,12 @@ class Hosts:
         rng: random.Random,
         program: Callable[[Host], Node],
         work: Callable[[Host, Node], Coroutine[Any, Any, None]],
+        count: int = 3,
     ) -> None:
         self.loop, self.rng = loop, rng
         self.seen: Counter[str] = Counter()
         self.network = VirtualNetwork(loop, rng, self.record)
-        self.all = [self._host(number) for number in range(3)]
+        self.all = [self._host(number) for number in range(count)]
         for host in self.all:
             host.members = tuple(one.address for one in self.all)
             host.program, host.work = program, work
@@ -123,6 +125,11 @@ class Hosts:
         return FaultInjector(
             self.loop, self.rng, self.network, self.all, faults, self.seen, pause_seconds_min, watch
         )
+
+    def cut_off(self, *hosts: Host) -> None:
+        """Let nothing through between these servers and the others, and mend all other links."""
+        links = {(one.host, two.host) for one in hosts for two in self.all if two not in hosts}
+        self.network.block(links | {(two, one) for one, two in links}, 0.0)
 
     async def until(self, condition: Callable[[], _T | None], what: str) -> _T:
         """Wait in virtual time until a condition is true, and return its value.

@@ -159,6 +159,14 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         """Let the running callback compute for `seconds`, while its process does nothing else."""
         self._current.busy_until = self.now_in_callback + seconds
 
+    def with_clock_of(self, process: Process, function: Callable[..., _T], *args: object) -> _T:
+        """Call a function that only reads, with the clocks of a process that may be dead."""
+        current, self._current = self._current, process
+        try:
+            return function(*args)
+        finally:
+            self._current = current
+
     def _process_of(self, context: Context | None) -> Process:
         """Return the owner of a new callback. Commands run in a context without `PROCESS`."""
         current = self._current

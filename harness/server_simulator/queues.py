@@ -208,14 +208,13 @@ class _Run:
         elif event == "pause":
             self._loop.pause(process)
         else:
-            links = {(victim.host, one.host) for one in others}
-            hosts.network.block(links | {(two, one) for one, two in links}, 0.0)
+            hosts.cut_off(victim)
         await self._pass(2 * _TTL_SECONDS)
         for host in others:  # so the victim may get a snapshot in place of broadcasts
             assert host.raft is not None
             with suppress(RaftError):
                 await hosts.run_in(host, host.raft.snapshot())
-        hosts.network.block(set(), 0.0)
+        hosts.cut_off()
         if process.paused:
             self._loop.resume(process)
 

@@ -1,0 +1,401 @@
+"""Simulate local reads of the cache on servers whose clocks run up to 8 % apart.
+
+Every process reads and writes a few keys. Counters and broadcasts move the time in the log, and one
+server may have a wrong time of day. Each event begins while all hosts have a lease and a full
+table, because a lease is too short for random faults to meet it often.
+
+`local_reads_ledger` has the rules. In addition, all hosts must get a lease again (`healed`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import io
+import random
+import time
+from collections import Counter
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import replace
+from itertools import count
+from typing import Any, Final
+from unittest import mock
+
+from harness.server_simulator.application import Host, Hosts
+from harness.server_simulator.cache import CLOCKS, cluster_state
+from harness.server_simulator.local_reads_ledger import BUSY, CALM, KEYS, NAMESPACES, SMALL, Ledger
+from harness.server_simulator.loop import PROCESS, VirtualLoop
+from harness.server_simulator.runs import simulated
+from harness.simulator.faults import Faults
+from rafthttp import Node, RaftError, StateMachine, command
+from rafthttp.features.cache.handles import AsyncCache
+from rafthttp.features.cache.local import table
+from rafthttp.features.cache.records import KEY_COST_BYTES, LEAP_NS
+from rafthttp.features.cache.state import CacheState
+from rafthttp.raft.raft import copy_control
+from rafthttp.raft.runtime.commands import applier
+
+EVENTS: Final = (
+    "pause",
+    "split",
+    "restart",
+    "restart_of_all",
+    "lost_disk",
+    "failover",
+    "transfer",
+    "snapshot",
+    "repair",
+    "removal",
+    "restore",
+    "failed_restore",
+    "unsharing",
+    "leap",
+    "poll",
+    "faults",
+)
+"""Each is a method of `_Run`."""
+
+_SMALL_BYTES_MAX: Final = len(KEYS) * KEY_COST_BYTES
+_FAULTS_SECONDS: Final = 2.0
+_FAULTS: Final = Faults(
+    crash_rate=0.7,
+    pause_rate=0.5,
+    stall_rate=1,
+    partition_rate=0.5,
+    asymmetric_rate=0.5,
+    clog_rate=1,
+    reset_rate=1,
+    hung_fsync_rate=0.5,
+    transfer_rate=1,
+    snapshot_rate=2,
+)
+
+
+class Tally(StateMachine):
+    """A state beside the cache."""
+
+    total: int
+
+    @command
+    def add(self) -> int:
+        """Count, and return the total."""
+        self.total += 1
+        return self.total
+
+
+class _DriftingHosts(Hosts):
+    timeout = 0.3
+    commit_timeout = 0.05
+
+
+def has_hit(loop: VirtualLoop, host: Host, name: str, keys: tuple[str, ...]) -> bool:
+    """Return whether the table of a running server would answer a read."""
+    if host.process is None or host.node is None or (reader := host.node._reader()) is None:
+        return False
+    return loop.with_clock_of(host.process, table.find, reader.memory, name, keys) is not None
+
+
+def _cache(node: Node, name: str) -> AsyncCache:
+    size_max = _SMALL_BYTES_MAX if name == SMALL else None
+    return node.cache.namespace(name, size_max=size_max, local_reads=True)
+
+
+async def _call(node: Node, function: Callable[..., None], *args: object) -> None:
+    assert node._typed is not None
+    await node._typed.cluster.call_within(1.0, function, *args)
+
+
+class _Run:
+    """The application and its faults."""
+
+    def __init__(self, loop: VirtualLoop, rng: random.Random, clock: str, servers: int) -> None:
+        self.hosts = _DriftingHosts(loop, rng, self._program, self._work, servers)
+        self.ledger = Ledger(loop, self.hosts.seen)
+        self._loop, self._rng, self._clock = loop, rng, clock
+        self._wrong = rng.choice(self.hosts.all)
+        self._numbers = count(1)
+        self._is_writing = False
+        for host in self.hosts.all:
+            host.config = replace(host.config, trailing_logs=0)
+
+    # -- the application
+
+    def _program(self, host: Host) -> Node:
+        node = self.ledger.nodes[PROCESS.get()] = host.new_node(Tally)
+        return node
+
+    async def _work(self, _host: Host, node: Node) -> None:
+        async def repeat(step: Callable[[Node], Awaitable[None]], seconds_max: float) -> None:
+            while True:
+                await asyncio.sleep(self._rng.uniform(0, seconds_max))
+                with suppress(RaftError):
+                    await step(node)
+
+        reader = node._reader()
+        assert reader is not None
+        self.ledger.readers[PROCESS.get()] = reader
+        await asyncio.gather(
+            repeat(self._read, 0.04), repeat(self._read, 0.04), repeat(self._write, 0.2)
+        )
+
+    async def _read(self, node: Node) -> None:
+        name = self._rng.choice(NAMESPACES)
+        keys = self._rng.sample(KEYS, self._rng.randint(1, len(KEYS)))
+        known, began = len(self.ledger.versions), self._loop.now
+        if len(keys) == 1:
+            found = {keys[0]: await _cache(node, name).get(keys[0])}
+        else:
+            found = dict.fromkeys(keys) | await _cache(node, name).get_many(keys)
+        self.hosts.seen["local read" if began == self._loop.now else "other read"] += 1
+        self.ledger.check(PROCESS.get(), name, found, known, began)
+
+    async def _write(self, node: Node) -> None:
+        rng, cache = self._rng, _cache(node, BUSY)
+        keys = rng.sample(KEYS, rng.randint(1, len(KEYS)))
+        steps: dict[Callable[[], Awaitable[object]], int] = {
+            lambda: self._store(node, BUSY, keys, rng.choice((None, None, 0.2, 1.5))): 10,
+            lambda: self._store(node, SMALL, keys[:1]): 6,
+            lambda: cache.add(keys[0], next(self._numbers)): 2,
+            lambda: cache.delete(keys[0]): 2,
+            lambda: cache.touch(keys[0], 0.05): 1,
+            cache.clear: 1,
+            lambda: self._move_clock(node): 4,
+        }
+        if self._is_writing:
+            await rng.choices(list(steps), list(steps.values()))[0]()
+            self.hosts.seen["write"] += 1
+
+    async def _store(self, node: Node, name: str, keys: Any, ttl: float | None = None) -> None:
+        values = {key: next(self._numbers) for key in keys}
+        await _cache(node, name).set_many(values, ttl)
+        if ttl is not None:
+            self.ledger.ends |= dict.fromkeys(values.values(), self._loop.now + ttl)
+
+    async def _move_clock(self, node: Node) -> None:
+        """Write an entry that names no shared key."""
+        await (node.cache.incr("counter") if self._rng.random() < 0.5 else node.publish("news", 1))
+
+    def _keep_reading_tables(self) -> None:
+        self.ledger.read_tables()
+        self._loop.at(self._loop.now + 0.02, self._keep_reading_tables)
+
+    # -- parts of events
+
+    async def _try(self, host: Host, work: Callable[[Node], Awaitable[object]]) -> bool:
+        async def attempt(node: Node) -> bool:
+            with suppress(RaftError):
+                await work(node)
+                return True
+            return False
+
+        return host.node is not None and await self.hosts.run_in(host, attempt(host.node))
+
+    async def _overwrite(self, host: Host, ttl: float | None = None) -> None:
+        await self._try(host, lambda node: self._store(node, CALM, KEYS, ttl))
+
+    async def _fill_tables(self) -> None:
+        def are_full() -> bool:
+            if self.ledger.failure is not None:
+                raise self.ledger.failure
+            return all(has_hit(self._loop, host, CALM, KEYS) for host in self.hosts.all)
+
+        await self.hosts.until(are_full, "all hosts read their tables")
+
+    async def _back_up(self, host: Host) -> tuple[Any, bytes]:
+        await self._try(host, lambda node: node.raft.snapshot())
+        meta, source = host.disk.snapshots.open(host.disk.snapshots.list()[0].id)
+        return meta, source.read()
+
+    def _other(self, *hosts: Host) -> Host:
+        return self._rng.choice([host for host in self.hosts.all if host not in hosts])
+
+    def _lag(self, host: Host) -> float:
+        """Return by how many seconds the date of a host is behind the time in the log."""
+        assert host.process is not None
+        date = self._loop.with_clock_of(host.process, time.time)
+        return self.ledger.versions[-1].clock_ns / 1e9 - date
+
+    async def _jump(self, hosts: list[Host], seconds: float, writer: Host) -> None:
+        """Let keys expire early, by an entry that is written while some dates are ahead."""
+        await self._overwrite(writer, ttl=seconds)
+        await asyncio.sleep(0.2)
+        if self._rng.random() < 0.5:
+            self.hosts.cut_off(self._other(writer, *hosts))
+        processes: dict[Host, Any] = {host: host.process for host in hosts}
+        for host, process in processes.items():
+            process.date_error += self._lag(host) + seconds
+        await self._try(writer, self._move_clock)
+        for host, process in processes.items():
+            process.date_error = host.date_error
+
+    # -- events: each gets the leader and a follower
+
+    async def pause(self, leader: Host, follower: Host) -> None:
+        victim = self._rng.choice((leader, follower))
+        assert victim.process is not None
+        self._loop.pause(victim.process)
+        await self._overwrite(self._other(victim))
+        self._loop.resume(victim.process)
+
+    async def split(self, leader: Host, follower: Host) -> None:
+        """Leave entries with the old leader that the next one truncates."""
+        self.hosts.cut_off(leader)
+        await asyncio.gather(self._overwrite(leader), self._overwrite(follower))
+
+    async def restart(self, leader: Host, follower: Host) -> None:
+        follower.crash()
+        follower.start()
+        await self._overwrite(leader)
+
+    async def restart_of_all(self, leader: Host, _follower: Host) -> None:
+        """Keys may end later by as much as the log is ahead, because no clock counts meanwhile."""
+        await self._overwrite(leader, ttl=2)
+        ahead = max(0, *(self._lag(host) for host in self.hosts.all if host is not self._wrong))
+        self.ledger.ends = {value: ends + ahead for value, ends in self.ledger.ends.items()}
+        for host in self.hosts.all:
+            host.crash()
+        await asyncio.sleep(self._rng.choice((0, 5)))
+
+    async def lost_disk(self, leader: Host, follower: Host) -> None:
+        follower.wipe()
+        follower.start()
+        await self._overwrite(leader)
+
+    async def failover(self, leader: Host, follower: Host) -> None:
+        leader.crash()
+        await self._overwrite(follower)
+
+    async def transfer(self, leader: Host, follower: Host) -> None:
+        self.hosts.cut_off(self._other(leader, follower))
+        await self._try(leader, lambda node: node.leadership_transfer(follower.id))
+        await self._overwrite(follower)
+
+    async def snapshot(self, leader: Host, follower: Host) -> None:
+        """Let a follower learn of a write only by a snapshot."""
+        self.hosts.cut_off(follower)
+        await self._overwrite(leader)
+        await asyncio.sleep(2 * self.hosts.timeout)
+        await self._back_up(leader)
+        for end in self.hosts.network.live_ends(leader.host, follower.host):
+            end.break_off(keep=0)
+            self.hosts.network.reset(end)
+
+    async def repair(self, leader: Host, follower: Host) -> None:
+        """Withhold a follower's copy, and replace it by an earlier one of the leader."""
+        meta, data = await self._back_up(leader)
+
+        async def pieces() -> Any:
+            yield data
+
+        async def replace_copy(node: Node) -> None:
+            copy_control(node.raft).withhold("its copy differs")
+            await asyncio.sleep(0.05)
+            await copy_control(node.raft).replace(meta, pieces(), 1.0)
+
+        done, _ = await asyncio.gather(self._try(follower, replace_copy), self._overwrite(leader))
+        self.hosts.seen["repaired"] += done
+
+    async def removal(self, leader: Host, follower: Host) -> None:
+        """Remove a holder, write under a leader that never had it as a peer, and let it join."""
+        victim = self._rng.choice((leader, self._other(leader, follower)))
+        if victim is not leader:
+            self.hosts.cut_off(victim)
+        is_removed = await self._try(leader, lambda node: node.raft.remove_server(victim.id))
+        self.hosts.seen["removed"] += is_removed
+        await self._try(leader, lambda node: node.leadership_transfer(follower.id))
+        await self._overwrite(follower)
+        victim.wipe()
+
+    async def restore(self, leader: Host, follower: Host) -> None:
+        meta, data = await self._back_up(leader)
+        await self._overwrite(leader)
+        await self._fill_tables()
+        self.hosts.cut_off(follower)
+        done = await self._try(leader, lambda node: node.raft.restore(meta, io.BytesIO(data)))
+        self.hosts.seen["restored"] += done
+
+    async def failed_restore(self, leader: Host, _follower: Host) -> None:
+        meta, data = await self._back_up(leader)
+        await self._overwrite(leader)
+        damaged = io.BytesIO(data[:-20] + bytes(20))
+        done = await self._try(leader, lambda node: node.raft.restore(meta, damaged))
+        self.hosts.seen["not restored"] += not done
+
+    async def unsharing(self, leader: Host, follower: Host) -> None:
+        self.hosts.cut_off(follower)
+        await self._try(leader, lambda node: _call(node, CacheState.unshare_cache))
+        await self._overwrite(leader)
+
+    async def leap(self, leader: Host, follower: Host) -> None:
+        """Move the time in the log as far as one clock can, which is beyond the horizons."""
+        await self._jump([leader], 0.95 * LEAP_NS / 1e9, follower)
+
+    async def poll(self, leader: Host, follower: Host) -> None:
+        """Move it further, by two clocks. Their leader's is not among them."""
+        await self._jump([follower, self._other(leader, follower)], 10, follower)
+
+    async def faults(self, _leader: Host, _follower: Host) -> None:
+        faults = self.hosts.inject(_FAULTS, pause_seconds_min=0.1)
+        await asyncio.sleep(_FAULTS_SECONDS)
+        faults.stop()
+
+    async def run(self, events: tuple[str, ...]) -> None:
+        """Let each event happen once, in a random order."""
+        hosts, wrong = self.hosts, self._wrong
+        right = wrong.date_error
+        self._keep_reading_tables()
+        await hosts.start()
+        for event in self._rng.sample(events, len(events)):
+            assert wrong.process is not None
+            error = right + self._rng.choice(CLOCKS[self._clock])
+            wrong.date_error = wrong.process.date_error = error
+            await self._overwrite(await hosts.start())
+            await self._fill_tables()
+            self._is_writing = True
+            await asyncio.sleep(0.3)
+            await self._fill_tables()
+            # Other writes can hide a bug: the event's entry would wait behind theirs.
+            self._is_writing = event == "faults" or self._rng.random() < 0.5
+            leader = await hosts.start()
+            await getattr(self, event)(leader, self._other(leader))
+            self._is_writing = False
+            hosts.cut_off()
+            await hosts.start()
+            await self._fill_tables()
+        leader = await hosts.start()
+        assert leader.node is not None
+        leader.spawn(leader.node.call(Tally.add))
+        await hosts.equal_state(cluster_state)
+        await self._fill_tables()
+
+
+def simulate_local_reads(
+    seed: int, clock: str = "right", events: tuple[str, ...] = EVENTS, servers: int = 3
+) -> Counter[str]:
+    """Run one seed, and return how often each kind of read and fault happened.
+
+    Args:
+        seed: decides everything that is random.
+        clock: one of `cache.CLOCKS`. Its error is drawn again before each event.
+        events: some of `EVENTS`.
+        servers: how many there are.
+
+    Raises:
+        InvariantError: a promise of local reads is broken.
+    """
+    rng = random.Random(seed)  # noqa: S311 - histories must repeat
+    apply = applier.Applier._apply
+
+    def apply_and_check(self: applier.Applier, ends: float) -> None:
+        apply(self, ends)
+        run.ledger.on_applied(self.applied)
+
+    call = f"local_reads.simulate_local_reads({seed}, {clock!r}, {events}, {servers})"
+    with (
+        simulated(rng, call) as loop,
+        mock.patch.object(applier, "_BATCH_ENTRIES", 1),
+        mock.patch.object(applier.Applier, "_apply", apply_and_check),
+    ):
+        run = _Run(loop, rng, clock, servers)
+        loop.run(run.run(events))
+    return run.hosts.seen

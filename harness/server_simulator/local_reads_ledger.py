@@ -1,0 +1,129 @@
+"""The rules for local reads. Times are the true ones.
+
+The first server that applies an entry gives the *version* of the cache at that index. A client can
+see it from that instant on, so all tables are read then, also those of dead and paused processes.
+
+| name | rule |
+|---|---|
+| stale | All values of a read are those of one version that was the newest during the call. |
+| back | The same, if the wrong value is one that has expired by the time in the log. |
+| evicted | A table may keep an evicted key, but only until its member has applied the eviction. |
+| late | No read finds a value over `SLACK_SECONDS` after its ttl. |
+"""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_right
+from collections import Counter
+from collections.abc import Mapping
+from operator import attrgetter
+from typing import Final, NamedTuple
+
+from harness.invariants import InvariantError
+from harness.server_simulator.cache import cluster_state
+from harness.server_simulator.cache_ledger import SLACK_SECONDS
+from harness.server_simulator.loop import PROCESS, Process, VirtualLoop
+from rafthttp import Node
+from rafthttp.features.cache.arguments import decode_value
+from rafthttp.features.cache.local import table
+from rafthttp.features.cache.local.reader import Reader
+from rafthttp.features.cache.records import deadline_of
+
+BUSY: Final = "busy"
+"""The namespace that all processes write all the time."""
+CALM: Final = "calm"
+"""It is seldom written, so no later write hides a wrong record."""
+SMALL: Final = "small"
+"""It has no room for all keys, and loses them only by evictions."""
+NAMESPACES: Final = (BUSY, CALM, SMALL)
+KEYS: Final = ("x", "y", "z")
+
+
+class _Version(NamedTuple):
+    log_index: int
+    clock_ns: int
+    values: dict[tuple[str, str], object]
+
+
+class Ledger:
+    """All versions, and the tables that may still be read.
+
+    Attributes:
+        failure: the first broken rule. It is not raised, as a server would take it for its own.
+        nodes: of all processes, from before their start.
+        readers: of all processes that have started, until they are dead and have no lease.
+        versions: oldest first.
+        ends: for a value with a ttl, the latest time at which that ends.
+    """
+
+    def __init__(self, loop: VirtualLoop, seen: Counter[str]) -> None:
+        self._loop, self._seen = loop, seen
+        self._deadlines_ns: dict[object, int] = {}
+        self._applied: dict[Process, int] = {}
+        self.failure: InvariantError | None = None
+        self.nodes: dict[Process, Node] = {}
+        self.readers: dict[Process, Reader] = {}
+        self.versions = [_Version(0, 0, {})]
+        self.ends: dict[object, float] = {}
+
+    def on_applied(self, index: int) -> None:
+        """Note that the running process has applied one entry."""
+        process = PROCESS.get()
+        self._applied[process] = index
+        if index <= self.versions[-1].log_index:
+            return
+        state = cluster_state(self.nodes[process])
+        version = _Version(index, state.clock_ns, {})
+        for name in filter(state.namespaces.__contains__, NAMESPACES):
+            for key, record in state.namespaces[name].records.items():
+                if deadline_of(record) > state.clock_ns:
+                    version.values[name, key] = value = decode_value(record)
+                    self._deadlines_ns[value] = deadline_of(record)
+        self.versions.append(version)
+        self.read_tables()
+
+    def read_tables(self) -> None:
+        """Read each key on each host, as a worker would."""
+        for process, reader in list(self.readers.items()):
+            self._loop.with_clock_of(process, self._read_table, process, reader.memory)
+
+    def _read_table(self, process: Process, memory: table.Memory) -> None:
+        if not table.has_lease(memory):
+            if not process.alive:
+                del self.readers[process]
+            return
+        kind = "dead" if not process.alive else "paused" if process.paused else "running"
+        for name in NAMESPACES:
+            for key in KEYS:
+                if found := table.find(memory, name, (key,)):
+                    self._seen[f"hit beside a {kind} member"] += 1
+                    value = found[0] and decode_value(found[0])
+                    self.check(process, name, {key: value}, len(self.versions), self._loop.now)
+
+    def check(
+        self, process: Process, name: str, found: Mapping[str, object], known: int, began: float
+    ) -> None:
+        """Check a read that ends now, and began when there were `known` versions."""
+
+        def fits(version: _Version) -> bool:
+            return all(version.values.get((name, key)) == found[key] for key in found)
+
+        newest = self.versions[-1]
+        if any(began > self.ends.get(one, math.inf) + SLACK_SECONDS for one in found.values()):
+            rule = "late"
+        elif any(map(fits, self.versions[known - 1 :])):
+            return
+        elif name == SMALL and all(newest.values.get((name, k)) in (found[k], None) for k in found):
+            count = bisect_right(self.versions, self._applied[process], key=attrgetter("log_index"))
+            if fits(self.versions[count - 1]):
+                self._seen["hit of an evicted key"] += 1
+                return
+            rule = "evicted"
+        else:
+            first_ns = min(self._deadlines_ns.get(one, math.inf) for one in found.values())
+            rule = "back" if first_ns <= newest.clock_ns else "stale"
+        self.failure = self.failure or InvariantError(
+            f"{rule}: the host of {process.name} reads {found} in {name} from {began:.4f} to"
+            f" {self._loop.now:.4f}; the newest is {newest}"
+        )

@@ -10,6 +10,7 @@ from typing import Any, Final, Self, TypeVar
 
 from harness.hosts.host import Host
 from harness.hosts.processes import guarded
+from harness.hosts.relays import MemberRelays
 from harness.hosts.servers import TODAY, Server
 from harness.release_clusters import APPLICATIONS, administer
 from harness.servers.ports import free_ports
@@ -34,6 +35,7 @@ class Hosts:
         has_settings: whether the hosts get id, address, members, data directory and secret file.
         is_formed: whether the cluster is formed in advance, which saves some seconds.
         starts: whether the `with` block starts all hosts, and waits until they are ready.
+        relays: through which the members reach each other. Requests of the test go past them.
 
     Attributes:
         holds_file: where the route `/hold` of all hosts notes who holds the lock.
@@ -49,6 +51,7 @@ class Hosts:
         has_settings: bool = True,
         is_formed: bool = True,
         starts: bool = True,
+        relays: MemberRelays | None = None,
     ) -> None:
         servers = [server] * size if isinstance(server, Server) else server
         self.directory = directory = directory.resolve()
@@ -63,6 +66,10 @@ class Hosts:
             Host(directory, f"n{number + 1}", port, servers[number])
             for number, port in enumerate(free_ports(len(servers)))
         ]
+        if relays is not None:
+            for number, host in enumerate(self):
+                host.port = int(relays.listen(number).rpartition(":")[2])
+                host.address = relays.advertise(number)
         addresses = [host.address for host in self]
         for host in self:
             if has_settings:

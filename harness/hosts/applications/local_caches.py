@@ -1,0 +1,63 @@
+"""The caches of the `local_` applications, which `harness.hosts.local_reads` calls.
+
+Each web application has these routes:
+
+    POST /calls/CACHE  makes the calls in the body; see `perform`
+    GET  /metrics      those of the host's member
+
+With LOCAL_READS=0, the adapters get their switch. Otherwise they have their defaults.
+"""
+
+import functools
+import json
+import os
+import time
+
+from django.conf import settings
+from django.core.cache import cache
+from shared import node
+
+from rafthttp import Client, RaftError
+from rafthttp.contrib.cachelib import Cache
+
+SECRET_KEY = "only for tests"
+SWITCH = {"local_reads": False} if os.environ.get("LOCAL_READS") == "0" else {}
+OPTIONS = {name.upper(): value for name, value in SWITCH.items()}
+
+settings.configure(
+    ALLOWED_HOSTS=["127.0.0.1"],
+    AUTHENTICATION_BACKENDS=["local_urls.Users"],
+    CACHES={"default": {"BACKEND": "rafthttp.contrib.django.Cache", "OPTIONS": OPTIONS}},
+    INSTALLED_APPS=["django.contrib.auth", "django.contrib.contenttypes"],
+    MIDDLEWARE=[
+        "django.contrib.sessions.middleware.SessionMiddleware",
+        "django.contrib.auth.middleware.AuthenticationMiddleware",
+    ],
+    ROOT_URLCONF="local_urls",
+    SECRET_KEY=SECRET_KEY,
+    SESSION_ENGINE="django.contrib.sessions.backends.cache",
+)
+
+CACHES = {
+    "django": lambda: cache,
+    "cachelib": functools.cache(lambda: Cache(SECRET_KEY, **SWITCH)),
+    "client": functools.cache(lambda: Client(node).cache.namespace("own", local_reads=True)),
+}
+
+
+def perform(name, body):
+    """Make calls until one fails, and return the result, the start and the end of each.
+
+    The body has a pause in seconds, and a list of calls such as `["get", KEY]`. A failed call has
+    its error as the result, and no end.
+    """
+    pause, calls = json.loads(body)
+    target, outcomes = CACHES[name](), []
+    for method, *arguments in calls:
+        time.sleep(pause)
+        called = time.monotonic()  # one clock for all processes of a machine
+        try:
+            outcomes.append((getattr(target, method)(*arguments), called, time.monotonic()))
+        except RaftError as error:
+            return [*outcomes, (repr(error), called, None)]
+    return outcomes

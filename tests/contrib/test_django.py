@@ -395,6 +395,11 @@ def test_a_wrong_option_is_named(options, text):
         Cache("", {"OPTIONS": options})
 
 
+def test_a_switch_beside_the_options_is_not_ignored():
+    with pytest.raises(ImproperlyConfigured, match="into OPTIONS"):
+        Cache("", {"LOCAL_READS": False})
+
+
 def test_without_django_the_import_names_the_extra(monkeypatch):
     for name in list(sys.modules):
         if name.startswith(("django.", "rafthttp.contrib.django")):

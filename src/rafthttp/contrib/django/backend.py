@@ -74,6 +74,8 @@ class Cache(BaseCache):
                 f"CACHES: rafthttp.contrib.django.Cache has no option {', '.join(unknown)}. Its"
                 f" OPTIONS are {', '.join(known)}"
             )
+        if "LOCAL_READS" in params:
+            raise ImproperlyConfigured("CACHES: move LOCAL_READS into OPTIONS")
         if re.search(r"(?i)\b(rediss?|valkeys?|unix)://", str(location)):
             raise ImproperlyConfigured(
                 "CACHES: LOCATION is still that of Redis. Remove it, or list the members there"

@@ -20,7 +20,7 @@ from rafthttp.features.cache.arguments import (
     ttl_ns_of,
 )
 from rafthttp.features.cache.local.reader import Reader
-from rafthttp.features.cache.local.table import has_lease
+from rafthttp.features.cache.local.table import READ_KEYS_MAX, has_lease
 from rafthttp.features.cache.operations import Change, Fetch, Get, Operation
 from rafthttp.features.cache.records import NEVER, deadline_of
 from rafthttp.features.cache.windows import MovingWindow, SlidingWindow
@@ -121,7 +121,7 @@ class Requests:
             pairs = zip(checked, found[1], strict=True)
             return {key: arguments.decode_value(one) for key, one in pairs if one is not None}
 
-        kind = LocalRead if self.local_reads else Request
+        kind = LocalRead if self.local_reads and len(checked) <= READ_KEYS_MAX else Request
         return kind(Get(self.name, checked), convert, bool(is_stale))
 
     def ttl(self, key: str) -> Request[float | None]:

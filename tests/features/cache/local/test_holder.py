@@ -13,6 +13,7 @@ from rafthttp import AsyncClient, Client, ConfigError, Node, ShutdownError
 from rafthttp.features.cache.feature import CacheFeature
 from rafthttp.features.cache.local import keeper
 from rafthttp.features.cache.local.table import find
+from rafthttp.features.cache.operations import Fetch
 from rafthttp.raft.raft import copy_control, leases_of
 
 
@@ -82,6 +83,25 @@ async def test_a_hit_lets_other_tasks_run(tmp_path):
         asyncio.get_running_loop().call_soon(ran.append, True)
         await local(node).get("k")
         assert ran
+
+
+async def test_a_burst_of_large_reads_costs_the_member_no_more_than_one(tmp_path, monkeypatch):
+    async with Node(Empty, data_dir=tmp_path) as node:
+        await local(node).set_many(dict.fromkeys("ab", bytes(600_000)))
+        await warm(node, "a")
+        await warm(node, "b")
+        assert not in_table(node, "a", "b")
+        added, keys = [], [str(one) for one in range(200)]
+        monkeypatch.setattr(keeper.Table, "add", lambda _, name, __: added.append(name))
+        assert await local(node).get_many(map(str, range(257))) == {}
+        assert added == []
+        reader, holder = node._reader(), node.process.running.features[CacheFeature]._holder
+        for _ in range(50):
+            reader.ask_for(Fetch("n", keys))
+        holder._take(report := reader.take_report())
+        assert (len(report.lacking), len(added)) == (2, 256)
+        holder.fill(Fetch("n", ["a"]), Fetch("n", ["b"]))
+        assert len(added) == 257
 
 
 async def test_an_evicted_key_leaves_the_table_alone(tmp_path):

@@ -99,6 +99,10 @@ class Holder:
         """Serve the reader of another process."""
         if (opened := self._open()) is not None and opened.descriptor is not None:
             await link.serve(sock, opened.descriptor, self._take)
+        elif opened is not None and opened.failure:
+            text = "Other processes have no local reads of the cache, which need Linux 5.1: %s"
+            _log.warning(text, opened.failure)
+            opened.failure = ""
 
     async def serve_here(self, reader: Reader) -> None:
         """Serve the reader of this process, until cancelled."""
@@ -117,8 +121,7 @@ class Holder:
             self._count(name, tally.keys - tally.missing, tally.missing)
             if name not in shared and len(shared) + len(self._wanted) < NAMESPACES_MAX:
                 self._wanted.add(name)
-        for get in report.lacking:
-            self.fill(get)
+        self.fill(*report.lacking)
         if self._cluster.has_version(LOCAL_READS):
             self._read_at = time.monotonic()
             self._is_read.set()
@@ -127,7 +130,7 @@ class Holder:
 
     async def renew(self, member: str) -> None:
         """Hold a lease whenever there are readers, until cancelled."""
-        failures, last_cause = 0, ""
+        failures, last_cause, has_warned = 0, "", False
         while True:
             while self._is_closed or time.monotonic() > self._read_at + _IDLE_SECONDS:
                 self._is_read.clear()
@@ -141,8 +144,11 @@ class Holder:
                 if is_due and isinstance(error, OverloadedError):  # others report an outage
                     text = "%s gets no lease, so its host reads the cache through the leader: %s"
                     _log.warning(text, member, error)
+                    has_warned = True
             else:
-                failures, last_cause = 0, ""
+                if has_warned:
+                    _log.warning("%s has a lease for local reads of the cache again", member)
+                failures, last_cause, has_warned = 0, "", False
             pause = backoff(_RENEW_SECONDS, _PAUSE_SECONDS_MAX, failures)
             await asyncio.sleep(max(began + pause - time.monotonic(), 0))
 

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from itertools import islice
 from typing import Final
 from zlib import crc32
 
 from rafthttp.features.answered import Answered
 from rafthttp.features.cache.local.entries import effect_of, is_share
-from rafthttp.features.cache.local.table import Table, name_of
+from rafthttp.features.cache.local.table import READ_KEYS_MAX, RECORD_BYTES_MAX, Table, name_of
 from rafthttp.features.cache.operations import Get
 from rafthttp.features.cache.state import CacheState
 from rafthttp.raft.raft import Raft, leases_of
@@ -69,8 +70,8 @@ class TableKeeper:
         for server in self._raft.get_configuration().configuration:
             if server.id != self._raft.id and server.id not in self._state.lease_members:
                 return (
-                    f"{server.id} has not shown yet that it knows leases. Start it with the"
-                    " leader's program, or remove it"
+                    f"{server.id} has not shown yet that it knows leases. Start it, or finish"
+                    " the deployment, so that it runs the leader's program"
                 )
         return None
 
@@ -107,15 +108,16 @@ class TableKeeper:
             self.table.publish(0, 0)
             self.table.clear()
 
-    def fill(self, get: Get) -> None:
-        """Add those keys of a read for which every entry is applied."""
-        state = self._state
-        if self.table is None or get.namespace not in state.shared_namespaces:
-            return
-        space = state.namespaces.get(get.namespace)
-        for key in get.keys:
-            name = name_of(get.namespace, key)
-            if self._leases.is_settled(crc32(name) % _ROWS):
-                self._answered.note(state.cache_index)
-                record = None if space is None else space.find(key, state.clock_ns)
-                self.table.add(name, record or b"")
+    def fill(self, *gets: Get) -> None:
+        """Add the keys for which every entry is applied, up to the limits of one read."""
+        state, size = self._state, 0
+        shared = (get for get in gets if get.namespace in state.shared_namespaces)
+        wanted = ((get.namespace, key) for get in shared for key in get.keys)
+        for namespace, key in islice(wanted, READ_KEYS_MAX):
+            name, space = name_of(namespace, key), state.namespaces.get(namespace)
+            if self.table is not None and self._leases.is_settled(crc32(name) % _ROWS):
+                record = (space and space.find(key, state.clock_ns)) or b""
+                if size + len(record) <= RECORD_BYTES_MAX:
+                    size += len(record)
+                    self._answered.note(state.cache_index)
+                    self.table.add(name, record)

@@ -64,9 +64,7 @@ async def _receive_table(sock: socket.socket, began_ns: int) -> mmap.mmap:
         for descriptor in descriptors:
             stack.callback(os.close, descriptor)
         if not descriptors or len(offer) != _OFFER.size:
-            raise ConnectionError(
-                "the member offers no table. It needs a data directory and Linux 5.1"
-            )
+            raise ConnectionError("the member offers no table, as without a data directory")
         layout, clock_ns = _OFFER.unpack(offer)
         if layout != LAYOUT:
             raise ConnectionError("the member's table is of another release")

@@ -24,6 +24,7 @@ class SealedMemory:
 
     Attributes:
         descriptor: for other processes. None on a system that cannot keep them from writing.
+        failure: the reason for that.
         mapping: the only one through which it can ever be changed.
 
     Raises:
@@ -32,9 +33,11 @@ class SealedMemory:
 
     def __init__(self, size_bytes: int) -> None:
         self.descriptor: int | None = None
+        self.failure = ""
         try:
             self.descriptor, self.mapping = _sealed(size_bytes)
-        except (OSError, AttributeError, ImportError):
+        except (OSError, AttributeError, ImportError) as error:
+            self.failure = str(error)
             self.mapping = mmap.mmap(-1, size_bytes)
         _all.add(self)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections import deque
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
@@ -15,7 +14,6 @@ from rafthttp.features.cache.operations import Fetch
 from rafthttp.raft.support.tasks import post
 
 REPORT_SECONDS: Final = 0.5
-_LACKING_MAX: Final = 256
 
 
 class Tally(Struct, array_like=True, gc=False):
@@ -54,7 +52,8 @@ class Reader:
         self.is_used = asyncio.Event()
         self._loop = asyncio.get_running_loop()
         self._tallies: dict[str, Tally] = {}
-        self._lacking: deque[Fetch] = deque(maxlen=_LACKING_MAX)
+        self._lacking: list[Fetch] = []
+        self._lacking_keys = 0
         self._is_urgent = asyncio.Event()
 
     def find(self, namespace: str, keys: Sequence[str]) -> list[bytes | None] | None:
@@ -79,7 +78,10 @@ class Reader:
 
     def ask_for(self, fetch: Fetch) -> None:
         """Ask the member now to add keys that this worker has read from its own copy."""
+        if self._lacking_keys >= table.READ_KEYS_MAX or not fetch.keys:
+            return  # a later read asks again
         self._lacking.append(fetch)
+        self._lacking_keys += len(fetch.keys)
         self.is_used.set()
         self._is_urgent.set()
 
@@ -88,8 +90,8 @@ class Reader:
         self.is_used.clear()
         self._is_urgent.clear()
         tallies, self._tallies = self._tallies, {}
-        report = Report(tallies.copy(), list(self._lacking))  # another thread may still add to it
-        self._lacking.clear()
+        report = Report(tallies.copy(), self._lacking)  # another thread may still add to it
+        self._lacking, self._lacking_keys = [], 0
         return report
 
     async def wait_for_report(self) -> None:

@@ -29,6 +29,9 @@ LAYOUT: Final = 1
 """Raise it with any change: a worker may be of another release than its member."""
 SIZE_BYTES: Final = 64 << 20
 RECORD_BYTES_MAX: Final = 1 << 20
+"""Of one record, and of those of one read."""
+READ_KEYS_MAX: Final = 256
+"""The member adds so many keys within a few milliseconds, and still acknowledges in time."""
 
 _HEAD: Final = struct.Struct("<QQII")
 _HEAD_BYTES: Final = _HEAD.size + 4
@@ -56,9 +59,12 @@ def find(memory: Memory, namespace: str, keys: Iterable[str]) -> list[bytes | No
     if boot_ns() >= ends_ns or crc32(head) != _WHOLE:
         return None
     found: list[bytes | None] = []
+    size = 0
     for key in keys:
         record = _record(memory, name_of(namespace, key), epoch, end)
         if record is None or (record and deadline_of(record) <= horizon_ns):
+            return None
+        if (size := size + len(record)) > RECORD_BYTES_MAX:
             return None
         found.append(record or None)
     return found
@@ -87,6 +93,7 @@ class Table:
 
     Attributes:
         descriptor: see `SealedMemory`.
+        failure: likewise.
         memory: for `find`.
 
     Raises:
@@ -95,6 +102,7 @@ class Table:
 
     def __init__(self) -> None:
         self._sealed = SealedMemory(SIZE_BYTES)
+        self.failure = self._sealed.failure
         self.descriptor, self.memory = self._sealed.descriptor, self._sealed.mapping
         self._ends_ns = self._horizon_ns = self._epoch = 0
         self._end = _RECORDS_AT

@@ -67,7 +67,7 @@ class Holder:
         """Namespaces with local reads that are not shared."""
         self._read_at = -math.inf
         self._is_read = asyncio.Event()
-        self._is_closed = False
+        self._is_closed = self._was_full = False
         self._use = -math.inf, -math.inf, 0
         """When this leader's last round and the present period began, and its grants by then."""
 
@@ -119,12 +119,21 @@ class Holder:
             self._hits += tally.hits
             self._misses += tally.misses
             self._count(name, tally.keys - tally.missing, tally.missing)
-            if name not in shared and len(shared) + len(self._wanted) < NAMESPACES_MAX:
-                self._wanted.add(name)
+            if name not in shared:
+                self._want(name)
         self.fill(*report.lacking)
         if self._cluster.has_version(LOCAL_READS):
             self._read_at = time.monotonic()
             self._is_read.set()
+
+    def _want(self, name: str) -> None:
+        shared_count = len(self._state.shared_namespaces)
+        if shared_count + len(self._wanted) < NAMESPACES_MAX:
+            self._wanted.add(name)
+        elif shared_count >= NAMESPACES_MAX and not self._was_full:
+            self._was_full = True
+            text = "The namespace %r gets no local reads, as %d have them. Use fewer namespaces"
+            _log.warning(text, name, NAMESPACES_MAX)
 
     # -- the lease
 

@@ -13,10 +13,13 @@ from rafthttp.features.cache.local.table import READ_KEYS_MAX, RECORD_BYTES_MAX,
 from rafthttp.features.cache.operations import Get
 from rafthttp.features.cache.state import CacheState
 from rafthttp.raft.raft import Raft, leases_of
+from rafthttp.raft.runtime.clock import boot_ns
 from rafthttp.raft.types import Index, Log
 
 _ROWS: Final = 1 << 14
 """This bounds the core's memory. A key is not added while another of its row is being changed."""
+_FILL_NS: Final = 20_000_000
+"""The table gets at most `READ_KEYS_MAX` keys in this time, so that misses do not slow writes."""
 
 
 class TableKeeper:
@@ -37,6 +40,7 @@ class TableKeeper:
     ) -> None:
         self._raft, self._state, self._answered = raft, state, answered
         self._share_index = share_index
+        self._fills_left = self._refill_ns = 0
         self.table: Table | None = None
         self._leases = leases_of(raft)
         self._leases.attach(self)
@@ -110,10 +114,13 @@ class TableKeeper:
 
     def fill(self, *gets: Get) -> None:
         """Add the keys for which every entry is applied, up to the limits of one read."""
+        if (now_ns := boot_ns()) >= self._refill_ns:
+            self._fills_left, self._refill_ns = READ_KEYS_MAX, now_ns + _FILL_NS
         state, size = self._state, 0
         shared = (get for get in gets if get.namespace in state.shared_namespaces)
         wanted = ((get.namespace, key) for get in shared for key in get.keys)
-        for namespace, key in islice(wanted, READ_KEYS_MAX):
+        for namespace, key in islice(wanted, self._fills_left):
+            self._fills_left -= 1
             name, space = name_of(namespace, key), state.namespaces.get(namespace)
             if self.table is not None and self._leases.is_settled(crc32(name) % _ROWS):
                 record = (space and space.find(key, state.clock_ns)) or b""

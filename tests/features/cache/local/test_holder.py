@@ -151,7 +151,7 @@ async def test_without_a_local_read_nothing_is_shared(tmp_path):
         await local(node).set("k", 1)
         assert await node.cache.namespace("n").get("k") == 1
         assert await local(node).ttl("k") == float("inf")
-        assert "cache_lease" not in metrics(node)
+        assert metrics(node)["cache_lease"] == metrics(node)["cache_table_bytes"] == 0
         assert not node.process.typed.cluster.state.shared_namespaces
         with pytest.raises(ConfigError, match="True or False"):
             node.cache.namespace("n", local_reads="false")

@@ -197,14 +197,13 @@ class Holder:
         return not is_new and (is_full or granted == self._leases.granted_count)
 
     def metrics(self) -> Iterator[Family]:
-        """Yield the figures of the table, once it has had a reader."""
-        if (opened := self._keeper.table) is None:
-            return
-        is_held = int(table.has_lease(opened.memory))
+        """Yield the figures of the table."""
+        used_bytes = 0 if self._keeper.table is None else self._keeper.table.used_bytes
+        is_held = int(table.has_lease(self._memory))
         for name, text, value, is_counter in (
             ("lease", "Whether this member holds a lease for local reads.", is_held, False),
             ("table_hits", "Local reads that shared memory has answered.", self._hits, True),
             ("table_misses", "Local reads that had to ask a member.", self._misses, True),
-            ("table_bytes", "How much of that memory is filled.", opened.used_bytes, False),
+            ("table_bytes", "How much of that memory is filled.", used_bytes, False),
         ):
             yield Family(f"cache_{name}", text, [(value,)], (), is_counter)

@@ -151,3 +151,12 @@ def test_a_worker_and_an_operator_find_the_member_on_a_host_of_rafthttp_member(t
             finally:
                 worker.terminate()
         assert worker.returncode == 0
+
+
+def test_a_signal_that_reaches_the_thread_of_a_task_stops_the_worker(site):
+    path = site.directory / "shop.py"
+    kill = "import signal, threading; signal.pthread_kill(threading.get_ident(), signal.SIGTERM)"
+    path.write_text(path.read_text().replace('wait_until(Path("go").exists)', kill))
+    ids = site.enqueue("a")
+    assert site.worker().wait(TIMEOUT_SECONDS) == 0
+    assert site.results(ids) == ["SUCCESSFUL/1"]

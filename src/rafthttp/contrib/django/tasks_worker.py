@@ -10,7 +10,8 @@ import socket
 import time
 import traceback
 from collections.abc import Callable, Iterable
-from queue import SimpleQueue
+from contextlib import suppress
+from queue import Empty, SimpleQueue
 from threading import Thread
 from typing import Final, TypeVar
 
@@ -68,7 +69,9 @@ class Worker:
         self._consumer.want(self._queues, len(self._threads))
         for thread in self._threads:
             thread.start()
-        self._stops.get()
+        while self._stopped_at == math.inf:
+            with suppress(Empty):  # a signal that reaches another thread does not end this wait
+                self._stops.get(timeout=_PAUSE_SECONDS)
         _log.warning("the worker ends after its running tasks; a second signal interrupts them")
         self._consumer.want((), 0)
         for _ in self._threads:

@@ -155,7 +155,7 @@ async def test_a_failed_maintenance_is_reported_with_the_next_write(
     failed: list[int] = []
     disk_queue = ThreadDiskQueue(store, durable.append, lambda seq, error: failed.append(seq))
     disk_queue.submit(1, entry(1))
-    await until(lambda: "Maintenance of the log store failed" in caplog.text)
+    await until(lambda: durable and "Maintenance of the log store failed" in caplog.text)
     assert durable == [1]
     disk_queue.submit(2, entry(2))
     await until(lambda: failed == [2])

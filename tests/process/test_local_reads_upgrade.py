@@ -7,6 +7,7 @@ import pytest
 
 from harness.hosts import Hosts, gunicorn
 from harness.hosts.local_reads import WSGI, Watch, check_no_lease, figures, running
+from harness.hosts.servers import TODAY
 from harness.release_clusters import DIFFERS
 from harness.releases import LAST_WITH_FORMAT_2, LAST_WITHOUT_QUEUES, build, name_of
 from harness.waiting import wait_until
@@ -23,10 +24,10 @@ pytestmark = [
     [LAST_WITHOUT_QUEUES, pytest.param(LAST_WITH_FORMAT_2, marks=pytest.mark.soak)],
     ids=name_of,
 )
-def test_no_host_has_a_lease_until_the_last_member_is_upgraded(today, commit, tmp_path):
+def test_no_host_has_a_lease_until_the_last_member_is_upgraded(commit, tmp_path):
     server = replace(gunicorn(app=WSGI, workers=1), library=build(commit))
     first, second, last = hosts = Hosts(tmp_path, server)
-    script = running(last, "local_script.py", "django", PYTHONPATH=str(today.source))
+    script = running(last, "local_script.py", "django", PYTHONPATH=str(TODAY.source))
     with hosts, script as get_as_new_client:
         new = [Watch(first, last), Watch(second, last)]
         watches = [*new, Watch(last, first), Watch(last, first, get=get_as_new_client)]
@@ -40,7 +41,7 @@ def test_no_host_has_a_lease_until_the_last_member_is_upgraded(today, commit, tm
             host.send(server.stop_signal)
             wait_until(lambda: not (host.is_running or host.members()), "only the script is left")
             Watch(*hosts.others(host)).change()
-            host.start(replace(server, library=today))
+            host.start(replace(server, library=TODAY))
             host.wait_ready()
 
         upgrade(first)

@@ -1,6 +1,7 @@
 """The project's own test machinery. It is not part of the installed package.
 
 - `waiting`: wait for a condition; used by all tests.
+- `virtual_time`, `idleness`: check a duration, whatever the load on the machine.
 - `servers`: start real servers, in the test's event loop or as processes.
 - `go_members`: clusters with real hashicorp/raft members in Go.
 - `chaos`: real processes under faults, and clients whose history must be linearizable.

@@ -422,7 +422,6 @@ print(asyncio.run(layer.receive(parent)), os.wait()[1])
 
 
 @pytest.mark.slow
-@pytest.mark.forks
 async def test_a_forked_child_has_its_own_channels_and_reaches_those_of_its_parent(tmp_path):
     async with TypedNodes(tmp_path, Empty, 1) as nodes:
         done = await asyncio.to_thread(

@@ -1,9 +1,6 @@
 """A state machine or a request handler that blocks the event loop, and a disk that hangs.
 
-A short block has no consequences. While a follower is blocked, it does not respond, and a leader
-steps down after `leader_lease_timeout` without responses from a quorum. So if all servers block at
-the same time, 0.8 of this timeout is the limit. If only the leader blocks, the limit is 0.8 of
-`heartbeat_timeout`, after which followers start an election.
+A short block has no consequences: `tests/harness/test_server_simulator_delays.py` shows the limits.
 """
 
 from __future__ import annotations
@@ -25,8 +22,6 @@ from rafthttp import Config, ServerID
 pytestmark = pytest.mark.process
 
 DEFAULTS = Config(ServerID("any"))
-EVERYWHERE_SECONDS = 0.8 * DEFAULTS.leader_lease_timeout
-ALONE_SECONDS = 0.8 * DEFAULTS.heartbeat_timeout
 DISK_SECONDS = 2.0
 OPTIONS = (f"--disk-timeout={DISK_SECONDS}",)
 PAST_SECONDS = 4 * DEFAULTS.heartbeat_timeout
@@ -68,30 +63,6 @@ def block_in_handlers(cluster: ServeServers, servers: Sequence[Server]) -> list[
 
     with ThreadPoolExecutor(len(servers)) as pool:
         return list(pool.map(ask, servers))
-
-
-@pytest.mark.timing
-@pytest.mark.parametrize("who", ["leader", "follower", "all"])
-@pytest.mark.parametrize("what", ["state machine", "handler"])
-def test_a_short_block_of_the_event_loop_costs_no_leadership(
-    cluster: ServeServers, what: str, who: str
-) -> None:
-    """S75. The block leaves a fifth of the timeout, which a busy machine can exceed."""
-    seconds = EVERYWHERE_SECONDS if who == "all" else ALONE_SECONDS
-    leader = leader_of(cluster)
-    term = term_of(cluster, leader)
-    follower = next(server for server in cluster.servers if server is not leader)
-    affected = {"leader": [leader], "follower": [follower], "all": cluster.servers}[who]
-    for server in cluster.servers:
-        blocks = seconds if server in affected else 0.0
-        server.faults = replace(NO_FAULTS, apply_block_seconds=blocks, handler_block_seconds=blocks)
-    for number in range(2):
-        if what == "handler":
-            block_in_handlers(cluster, affected)
-        else:
-            put(cluster, leader, f"stays-{number}", BLOCKING_COMMAND)
-    cluster.wait_until_whole()
-    assert term_of(cluster, leader_of(cluster)) == term
 
 
 def test_a_leader_whose_disk_hangs_steps_down(cluster: ServeServers) -> None:

@@ -8,9 +8,8 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from typing import cast
 
-import pytest
-
 from harness.memory_cluster import MemoryCluster
+from harness.virtual_time import in_virtual_time
 from harness.waiting import until
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import PeerUnreachableError
@@ -72,6 +71,7 @@ def cut(cluster: MemoryCluster, server_id: ServerID) -> None:
     cluster.reconnect(server_id)
 
 
+@in_virtual_time
 async def test_a_leader_that_answers_the_probe_stays_leader() -> None:
     """All its streams closed, its RPCs silent: as after a proxy's reload, until it redials."""
     async with unheard() as (cluster, follower, network, observer):
@@ -91,6 +91,7 @@ async def test_a_leader_that_answers_the_probe_stays_leader() -> None:
         assert network.dialled.count(back) == 1
 
 
+@in_virtual_time
 async def test_followers_replace_a_leader_that_does_not_answer_the_probe() -> None:
     async with unheard() as (cluster, follower, network, observer):
         leader = await cluster.leader()
@@ -105,7 +106,7 @@ async def test_followers_replace_a_leader_that_does_not_answer_the_probe() -> No
         assert follower.current_term == term, "the others hear the leader and refuse the pre-vote"
 
 
-@pytest.mark.timing
+@in_virtual_time
 async def test_a_stopped_leader_is_replaced_before_the_heartbeat_timeout() -> None:
     """Closed streams are the signal; no election timeout passes."""
     async with PatientCluster() as cluster:

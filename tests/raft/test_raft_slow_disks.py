@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import random
 import re
-import time
+from collections import Counter
 from dataclasses import replace
 from pathlib import Path
 from typing import cast
@@ -13,6 +14,9 @@ import pytest
 
 from harness.faulty_store import FaultyStore
 from harness.memory_cluster import MemoryCluster, Recorder
+from harness.server_simulator.disk import Disk
+from harness.server_simulator.jobs import DEVICE
+from harness.virtual_time import in_virtual_time
 from harness.waiting import PROMPT_SECONDS_MAX, until
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import (
@@ -62,42 +66,49 @@ async def test_a_server_with_a_failed_disk_stops_serving() -> None:
         assert refused.value.outcome is Outcome.DEFINITE
 
 
-@pytest.mark.timing  # on a busy machine the transfer takes too long, and an outcome is unknown
+@in_virtual_time
 async def test_a_hanging_disk_costs_leadership_within_the_disk_timeout(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    """S74. Pauses do not count for the timeout, so only the simulator can measure it."""
+    """S74."""
+    loop = asyncio.get_running_loop()
+    disks = {}
+
+    class ClusterWithDisks(MemoryCluster):
+        async def start(self, server_id):
+            disks[server_id] = Disk(loop, random.Random(server_id), Counter())
+            DEVICE.set(disks[server_id])
+            return await super().start(server_id)
+
     config = replace(PATIENT, disk_timeout=0.3)
-    async with MemoryCluster(
+    async with ClusterWithDisks(
         make_store=lambda i: FaultyStore(MemoryStore()), config=config
     ) as cluster:
         leader = await cluster.leader()
         await leader.barrier()
-        store = cast("FaultyStore", cluster.stores[leader.id])
-        store.hang_writes()
+        disks[leader.id].hung_until = loop.time() + 5
+        deadline = loop.time() + 1.1 * config.disk_timeout
         outcomes: set[Outcome] = set()
-        try:
-            # The two others hold it durably: it is committed without this disk.
-            assert await leader.apply(b"x") == 1
-            deadline = time.monotonic() + PROMPT_SECONDS_MAX
-            while leader.state is State.LEADER:
-                assert time.monotonic() < deadline
-                try:
-                    await leader.apply(b"y")
-                except RaftError as error:
-                    outcomes.add(error.outcome)
-                    await asyncio.sleep(0.001)
-            await until(lambda: "a write to its disk has not ended for 300 ms" in caplog.text)
-            assert Outcome.UNKNOWN not in outcomes, "all that was proposed is committed first"
-            others = [i for i in cluster.ids if i != leader.id]
-            new = await cluster.leader(among=others)
-            await new.apply(b"after")
-        finally:
-            store.release_writes()
+        # The two others hold it durably: it is committed without this disk.
+        assert await leader.apply(b"x") == 1
+        while leader.state is State.LEADER:
+            assert loop.time() < deadline
+            try:
+                await leader.apply(b"y")
+            except RaftError as error:
+                outcomes.add(error.outcome)
+                await asyncio.sleep(0.001)
+        await until(lambda: "a write to its disk has not ended for 300 ms" in caplog.text)
+        assert Outcome.UNKNOWN not in outcomes, "all that was proposed is committed first"
+        others = [i for i in cluster.ids if i != leader.id]
+        new = await cluster.leader(among=others)
+        await new.apply(b"after")
+        assert loop.time() < disks[leader.id].hung_until
         await cluster.converged()
         assert recorded(cluster, leader.id)[-1] == b"after"
 
 
+@in_virtual_time
 async def test_a_pause_of_every_server_costs_no_leadership(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -108,7 +119,7 @@ async def test_a_pause_of_every_server_costs_no_leadership(
         for number in range(3):
             pending = asyncio.ensure_future(leader.apply(b"%d" % number))
             await asyncio.sleep(0)
-            time.sleep(0.6)  # noqa: ASYNC251 - that is the pause
+            asyncio.get_running_loop().spend(0.6)
             assert await pending == number + 1
             # The timers leave out at most three times as long as a server ran (`core.pauses`).
             await asyncio.sleep(0.2)

@@ -12,7 +12,9 @@ from starlette.middleware.trustedhost import TrustedHostMiddleware
 from starlette.responses import HTMLResponse, PlainTextResponse
 
 from harness.servers.in_process import address_of, loopback_listener, served
+from harness.waiting import TIMEOUT_SECONDS
 from rafthttp import AsyncClient, StateMachine, query
+from rafthttp.client.attempts import Rounds
 from rafthttp.http import Handler, dial_tcp
 from rafthttp.http.headers import Headers
 from rafthttp.http.layer import Layer
@@ -111,14 +113,20 @@ async def test_a_port_that_closes_on_plain_http_may_expect_tls():
             await layer.dial(address_of(server.sockets[0]), 30)
 
 
-@pytest.mark.slow
-@pytest.mark.timing
-async def test_a_client_does_not_blame_its_key_for_the_403_of_a_proxy(tmp_path):
+async def test_a_client_does_not_blame_its_key_for_the_403_of_a_proxy(tmp_path, monkeypatch):
+    end_round = Rounds.end_round
+
+    def time_out_once_answered(rounds, **arguments):
+        end_round(rounds, **arguments)
+        if "answered" in rounds.reasons[address]:
+            rounds.deadline = 0.0
+
+    monkeypatch.setattr(Rounds, "end_round", time_out_once_answered)
     (tmp_path / "key").write_text(SECRET)
     async with answering([ANSWERS["rule"][0]]) as address:
-        client = AsyncClient([address], key_file=tmp_path / "key", timeout=1)
+        client = AsyncClient([address], key_file=tmp_path / "key", timeout=TIMEOUT_SECONDS)
         async with client:
-            with pytest.raises(RaftHttpError, match=r'answered 403 .*body "Denied"'):
+            with pytest.raises(RaftHttpError, match=r'in time.*answered 403 .*body "Denied"'):
                 await client.call(State.read)
 
 

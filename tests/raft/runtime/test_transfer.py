@@ -9,6 +9,7 @@ from typing import NoReturn, cast
 import pytest
 
 from harness.memory_cluster import MemoryCluster, Recorder
+from harness.virtual_time import in_virtual_time
 from harness.waiting import until
 from rafthttp.raft.errors import (
     DifferentLeaderError,
@@ -29,6 +30,7 @@ def follower_of(cluster: MemoryCluster, leader: Raft) -> Raft:
     return next(raft for raft in cluster.rafts.values() if raft.id != leader.id)
 
 
+@in_virtual_time
 async def test_a_transfer_makes_another_voter_the_leader() -> None:
     async with MemoryCluster() as cluster:
         leader = await cluster.leader()
@@ -40,6 +42,7 @@ async def test_a_transfer_makes_another_voter_the_leader() -> None:
         assert await cluster.rafts[named.id].apply(b"after") == 2
 
 
+@in_virtual_time
 async def test_a_transfer_to_a_voter_makes_it_the_leader() -> None:
     async with MemoryCluster() as cluster:
         for _ in range(3):
@@ -50,6 +53,7 @@ async def test_a_transfer_to_a_voter_makes_it_the_leader() -> None:
             assert (await cluster.leader()).id == target.id
 
 
+@in_virtual_time
 async def test_commands_that_are_pending_before_a_transfer_are_committed() -> None:
     """What was pending is committed or unknown, what comes meanwhile is definitely refused."""
     async with MemoryCluster() as cluster:
@@ -75,6 +79,7 @@ async def test_commands_that_are_pending_before_a_transfer_are_committed() -> No
                 assert b"b%d" % n in logs
 
 
+@in_virtual_time
 async def test_a_transfer_to_a_server_that_cannot_lead_is_refused() -> None:
     """S68 too: only the leader transfers."""
     async with MemoryCluster() as cluster:
@@ -100,6 +105,7 @@ async def test_a_transfer_to_a_server_that_cannot_lead_is_refused() -> None:
         await leader.apply(b"still leads")
 
 
+@in_virtual_time
 async def test_a_single_voter_refuses_a_transfer() -> None:
     async with MemoryCluster(1) as cluster:
         leader = await cluster.leader()
@@ -108,7 +114,7 @@ async def test_a_single_voter_refuses_a_transfer() -> None:
         await leader.apply(b"still leads")
 
 
-@pytest.mark.timing
+@in_virtual_time
 async def test_a_transfer_to_an_unreachable_server_fails_within_the_election_timeout() -> None:
     async with MemoryCluster() as cluster:
         leader = await cluster.leader()
@@ -118,10 +124,10 @@ async def test_a_transfer_to_an_unreachable_server_fails_within_the_election_tim
         begin = asyncio.get_running_loop().time()
         with pytest.raises(LeadershipTransferError):
             await leader.leadership_transfer_to_server(target.id, target.address)
-        # The election timeout is 0.2 s, to which a busy machine adds; the transport waits for 10.
-        assert asyncio.get_running_loop().time() - begin < 2.0
+        assert asyncio.get_running_loop().time() - begin < 1.1 * fast_config().election_timeout
 
 
+@in_virtual_time
 async def test_a_leader_leads_on_after_a_transfer_to_an_unreachable_server() -> None:
     """S67: definite, and commands are accepted again."""
     async with MemoryCluster() as cluster:
@@ -135,6 +141,7 @@ async def test_a_leader_leads_on_after_a_transfer_to_an_unreachable_server() -> 
         assert await leader.apply(b"accepted again") == 2
 
 
+@in_virtual_time
 async def test_a_dial_that_fails_ends_the_transfer_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """TimeoutNow never left: no reason to wait for the whole election timeout."""
 
@@ -153,6 +160,7 @@ async def test_a_dial_that_fails_ends_the_transfer_at_once(monkeypatch: pytest.M
             await leader.apply(b"accepted again")
 
 
+@in_virtual_time
 async def test_a_cancelled_call_ends_a_transfer_that_has_not_started() -> None:
     async with MemoryCluster() as cluster:
         leader = await cluster.leader()
@@ -173,6 +181,7 @@ async def test_a_cancelled_call_ends_a_transfer_that_has_not_started() -> None:
         await leader.apply(b"and again")
 
 
+@in_virtual_time
 async def test_a_shutdown_ends_a_transfer() -> None:
     async with MemoryCluster() as cluster:
         leader = await cluster.leader()
@@ -191,6 +200,7 @@ async def test_a_shutdown_ends_a_transfer() -> None:
 SLOW = replace(fast_config("any"), heartbeat_timeout=2.0, election_timeout=2.0, fast_failover=False)
 
 
+@in_virtual_time
 async def test_a_shutdown_transfers_leadership_first_if_asked() -> None:
     """Nobody waits for an election: a follower would campaign after two seconds at best."""
     async with MemoryCluster(config=SLOW) as cluster:
@@ -204,6 +214,7 @@ async def test_a_shutdown_transfers_leadership_first_if_asked() -> None:
             assert await successor.apply(b"after") == 2
 
 
+@in_virtual_time
 async def test_a_leader_keeps_its_role_if_the_others_are_no_quorum() -> None:
     async with MemoryCluster(2) as cluster:
         leader = await cluster.leader()
@@ -212,6 +223,7 @@ async def test_a_leader_keeps_its_role_if_the_others_are_no_quorum() -> None:
         assert (leader.state, leader.current_term) == (State.LEADER, term)
 
 
+@in_virtual_time
 async def test_hand_over_does_nothing_on_a_follower() -> None:
     async with MemoryCluster() as cluster:
         leader = await cluster.leader()
@@ -221,6 +233,7 @@ async def test_hand_over_does_nothing_on_a_follower() -> None:
         assert leader.current_term == term
 
 
+@in_virtual_time
 async def test_hand_over_can_wait_until_the_new_leader_was_heard() -> None:
     """What is under way at a server that stops is sent on to the new leader, which it must know."""
     async with MemoryCluster() as cluster:
@@ -254,6 +267,7 @@ class Held:
         monkeypatch.setattr(transport, "timeout_now", late)
 
 
+@in_virtual_time
 async def test_a_transfer_that_waited_for_another_one_ends_like_that_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -280,6 +294,7 @@ async def test_a_transfer_that_waited_for_another_one_ends_like_that_one(
         assert tuple(await again) == (named, named, True)
 
 
+@in_virtual_time
 async def test_a_failed_transfer_is_definite_only_if_no_server_was_told_to_campaign(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

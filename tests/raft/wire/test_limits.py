@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import time
+import timeit
 import tracemalloc
 from collections.abc import Callable
 
@@ -222,16 +223,15 @@ def test_a_closed_decoder_releases_its_memory() -> None:
 
 
 def _byte_by_byte_seconds(octets: bytes) -> float:
-    """Return the CPU time to decode a request byte by byte; the best of three."""
-    best = float("inf")
-    for _ in range(3):
-        decoder = RequestDecoder()
-        began = time.process_time()
+    """Return this thread's processor time to decode a request byte by byte, without collections."""
+    decoder = RequestDecoder()
+
+    def decode() -> None:
         for at in range(len(octets)):
             decoder.feed(octets[at : at + 1])
             decoder.next()
-        best = min(best, time.process_time() - began)
-    return best
+
+    return timeit.timeit(decode, timer=time.thread_time, number=1)
 
 
 def _of_entries(count: int) -> bytes:
@@ -248,10 +248,11 @@ def _of_unknown(count: int) -> bytes:
     return b"\x01" + packed
 
 
-@pytest.mark.timing
 @pytest.mark.parametrize("make", [_of_entries, _of_one_entry, _of_unknown])
 def test_decoding_byte_by_byte_takes_linear_time(make: Callable[[int], bytes]) -> None:
     """Eight times the bytes take eight times the work, not sixty-four."""
     small, large = make(100), make(800)
     ratio = len(large) / len(small)
-    assert _byte_by_byte_seconds(large) < 2.5 * ratio * _byte_by_byte_seconds(small)
+    # The speed of a processor varies, so each ratio is of two runs that follow each other.
+    ratios = [_byte_by_byte_seconds(large) / _byte_by_byte_seconds(small) for _ in range(3)]
+    assert min(ratios) < 2.5 * ratio

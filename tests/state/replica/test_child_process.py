@@ -22,7 +22,7 @@ from rafthttp.state.replica.child_process import ChildError, ChildProcess
 
 pytestmark = [
     pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks"),
-    pytest.mark.forks,
+    pytest.mark.usefixtures("forks_without_held_locks"),
 ]
 
 

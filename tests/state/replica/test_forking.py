@@ -27,7 +27,7 @@ from rafthttp.state.sessions.fsm import SessionFSM
 
 pytestmark = [
     pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks"),
-    pytest.mark.forks,
+    pytest.mark.usefixtures("forks_without_held_locks"),
 ]
 
 COUNT = 2000
@@ -53,7 +53,7 @@ class Seats(StateMachine):
 
 
 @pytest.fixture(autouse=True)
-def children(monkeypatch, caplog):
+def children(monkeypatch):
     """The ids of the forked processes. `COUNT` bookings are a large state."""
     monkeypatch.setattr(object_graphs, "_LARGE_SIZE_BYTES", 100_000)
     # The snapshot after the first activation may come so late that it forks, too.

@@ -7,14 +7,14 @@ import gc
 import io
 import itertools
 import threading
-import time
 from dataclasses import replace
 from typing import BinaryIO, cast
 
 import pytest
 
 from harness.memory_cluster import MemoryCluster
-from harness.waiting import until
+from harness.virtual_time import in_virtual_time
+from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp.raft.errors import TransportError
 from rafthttp.raft.runtime import worker
 from rafthttp.raft.runtime.snapshots import send as send_snapshot
@@ -29,6 +29,7 @@ from rafthttp.raft.wire.records import (
 from rafthttp.testing.cluster import fast_config
 
 
+@in_virtual_time
 async def test_a_transfer_to_a_server_that_accepts_no_bytes_is_given_up(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -63,26 +64,33 @@ async def test_a_transfer_to_a_server_that_accepts_no_bytes_is_given_up(
 
 
 class Hanging(io.RawIOBase):
-    """A file on a disk that does not answer, for five seconds."""
+    """A file on a disk that does not answer until `go` is set."""
 
     def __init__(self) -> None:
         self.reading = threading.Event()
         self.go = threading.Event()
+        self.has_answered = False
 
     def read(self, size: int = -1, /) -> bytes:
         del size
         self.reading.set()
-        self.go.wait(5)
+        self.go.wait(TIMEOUT_SECONDS)
+        self.has_answered = True
         return b""
 
 
-@pytest.mark.timing
 async def test_a_hanging_read_does_not_delay_the_shutdown(monkeypatch: pytest.MonkeyPatch) -> None:
     """A thread of the loop's own executor would be waited for."""
     monkeypatch.setattr(worker, "_CLOSE_TIMEOUT_S", 0.05)
     file = Hanging()
-    began = time.monotonic()
-    config = replace(fast_config("any"), trailing_logs=0)
+    # The hanging read needs a real thread, so this leader must outlast a busy machine.
+    config = replace(
+        fast_config("any"),
+        trailing_logs=0,
+        heartbeat_timeout=2,
+        election_timeout=2,
+        leader_lease_timeout=2,
+    )
     async with MemoryCluster(3, config=config) as cluster:
         leader = await cluster.leader()
         lagging = next(i for i in cluster.ids if i != leader.id)
@@ -97,8 +105,9 @@ async def test_a_hanging_read_does_not_delay_the_shutdown(monkeypatch: pytest.Mo
         monkeypatch.setattr(cluster.snapshots[leader.id], "open", opened)
         await cluster.start(lagging)
         await until(file.reading.is_set)
+    await asyncio.get_running_loop().shutdown_default_executor()
+    assert not file.has_answered
     file.go.set()
-    assert time.monotonic() - began < 4
 
 
 async def test_an_unexpected_error_of_the_store_is_logged_and_the_transfer_repeated(

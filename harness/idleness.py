@@ -1,0 +1,87 @@
+"""Tell a thread that waits for an event or a timer from one that waits for a processor.
+
+Load on the machine lengthens only the second kind of wait. Only Linux shows the difference.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import threading
+import time
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from harness.waiting import TIMEOUT_SECONDS, wait_until
+
+_SAMPLE_SECONDS: Final = 0.05
+
+
+class _Activity(NamedTuple):
+    is_busy: bool
+    """Whether the thread runs, or waits for a processor or a disk."""
+    context_switches: int
+
+
+def _activities(pid: int) -> dict[int, _Activity]:
+    """Return what the threads of a process do, by their native ids, without the caller."""
+    found: dict[int, _Activity] = {}
+    with suppress(FileNotFoundError, ProcessLookupError):  # the process has ended
+        for thread in Path(f"/proc/{pid}/task").iterdir():
+            with suppress(FileNotFoundError, ProcessLookupError):  # the thread has ended
+                status = (thread / "status").read_bytes()
+                is_busy = re.search(rb"State:\s+[RD]", status) is not None
+                switches = re.findall(rb"ctxt_switches:\s+(\d+)", status)
+                found[int(thread.name)] = _Activity(is_busy, sum(map(int, switches)))
+    found.pop(threading.get_native_id(), None)
+    return found
+
+
+def idle_seconds_until(condition: Callable[[], bool], pids: Collection[int]) -> float:
+    """Wait until a condition holds, and return for how long all these processes slept meanwhile."""
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    idle_samples = 0
+    while not condition():
+        assert time.monotonic() < deadline, f"did not happen within {TIMEOUT_SECONDS:g} s"
+        threads = [thread for pid in pids for thread in _activities(pid).values()]
+        if not any(thread.is_busy for thread in threads):
+            idle_samples += 1
+        time.sleep(_SAMPLE_SECONDS)
+    return idle_samples * _SAMPLE_SECONDS
+
+
+def idle_seconds_until_exit(*processes: subprocess.Popen[bytes]) -> float:
+    """Wait until processes have ended, and return for how long they and their children slept."""
+    parents = {process.pid for process in processes}
+    pids = set(parents)
+    for directory in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):  # the process has ended, or is another user's
+            _state, parent, *_ = (directory / "stat").read_bytes().rpartition(b")")[2].split()
+            if int(parent) in parents:
+                pids.add(int(directory.name))
+    return idle_seconds_until(
+        lambda: all(process.poll() is not None for process in processes), pids
+    )
+
+
+def wait_for_idle_threads() -> None:
+    """Wait until all threads sleep, except the caller and the main thread with its event loop."""
+    previous: dict[int, _Activity] = {}
+
+    def are_idle() -> bool:
+        nonlocal previous
+        threads = _activities(os.getpid())
+        others = {
+            number: threads[number]
+            for number in threads
+            if number != threading.main_thread().native_id
+        }
+        # A thread that waits for the GIL sleeps, too, but it wakes up between two looks.
+        have_slept = others == previous
+        previous = others
+        return have_slept and not any(thread.is_busy for thread in others.values())
+
+    wait_until(are_idle, "the other threads sleep")

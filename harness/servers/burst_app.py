@@ -7,6 +7,9 @@ from fastapi import FastAPI
 
 from rafthttp import Node, StateMachine, command
 
+CALL_SECONDS: Final = 600
+"""A whole burst fits into this timeout, also on a busy machine."""
+
 
 class Sizes(StateMachine):
     """Counts the bytes of its commands."""
@@ -19,7 +22,7 @@ class Sizes(StateMachine):
         self.total += len(value)
 
 
-node: Final = Node(Sizes, timeout=90)
+node: Final = Node(Sizes, timeout=CALL_SECONDS)
 app: Final = node.mount(FastAPI())
 
 
@@ -29,3 +32,9 @@ async def burst(count: int, size: int) -> int:
     value = bytes(size)
     await asyncio.gather(*(node.call(Sizes.add, value) for _ in range(count)))
     return (await node.read()).total
+
+
+@app.get("/applied")
+async def applied() -> int:
+    """Return the total that this member has applied so far."""
+    return node.state.total

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import secrets
 import time
 from collections import Counter
 from collections.abc import Callable, Generator, Iterator
@@ -10,6 +12,7 @@ from dataclasses import dataclass, field
 from itertools import count, islice
 from multiprocessing import get_context
 from typing import Final, NamedTuple
+from unittest import mock
 
 # The seeds of one batch: a fifth of a second of work for the core, and a few seconds for whole
 # servers.
@@ -70,7 +73,7 @@ def run_many(
     """Run seeds in batches, and yield the report of each batch.
 
     Args:
-        run: runs one batch. It must be a top-level function, because other processes import it.
+        run: runs one batch. It must be picklable, because other processes call it.
         first: the first seed.
         seeds: how many; None for as many as the time allows.
         jobs: processes; 1 runs everything in this one.
@@ -85,8 +88,13 @@ def run_many(
                 return
             yield run(seeds_of_batch)
         return
-    # Not forked, because a progress bar has a thread.
-    with ProcessPoolExecutor(jobs, get_context("spawn")) as pool:
+    # Python does not reveal a hash seed that it chose itself, so a failure could not name it.
+    hash_seed = os.environ.get("PYTHONHASHSEED") or str(secrets.randbits(32))
+    with (
+        mock.patch.dict(os.environ, PYTHONHASHSEED=hash_seed),
+        # Not forked, because a progress bar has a thread.
+        ProcessPoolExecutor(jobs, get_context("spawn")) as pool,
+    ):
         running: set[Future[Report]] = set()
         try:
             while True:

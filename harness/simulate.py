@@ -3,16 +3,26 @@
 By default, the simulator of the consensus core runs; with `--servers`, the simulator of whole
 servers. Each failing seed is printed with the smallest schedule that still fails, as a test.
 `--releases` deploys random releases on whole servers, and prints how often each limit applied.
+Each failure names a file in `build/failed-runs` that explains it.
 """
 
 from __future__ import annotations
 
 import argparse
+import shlex
+import signal
 import sys
 import time
-from collections.abc import Sequence
+import traceback
+from asyncio import CancelledError
+from collections.abc import Generator, Sequence
+from concurrent.futures.process import BrokenProcessPool
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
 from typing import Final, NamedTuple
 
+from harness import failed_runs
 from harness.seeds import Failure, Report, run_many
 from harness.server_simulator import shrink_server_seed, simulate_server_seeds
 from harness.server_simulator.releases import LIMITS, UNDER_A_LIMIT, simulate_release_seeds
@@ -22,6 +32,10 @@ _PROGRESS_SECONDS: Final = 2.0
 _SEEDS_DEFAULT: Final = 1000
 # Shrinking one takes about ten seconds.
 _SHRUNK_MAX: Final = 3
+# A seed takes a few seconds at most.
+_SEED_SECONDS_MAX: Final = 240.0
+# Marks a hang, or an error that is no `Exception`. Either would end the shrinking, too.
+_ABORTED: Final = "aborted by "
 
 
 class _Shrunk(NamedTuple):
@@ -46,28 +60,86 @@ def main(arguments: Sequence[str] | None = None) -> int:
     given = parser.parse_args(arguments)
     if given.seeds is None and given.minutes is None:
         given.seeds = _SEEDS_DEFAULT
+    folder = failed_runs.new_folder(failed_runs.ROOT)
+    # Now, because the files may be edited while the seeds run.
+    failed_runs.save_checkout(folder, failed_runs.ROOT)
+    try:
+        return _simulate(given, folder)
+    finally:
+        failed_runs.remove_if_all_passed(folder)
+
+
+def _simulate(given: argparse.Namespace, folder: Path) -> int:
     began = time.monotonic()
     next_line = began + _PROGRESS_SECONDS
     report = Report()
-    run = simulate_server_seeds if given.servers else simulate_seeds
-    for part in run_many(
-        simulate_release_seeds if given.releases else run,
-        given.first,
-        given.seeds,
-        jobs=given.jobs,
-        seconds_max=None if given.minutes is None else given.minutes * 60,
-    ):
-        report.add(part)
-        if time.monotonic() >= next_line:
-            next_line = time.monotonic() + _PROGRESS_SECONDS
-            print(_summary(report, began), file=sys.stderr, flush=True)
+    has_died = False
+    try:
+        for part in run_many(
+            partial(_run_batch, given, folder),
+            given.first,
+            given.seeds,
+            jobs=given.jobs,
+            seconds_max=None if given.minutes is None else given.minutes * 60,
+        ):
+            report.add(part)
+            if time.monotonic() >= next_line:
+                next_line = time.monotonic() + _PROGRESS_SECONDS
+                print(_summary(report, began), file=sys.stderr, flush=True)
+    except BrokenProcessPool:
+        has_died = True
     print(_summary(report, began))
+    if has_died:
+        print("A worker process died. The seeds that were running or had failed are saved in:")
+        for path in sorted(folder.glob("*.log")):
+            print(f"  {path}")
     if given.releases:
-        _print_releases(report)
+        _print_releases(report, folder)
     else:
         for number, failure in enumerate(sorted(report.failures)):
-            _print_failure(failure, servers=given.servers, shrink=number < _SHRUNK_MAX)
-    return 1 if report.failures else 0
+            shrink = number < _SHRUNK_MAX and not failure.text.startswith(_ABORTED)
+            _print_failure(failure, folder, servers=given.servers, shrink=shrink)
+    return 1 if report.failures or has_died else 0
+
+
+def _run_batch(given: argparse.Namespace, folder: Path, seeds: range) -> Report:
+    """Run each seed within the time limit, and save those that fail."""
+    run = simulate_seeds
+    command = [sys.executable, "-m", "harness.simulate", "--seeds", "1", "--jobs", "1"]
+    if given.servers:
+        run = simulate_server_seeds
+        command.append("--servers")
+    elif given.releases:
+        run = simulate_release_seeds
+        command.append("--releases")
+    report = Report()
+    for seed in seeds:
+        repeat = shlex.join([*command, "--first", str(seed)])
+        with failed_runs.recording(_path_of(folder, seed), repeat) as recording:
+            try:
+                with failed_runs.failing_on_alarm(), _alarm_after(_SEED_SECONDS_MAX):
+                    part = run([seed])
+            except (TimeoutError, SystemExit, CancelledError) as error:
+                part = Report(runs=1, failures=[Failure(seed, f"{_ABORTED}{error!r}")])
+                recording.save(traceback.format_exc())
+            else:
+                if part.failures:
+                    recording.save(part.failures[0].text)
+        report.add(part)
+    return report
+
+
+@contextmanager
+def _alarm_after(seconds: float) -> Generator[None]:
+    previous = signal.setitimer(signal.ITIMER_REAL, seconds)
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, *previous)
+
+
+def _path_of(folder: Path, seed: int) -> Path:
+    return folder / f"seed-{seed}.log"
 
 
 def _positive(text: str) -> int:
@@ -85,20 +157,22 @@ def _summary(report: Report, began: float) -> str:
     )
 
 
-def _print_releases(report: Report) -> None:
+def _print_releases(report: Report, folder: Path) -> None:
     for name in (UNDER_A_LIMIT, *LIMITS):
         print(f"{report.seen[name]:6} {name}")
     for failure in sorted(report.failures):
         print(f"\nseed {failure.seed}: {failure.text}")
         print(f"  to repeat it: simulate_releases({failure.seed})")
+        print(f"  saved in {_path_of(folder, failure.seed)}")
 
 
-def _print_failure(failure: Failure, *, servers: bool, shrink: bool) -> None:
+def _print_failure(failure: Failure, folder: Path, *, servers: bool, shrink: bool) -> None:
     module, call = (
         ("server_simulator", "simulate_servers") if servers else ("simulator", "simulate_core")
     )
     print(f"\nseed {failure.seed}: {failure.text}")
     print(f"  to repeat it: {call}({failure.seed})")
+    print(f"  saved in {_path_of(folder, failure.seed)}")
     if not shrink:
         return
     try:

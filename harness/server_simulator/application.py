@@ -10,6 +10,7 @@ from contextlib import suppress
 from operator import attrgetter
 from typing import Any, Final, TypeVar
 
+from harness import failed_runs
 from harness.invariants import InvariantError
 from harness.portraits import difference, portrait
 from harness.server_simulator.disk import Disk
@@ -117,7 +118,8 @@ class Hosts:
         """Do nothing: an application has no registers (`World`)."""
 
     def record(self, what: object) -> None:
-        """Do nothing: an application records what it checks (`World`)."""
+        """Add an event to the history that a failure saves (`World`)."""
+        failed_runs.record(self.loop.now, what)
 
     def inject(self, faults: Faults, pause_seconds_min: float) -> FaultInjector:
         """Inject faults until the result is stopped."""

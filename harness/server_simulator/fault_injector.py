@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from harness import failed_runs
 from harness.invariants import InvariantError
 from harness.server_simulator.disk import DiskStore
 from harness.server_simulator.loop import Process, VirtualLoop
@@ -108,6 +109,7 @@ class FaultInjector:
             if at < 0:
                 if action() and name:
                     self._seen[name] += 1
+                    failed_runs.record(self._loop.now, "injected", name)
                 break
         self._plan()
 
@@ -122,6 +124,7 @@ class FaultInjector:
         self._partition += 1
         seconds = 0.02 + 0.4 * self._rng.random()
         self._network.block(blocked, seconds)
+        failed_runs.record(self._loop.now, "blocked", sorted(blocked), "for", seconds)
         self._after(seconds, self._join, self._partition)
         return True
 

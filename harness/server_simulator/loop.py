@@ -9,11 +9,14 @@ from __future__ import annotations
 import asyncio
 import heapq
 import sys
+import traceback
 from asyncio import events
 from collections import Counter, deque
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator
 from contextvars import Context, ContextVar, copy_context
 from typing import Any, Final, TypeVar, cast
+
+from harness import failed_runs
 
 _T = TypeVar("_T")
 
@@ -353,6 +356,8 @@ class VirtualLoop(asyncio.AbstractEventLoop):
             self.unhandled_errors.append(
                 f"{process.name}: {context['message']}: {context.get('exception')!r}"
             )
+            lines = traceback.format_exception(context.get("exception"))
+            failed_runs.record(self._now, process.name, "unhandled:", "".join(lines))
 
     # -- the network
 

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, Final
 from unittest import mock
 
+from harness import failed_runs
 from harness.server_simulator.jobs import VirtualJobs
 from harness.server_simulator.loop import VirtualLoop
 from harness.server_simulator.memory import small_limits
@@ -46,11 +47,15 @@ _EPOCH_NS: Final = 1_700_000_000_000_000_000
 
 @contextlib.contextmanager
 def deterministic(
-    loop: VirtualLoop, rng: random.Random, *, has_small_limits: bool = True
+    loop: VirtualLoop,
+    rng: random.Random,
+    *,
+    call: str = "a scripted run",
+    has_small_limits: bool = True,
 ) -> Generator[None]:
     """Use virtual time for clocks, `rng` for randomness, and virtual jobs for threads.
 
-    Inside the block these are replaced:
+    `call` names the run in the file of a failure. Inside the block these are replaced:
 
     1. The clocks of `time`.
     2. The functions of `random`, `random.SystemRandom`, `os.urandom` (which `uuid4` uses), and
@@ -66,6 +71,7 @@ def deterministic(
        where a repair keeps its backup.
     8. The garbage collector, which is off: the moment of a collection would show in `__del__`.
     """
+    failed_runs.begin(call)
     state = random.getstate()
     collects = gc.isenabled()
     numbers = count(1)

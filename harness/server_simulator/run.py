@@ -9,6 +9,7 @@ from collections import Counter
 from functools import partial
 from typing import Final
 
+from harness import failed_runs
 from harness.invariants import InvariantError
 from harness.invariants.linearizable import check_clients
 from harness.server_simulator.clients import Clients
@@ -54,6 +55,7 @@ class SimulatedCluster:
     def __init__(self, loop: VirtualLoop, rng: random.Random, faults: Faults, kind: str) -> None:
         self.loop, self.rng, self.faults, self.kind = loop, rng, faults, kind
         self.began = loop.now
+        failed_runs.record(loop.now, kind, faults.call)
         self.cluster_id: str | None = None
         self.seen: Counter[str] = Counter()
         self.network = VirtualNetwork(loop, rng, self.record)
@@ -115,6 +117,7 @@ class SimulatedCluster:
     def record(self, what: object) -> None:
         """Add an event to the history, which `digest` hashes."""
         self._hash.update(f"{self.loop.now!r} {what!r}\n".encode())
+        failed_runs.record(self.loop.now, what)
 
     def on_applied(self, member: Member, machine: Registers, log: Log) -> None:
         """Called when a state machine has applied a command."""

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-import logging
 import random
 from collections.abc import Generator, Iterable
 from contextlib import contextmanager
 from typing import Final, NamedTuple
 
+from harness import failed_runs
 from harness.seeds import Failure, Report
 from harness.server_simulator.jobs import DEVICE
+from harness.server_simulator.logs import recorded_logs
 from harness.server_simulator.loop import VirtualLoop, virtual_loop
 from harness.server_simulator.patches import deterministic
 from harness.server_simulator.run import SimulatedCluster
@@ -69,19 +70,16 @@ def simulated(
     """Make the event loop of one run. An error gets a note with the `call` that repeats it."""
     loop = virtual_loop()
     loop.executor_delay = lambda: DEVICE.get().busy()
-    log = logging.getLogger("rafthttp")
-    level = log.level
-    if not log.isEnabledFor(logging.DEBUG):
-        log.setLevel(logging.CRITICAL + 1)  # warnings about injected faults are expected
-    try:
-        with deterministic(loop, rng, has_small_limits=has_small_limits):
-            yield loop
-    except Exception as error:
-        error.add_note(f"to repeat it: harness.server_simulator.{call}")
-        raise
-    finally:
-        loop.close()
-        log.setLevel(level)
+    with recorded_logs(loop):
+        try:
+            with deterministic(loop, rng, call=call, has_small_limits=has_small_limits):
+                yield loop
+        except Exception as error:
+            error.add_note(f"to repeat it: harness.server_simulator.{call}")
+            raise
+        finally:
+            failed_runs.record(loop.now, "the run is over; its remaining tasks are ended")
+            loop.close()
 
 
 def _call(seed: int, faults: Faults | None, kind: str | None) -> str:
@@ -125,7 +123,7 @@ def _failure_of(report: Report, seed: int, faults: Faults | None, kind: str | No
     try:
         _run(report, seed, faults, kind)
     except Exception as error:  # noqa: BLE001 - reported; the other seeds still run
-        return f"{type(error).__name__}: {error}"
+        return failed_runs.keep_failure(error)
     return ""
 
 

@@ -10,6 +10,7 @@ from collections.abc import Collection
 from dataclasses import replace
 from typing import Final
 
+from harness import failed_runs
 from harness.cores.server import Entry
 from harness.invariants import InvariantError
 from harness.invariants.healed import Acknowledged, check_healed
@@ -73,6 +74,10 @@ class Cluster(Scene):
         skipped: Collection[str] = (),
     ) -> None:
         super().__init__(seed, swarm_of(seed) if faults is None else faults)
+        failed_runs.begin(
+            f"{type(self).__name__} with {seed=}, {self.faults.call}, {servers=}, {clients=},"
+            f" {skipped=}"
+        )
         rng = self.world.rng
         self.network = Network(self)
         self._make_servers(rng, servers)
@@ -156,6 +161,7 @@ class Cluster(Scene):
             InvariantError, AssertionError: an invariant of the harness or of the core is broken.
         """
         world = self.world
+        world.record("faults begin, for", events, "events")
         end = world.events + events
         while world.events < end:
             world.step()
@@ -167,6 +173,7 @@ class Cluster(Scene):
     def _heal(self) -> None:
         """End all faults; the cluster must recover within `HEAL_NS`."""
         world = self.world
+        world.record("faults end")
         self.nemesis.stop()
         self.active_faults = _CALM
         self.network.heal(_CALM)

@@ -104,6 +104,7 @@ class Nemesis:
             if what:
                 self._world.seen[kind.name] += 1
                 self.injections.append(Injection(name, self._world.now_ns, what))
+                self._world.record("injected", name, what)
         self._plan(kind)
 
     # -- network

@@ -170,6 +170,7 @@ class Network:
         if target.defer(self._deliver, message):
             return
         self._world.note(message.number, target.number)
+        self._world.record(message.source, "->", message.target, message.body)
         if isinstance(message.body, Answer):
             self._on_answer(target, message, message.body)
         else:
@@ -177,6 +178,7 @@ class Network:
         target.settle()
 
     def _deliver_to_go(self, go: GoVoter, message: Message, body: Request | Answer) -> None:
+        self._world.record(message.source, "->", message.target, body)
         if isinstance(body, Answer):
             go.on_answer(message, body)
         elif go.up:

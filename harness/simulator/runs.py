@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
+from harness import failed_runs
 from harness.seeds import Failure, Report
 from harness.simulator.cluster import Cluster
 from harness.simulator.faults import Faults
@@ -67,7 +68,7 @@ def simulate_seeds(seeds: Iterable[int]) -> Report:
             cluster = Cluster(seed)
             cluster.run(EVENTS)
         except Exception as error:  # noqa: BLE001 - whatever it is, the other seeds go on
-            report.failures.append(Failure(seed, f"{type(error).__name__}: {error}"))
+            report.failures.append(Failure(seed, failed_runs.keep_failure(error)))
         report.add(_report(cluster))
     return report
 

@@ -12,6 +12,8 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
+from harness import failed_runs
+
 
 class Chance:
     """An independent source of randomness for one part of a run.
@@ -77,6 +79,10 @@ class World:
     def note(self, *figures: int) -> None:
         """Add numbers to the digest. Only integers, whose hashes are the same in every process."""
         self.digest = hash((self.digest, self.now_ns, figures))
+
+    def record(self, *words: object) -> None:
+        """Add an event to the history that a failure saves."""
+        failed_runs.record(self.now_ns / 1e9, *words)
 
     def below(self, most: int) -> int:
         """Return an integer from 0 up to `most`, exclusive; faster than `randrange`."""

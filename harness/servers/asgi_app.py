@@ -19,7 +19,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import BaseRoute, Route
 
-from rafthttp import FSM, BytesSnapshot, Log, Node, Suffrage
+from rafthttp import FSM, BytesSnapshot, Config, Log, Node, Suffrage
 
 
 class LastValue(FSM):
@@ -43,7 +43,9 @@ class LastValue(FSM):
 
 
 fsm = LastValue()
-node = Node(fsm, timeout=5.0)
+# A command of an FSM is not repeated, so a busy machine must not cost the leader its term.
+config = Config(heartbeat_timeout=3, election_timeout=3, leader_lease_timeout=3)
+node = Node(fsm, timeout=5.0, config=config)
 
 
 async def put(request: Request) -> Response:

@@ -9,7 +9,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Generator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
@@ -18,6 +17,7 @@ from typing import Any
 
 import httpx
 
+from harness.idleness import idle_seconds_until_exit
 from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import form_cluster
@@ -82,17 +82,17 @@ class ServeProcess:
             self.process.wait(TIMEOUT_SECONDS)
 
     def terminate(self) -> float:
-        """SIGTERM; returns the seconds until its end.
+        """Send SIGTERM, and return for how many seconds the process slept before it ended.
 
         Raises:
             AssertionError: its exit code is not 0.
         """
         assert self.process is not None, f"{self.id} was never started"
-        begin = time.monotonic()
         self.process.terminate()
-        code = self.process.wait(TIMEOUT_SECONDS)
+        idle_seconds = idle_seconds_until_exit(self.process)
+        code = self.process.returncode
         assert code == 0, f"{self.id} ended with {code}:\n{self.output()}"
-        return time.monotonic() - begin
+        return idle_seconds
 
 
 class ServeCluster:

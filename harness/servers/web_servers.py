@@ -21,6 +21,7 @@ from typing import Final
 
 from uvicorn.config import WS_PROTOCOLS
 
+from harness.idleness import idle_seconds_until_exit
 from harness.servers.ports import free_ports
 from harness.waiting import wait_until
 
@@ -159,8 +160,9 @@ def stop_during_handshakes(server: Served, carriers: tuple[str, ...]) -> str:
             send(_upgrade(name))
             wait_until(lambda n=name: f"request {n}\n" in server.log.read_text(), name)  # type: ignore[misc]  # mypy infers no lambda with defaults
         server.process.send_signal(signal.SIGTERM)
+        assert idle_seconds_until_exit(server.process) < 5.0, server.log.read_text()
         # uvicorn raises the signal again when it is done.
-        assert server.process.wait(5.0) in (0, -signal.SIGTERM), server.log.read_text()
+        assert server.process.returncode in (0, -signal.SIGTERM), server.log.read_text()
     return server.log.read_text()
 
 

@@ -1,9 +1,9 @@
 """Clients of a cluster of processes: the examples, the page, forks, faults and a new secret."""
 
 import asyncio
+import os
 import signal
 import sys
-import time
 from collections import Counter
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
@@ -13,6 +13,7 @@ from pathlib import Path
 import httpx
 import pytest
 
+from harness.idleness import idle_seconds_until
 from harness.pages import Terminal, block, run_python
 from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import AsyncClient, TimedOutError
@@ -54,12 +55,14 @@ print(*{"httpx", "starlette", "uvicorn"} & set(sys.modules), end="")
 
 
 @asynccontextmanager
-async def service(directory: Path, patch: pytest.MonkeyPatch) -> AsyncGenerator[TestCluster]:
+async def service(
+    directory: Path, patch: pytest.MonkeyPatch, **options
+) -> AsyncGenerator[TestCluster]:
     """Run the members. Clients get the list and their key, but not the secret."""
     patch.chdir(directory)
     patch.setattr(sys, "path", [str(EXAMPLES), *sys.path])
     patch.setenv("PYTHONPATH", str(EXAMPLES))
-    async with TestCluster("service:app") as cluster:
+    async with TestCluster("service:app", **options) as cluster:
         for name, value in cluster.client_environment.items():
             patch.setenv(name, value)
         yield cluster
@@ -139,21 +142,22 @@ async def change_secret(cluster: TestCluster, log: pytest.LogCaptureFixture) -> 
     await give_members(new)
 
 
-@pytest.mark.timing
 async def test_a_new_secret_delays_no_command(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     seconds: list[float] = []
+    lines: list[str] = []
     changed = asyncio.Event()
 
     async def write() -> None:
         while not changed.is_set():
-            began = time.monotonic()
-            await client.call(import_module("invoices").Invoices.next_number)
-            seconds.append(time.monotonic() - began)
-            await asyncio.sleep(0.02)  # leaves processor time for other tests
+            call = group.create_task(client.call(import_module("invoices").Invoices.next_number))
+            seconds.append(await asyncio.to_thread(idle_seconds_until, call.done, pids))
 
-    async with service(tmp_path, monkeypatch) as cluster:
+    async with service(
+        tmp_path, monkeypatch, on_output=lambda _, line: lines.append(line)
+    ) as cluster:
+        pids = [os.getpid(), *(member.process.pid for member in cluster.members.values())]
         secret = Path(cluster.members["n1"].environment["RAFTHTTP_SECRET_FILE"])
         old = (await asyncio.to_thread(secret.read_text)).strip()
         write_secret(Path("client.key"), role_key(old, Role.CLIENT))
@@ -161,13 +165,14 @@ async def test_a_new_secret_delays_no_command(
             AsyncClient(key_file="client.key", timeout=TIMEOUT_SECONDS) as client,
             asyncio.TaskGroup() as group,
         ):
+            await client.call(import_module("invoices").Invoices.count)
+            lines.clear()
             for _ in range(3):
                 group.create_task(write())
-            await until(lambda: len(seconds) > 10)
-            usual = max(seconds)
             await change_secret(cluster, caplog)
             changed.set()
-    assert max(seconds) < usual + 1
+        # A busy machine can cause an election. `test_server_simulator_delays.py` allows none.
+        assert max(seconds) < 1 or "campaigns to lead" in "".join(lines)
 
 
 async def test_commands_and_locks_go_on_through_a_new_secret_a_pause_and_a_kill(

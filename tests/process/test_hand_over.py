@@ -44,7 +44,6 @@ def test_the_command_line_transfers_leadership(cluster: ServeCluster) -> None:
     assert "the next leader must be a voter of this cluster" in refused.stderr
 
 
-@pytest.mark.timing
 @pytest.mark.parametrize("hand_over", [True, False])
 def test_a_leader_stops_promptly(clusters: Callable[..., ServeCluster], hand_over: bool) -> None:
     cluster = clusters(options=() if hand_over else ("--hand-over", "0"))

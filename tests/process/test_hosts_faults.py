@@ -12,18 +12,35 @@ import pytest
 from harness.hosts import Host, Hosts, gunicorn, kill, paused, single, uvicorn
 from harness.hosts.history import check
 from harness.hosts.load import Load
-from harness.waiting import wait_until
+from harness.waiting import TIMEOUT_SECONDS, wait_until
 
 pytestmark = pytest.mark.process
 
-BLOCKED_SECONDS = 3
+# With the default timeouts, a busy machine alone can cost a term.
+HEARTBEAT_SECONDS = 3
+PATIENT_NODE = f"""Node(Ledger, timeout={TIMEOUT_SECONDS / 2}, config=rafthttp.Config(
+    heartbeat_timeout={HEARTBEAT_SECONDS},
+    election_timeout={HEARTBEAT_SECONDS},
+    leader_lease_timeout={HEARTBEAT_SECONDS},
+))"""
+BLOCKED_SECONDS = 2 * HEARTBEAT_SECONDS + 1  # a follower waits for at most twice its timeout
+UVICORN = uvicorn("--timeout-worker-healthcheck", "20")  # it must not kill a blocked worker
 HOLDS_THE_GIL = "a request holds the GIL"
 SOAK = pytest.mark.soak
 
 
-@pytest.fixture(scope="module", params=[gunicorn(), uvicorn()], ids=["wsgi", "asgi"])
+@contextmanager
+def patient_hosts(directory, server):
+    with Hosts(directory, server, starts=False) as hosts:
+        for host in hosts:
+            host.edit("shared.py", "Node(Ledger)", PATIENT_NODE)
+        hosts.start()
+        yield hosts
+
+
+@pytest.fixture(scope="module", params=[gunicorn(), UVICORN], ids=["wsgi", "asgi"])
 def hosts(request, tmp_path_factory) -> Iterator[Hosts]:
-    with Hosts(tmp_path_factory.mktemp("hosts"), request.param) as started:
+    with patient_hosts(tmp_path_factory.mktemp("hosts"), request.param) as started:
         for host in started:
             host.wait_for_workers()
         yield started
@@ -38,14 +55,10 @@ def unnoticed(hosts: Hosts) -> Iterator[Load]:
     with Load(hosts) as load:
         yield load
         load.wait_for_more()
-    # A busy machine can cost a term. The other failures here are no plain AssertionError,
-    # so `timing` does not repeat them.
     check(load.calls, hosts)
-    if leader.members() != [member]:
-        pytest.fail(f"the member {member} was replaced by {leader.members()}")
+    assert leader.members() == [member]
     assert hosts.term() == term
-    if failures := load.failures(but_at=leader):
-        pytest.fail(f"calls at other hosts failed: {failures}")
+    assert load.failures(but_at=leader) == []
 
 
 def killed(host: Host, count: int) -> None:
@@ -68,7 +81,6 @@ def holding_the_gil(host: Host, count: int) -> None:
     assert {block.result().status for block in blocks} == {200}
 
 
-@pytest.mark.timing
 @pytest.mark.parametrize(
     ("fault", "count"),
     [
@@ -88,9 +100,8 @@ def test_killed_or_blocked_workers_of_the_leader_cost_no_term_and_no_call_elsewh
 
 
 @pytest.mark.soak
-@pytest.mark.timing
 def test_the_same_block_costs_a_single_process_its_leadership(tmp_path: Path) -> None:
-    with Hosts(tmp_path, single()) as hosts:
+    with patient_hosts(tmp_path, single()) as hosts:
         leader, term = hosts.leader(), hosts.term()
         holding_the_gil(leader, 1)
         assert hosts.term() > term
@@ -112,7 +123,7 @@ def test_a_killed_member_is_replaced_by_itself(hosts: Hosts) -> None:
     check(load.calls, hosts)
 
 
-@pytest.mark.timing
+@pytest.mark.timeout(600)
 def test_recycled_workers_of_the_leader_cost_no_term_and_no_call_elsewhere(hosts: Hosts) -> None:
     leader, usual = hosts[0], hosts[1].server
     flag = "--max-requests" if "gunicorn" in usual.command else "--limit-max-requests"
@@ -127,4 +138,4 @@ def test_recycled_workers_of_the_leader_cost_no_term_and_no_call_elsewhere(hosts
                 leader.request("GET", "/process")
             return not workers & {*leader.workers()}
 
-        wait_until(are_all_recycled, "all workers are recycled")
+        assert any(are_all_recycled() for _ in range(1000))

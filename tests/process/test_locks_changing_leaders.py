@@ -1,13 +1,17 @@
-"""A killed holder's lock is freed while no leader stays long enough to wait for renewals."""
+"""A killed holder's lock is freed while no leader stays long enough to wait for renewals.
 
+`harness.server_simulator.changing_leaders` checks how long that takes, in virtual time.
+"""
+
+import itertools
 import subprocess
 import sys
-import time
 from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
 from harness.hosts import Hosts, single
+from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import Client
 
 pytestmark = pytest.mark.process
@@ -21,11 +25,14 @@ with rafthttp.Client().lock("x", ttl={TTL_SECONDS}):
 """
 
 
-@pytest.mark.timing
 def test_a_killed_holders_lock_is_freed_while_leaders_keep_changing(tmp_path, monkeypatch):
     def take():
-        with Client() as client, client.lock("x", timeout=30):
-            return time.monotonic()
+        with Client() as client, client.lock("x", timeout=TIMEOUT_SECONDS):
+            pass
+
+    def transfer():
+        host = next(successors)
+        return hosts.administer(lambda admin: admin.transfer(host.address, host.id, 2))
 
     with Hosts(tmp_path, single()) as hosts, ThreadPoolExecutor() as pool:
         monkeypatch.setenv("RAFTHTTP_MEMBERS", ",".join(host.address for host in hosts))
@@ -34,11 +41,9 @@ def test_a_killed_holders_lock_is_freed_while_leaders_keep_changing(tmp_path, mo
         with subprocess.Popen([sys.executable, "-c", HOLDER], stdin=pipe, stdout=pipe) as holder:
             assert holder.stdout.readline() == b"held\n"
             holder.kill()
-        killed, term, taken, turn = time.monotonic(), hosts.term(), pool.submit(take), 0
+        successors = itertools.cycle(hosts)
+        taken = pool.submit(take)
         while not taken.done():
-            host = hosts[(turn := turn + 1) % len(hosts)]
-            hosts.administer(lambda one, host=host: one.transfer(host.address, host.id, 2))
+            wait_until(transfer, "the next member leads")
             wait([taken], timeout=0.7)
-        seconds, terms = taken.result() - killed, hosts.term() - term
-        assert terms > seconds / 2, "a leader has stayed for as long as it waits for renewals"
-        assert seconds < TTL_SECONDS + 2 + 3, "the ttl, one wait, and time without a leader"
+        assert taken.exception() is None

@@ -3,13 +3,13 @@
 import os
 import shutil
 import signal
-import time
 from pathlib import Path
 
 import psutil
 import pytest
 
 from harness.hosts import DJANGO, Hosts, gunicorn, is_running, kill, paused, single
+from harness.idleness import idle_seconds_until
 from harness.waiting import wait_until
 
 NODE = "node = Node(Ledger)"
@@ -60,7 +60,6 @@ STUCK = {
 }
 
 
-@pytest.mark.timing
 @pytest.mark.parametrize(
     "kind", ["thread", "GIL", *(pytest.param(one, marks=soak) for one in ("loop", "program"))]
 )
@@ -70,9 +69,9 @@ def test_no_job_outlasts_its_server_by_five_seconds(tmp_path, kind):
         host.start()
         wait_until(lambda: host.request("GET", "/process") and "row" in host.output())
         kill(host.master, *host.workers())
-        gone = time.monotonic()
+        pids = list(host.processes())
+        assert idle_seconds_until(lambda: not any(map(is_running, pids)), pids) < 5.5
         host.wait_ended()
-        assert time.monotonic() - gone < 5.5
         assert ("Took snapshot" in host.output()) == (kind in ("thread", "program"))
 
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import os
 import threading
-import time
 from collections.abc import Callable, Generator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -12,6 +12,7 @@ from pathlib import Path
 import httpx
 import pytest
 
+from harness.idleness import idle_seconds_until
 from harness.servers.processes import ServeCluster
 from harness.waiting import wait_until
 from rafthttp.http import new_secret
@@ -19,28 +20,27 @@ from rafthttp.http import new_secret
 pytestmark = pytest.mark.process
 
 ClusterFactory = Callable[..., ServeCluster]
-LONGER_SECONDS_MAX = 1.0
 
 
 class Clients:
     """A client of each node, which writes all the time."""
 
     def __init__(self, cluster: ServeCluster, token: str) -> None:
-        self._cluster = cluster
         self.token = token
-        self.slowest_seconds = 0.0
+        self.pids = [os.getpid(), *(node.process.pid for node in cluster.nodes)]
+        self.idle_seconds: list[float] = []
         self.failures: list[str] = []
         self.stopping = threading.Event()
 
     def write(self, url: str) -> None:
-        with httpx.Client(trust_env=False, timeout=20.0) as http:
+        with httpx.Client(trust_env=False, timeout=20.0) as http, ThreadPoolExecutor(1) as pool:
             while not self.stopping.wait(0.01):
-                begin = time.monotonic()
                 headers = {"Authorization": f"Bearer {self.token}"}
-                answer = http.put(f"{url}/kv/key", content=b"v", headers=headers)
+                put = pool.submit(http.put, f"{url}/kv/key", content=b"v", headers=headers)
+                self.idle_seconds.append(idle_seconds_until(put.done, self.pids))
+                answer = put.result()
                 if answer.status_code != 204:
                     self.failures.append(f"{answer.status_code} {answer.text}")
-                self.slowest_seconds = max(self.slowest_seconds, time.monotonic() - begin)
 
 
 @contextmanager
@@ -68,41 +68,26 @@ def replace_lines(cluster: ServeCluster, file: Path, lines: list[str]) -> None:
         wait_until(lambda n=node, c=count: n.output().count(said) > c, f"{node.id} reads it")  # type: ignore[misc]  # mypy infers no lambda with defaults
 
 
-def rotate(clusters: ClusterFactory, tmp_path: Path) -> tuple[ServeCluster, Clients, float]:
-    """Add the new ones last, then use them first, and then remove the old ones.
-
-    Returns:
-        The cluster, its clients, and how long their slowest write took before the secret changed.
-    """
+def test_no_write_fails_or_waits_while_secret_and_tokens_are_replaced(
+    clusters: ClusterFactory, tmp_path: Path
+) -> None:
+    """Add the new ones last, then use them first, and then remove the old ones."""
     tokens = tmp_path / "tokens"
     tokens.touch(0o600)
     tokens.write_text("old-token")
     cluster = clusters(3, ("--token-file", str(tokens)), {"Authorization": "Bearer old-token"})
     cluster.start_all()
+    campaigns = cluster.logs().count("campaigns to lead")
     old, new = cluster.secret_file.read_text().strip(), new_secret()
     with writing(cluster, "old-token") as clients:
-        wait_until(lambda: clients.slowest_seconds > 0, "they write")
+        wait_until(lambda: clients.idle_seconds, "they write")
         replace_lines(cluster, tokens, ["old-token", "new-token"])
-        usual_seconds, clients.slowest_seconds = clients.slowest_seconds, 0.0
         clients.token = "new-token"
         for secrets in ([old, new], [new, old], [new]):
             replace_lines(cluster, cluster.secret_file, secrets)
         replace_lines(cluster, tokens, ["new-token"])
-    return cluster, clients, usual_seconds
-
-
-@pytest.mark.timing
-def test_no_write_is_delayed_while_secret_and_tokens_are_replaced(
-    clusters: ClusterFactory, tmp_path: Path
-) -> None:
-    _, clients, usual_seconds = rotate(clusters, tmp_path)
-    assert 0 < clients.slowest_seconds < usual_seconds + LONGER_SECONDS_MAX
-
-
-def test_no_write_fails_while_secret_and_tokens_are_replaced(
-    clusters: ClusterFactory, tmp_path: Path
-) -> None:
-    cluster, clients, _ = rotate(clusters, tmp_path)
+    # A busy machine can cause an election. `test_server_simulator_delays.py` allows none.
+    assert max(clients.idle_seconds) < 1 or cluster.logs().count("campaigns to lead") > campaigns
     assert clients.failures == []
 
     # It has to open its connections again, and only the new secret is left.

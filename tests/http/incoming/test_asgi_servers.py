@@ -7,7 +7,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Generator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
@@ -16,9 +15,10 @@ from pathlib import Path
 import httpx
 import pytest
 
+from harness.idleness import idle_seconds_until_exit
 from harness.servers.ports import free_ports
 from harness.servers.web_servers import COMMANDS, without
-from harness.waiting import TIMEOUT_SECONDS, wait_until
+from harness.waiting import wait_until
 from rafthttp import form_cluster
 
 APP = "harness.servers.asgi_app:app"
@@ -43,11 +43,9 @@ class Served:
         return f"http://127.0.0.1:{self.port}"
 
     def terminate(self) -> float:
-        """Send SIGTERM, and return how many seconds the process took to end."""
-        began = time.monotonic()
+        """Send SIGTERM, and return for how many seconds the server waited before it ended."""
         self.process.send_signal(signal.SIGTERM)
-        self.process.wait(TIMEOUT_SECONDS)
-        return time.monotonic() - began
+        return idle_seconds_until_exit(self.process)
 
 
 @contextmanager
@@ -111,7 +109,6 @@ def test_a_cluster_over_websocket(
             assert "Traceback" not in log_text, log_text
 
 
-@pytest.mark.timing
 def test_each_member_ends_within_five_seconds_of_a_sigterm(
     server: str, inside: str, tmp_path: Path
 ) -> None:

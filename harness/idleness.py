@@ -19,6 +19,9 @@ from harness.waiting import TIMEOUT_SECONDS, wait_until
 
 _SAMPLE_SECONDS: Final = 0.05
 
+_samplers: Final[set[int]] = set()
+"""The native ids of the threads in `idle_seconds_until`, which must not count each other."""
+
 
 class _Activity(NamedTuple):
     is_busy: bool
@@ -27,7 +30,7 @@ class _Activity(NamedTuple):
 
 
 def _activities(pid: int) -> dict[int, _Activity]:
-    """Return what the threads of a process do, by their native ids, without the caller."""
+    """Return what the threads of a process do, by their native ids."""
     found: dict[int, _Activity] = {}
     with suppress(FileNotFoundError, ProcessLookupError):  # the process has ended
         for thread in Path(f"/proc/{pid}/task").iterdir():
@@ -36,7 +39,6 @@ def _activities(pid: int) -> dict[int, _Activity]:
                 is_busy = re.search(rb"State:\s+[RD]", status) is not None
                 switches = re.findall(rb"ctxt_switches:\s+(\d+)", status)
                 found[int(thread.name)] = _Activity(is_busy, sum(map(int, switches)))
-    found.pop(threading.get_native_id(), None)
     return found
 
 
@@ -44,12 +46,16 @@ def idle_seconds_until(condition: Callable[[], bool], pids: Collection[int]) -> 
     """Wait until a condition holds, and return for how long all these processes slept meanwhile."""
     deadline = time.monotonic() + TIMEOUT_SECONDS
     idle_samples = 0
-    while not condition():
-        assert time.monotonic() < deadline, f"did not happen within {TIMEOUT_SECONDS:g} s"
-        threads = [thread for pid in pids for thread in _activities(pid).values()]
-        if not any(thread.is_busy for thread in threads):
-            idle_samples += 1
-        time.sleep(_SAMPLE_SECONDS)
+    _samplers.add(threading.get_native_id())
+    try:
+        while not condition():
+            assert time.monotonic() < deadline, f"did not happen within {TIMEOUT_SECONDS:g} s"
+            threads = [item for pid in pids for item in _activities(pid).items()]
+            if {number for number, thread in threads if thread.is_busy} <= _samplers:
+                idle_samples += 1
+            time.sleep(_SAMPLE_SECONDS)
+    finally:
+        _samplers.remove(threading.get_native_id())
     return idle_samples * _SAMPLE_SECONDS
 
 
@@ -69,16 +75,13 @@ def idle_seconds_until_exit(*processes: subprocess.Popen[bytes]) -> float:
 
 def wait_for_idle_threads() -> None:
     """Wait until all threads sleep, except the caller and the main thread with its event loop."""
+    excepted = (threading.get_native_id(), threading.main_thread().native_id)
     previous: dict[int, _Activity] = {}
 
     def are_idle() -> bool:
         nonlocal previous
         threads = _activities(os.getpid())
-        others = {
-            number: threads[number]
-            for number in threads
-            if number != threading.main_thread().native_id
-        }
+        others = {number: threads[number] for number in threads if number not in excepted}
         # A thread that waits for the GIL sleeps, too, but it wakes up between two looks.
         have_slept = others == previous
         previous = others

@@ -15,6 +15,7 @@ import os
 import re
 import runpy
 import sys
+import tempfile
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager, redirect_stdout, suppress
 from importlib import import_module
@@ -34,6 +35,7 @@ _HOME: Final = re.compile(r"^## `(rafthttp[\w.]*)`", re.MULTILINE)
 """A heading of the page of public names."""
 _ADAPTER: Final = re.compile(r"\b(rafthttp\.contrib(?:\.[a-z]+)+)(?:\.([A-Z]\w+))?")
 """Users name an adapter in their settings, or import it for its effect."""
+_PLUGIN: Final = re.compile(r"`(rafthttp[\w.]*)` has the pytest fixture \[`(\w+)`")
 _ERRORS: Final = "rafthttp.raft.errors"
 
 
@@ -43,7 +45,8 @@ def _public_names(release: Path) -> Iterator[tuple[str, Any]]:
     for page in (*release.rglob("*.md"), *release.glob("examples/**/*.py")):
         text = page.read_text("utf-8")
         homes = [(module_name, "") for module_name in _HOME.findall(text)]
-        for module_name, names in (*_IMPORT.findall(text), *_ADAPTER.findall(text), *homes):
+        named = (*_IMPORT.findall(text), *_ADAPTER.findall(text), *_PLUGIN.findall(text))
+        for module_name, names in (*named, *homes):
             imported.setdefault(module_name, set()).update(names.replace(",", " ").split())
     for module_name, names in imported.items():
         try:
@@ -62,8 +65,18 @@ def _public_names(release: Path) -> Iterator[tuple[str, Any]]:
 
 def _names(release: Path) -> Facts:
     yield from facts_of(dict(_public_names(release)))
-    # Users get these two from attributes, and never import their classes.
-    yield from function_facts("rafthttp.Node.job()", rafthttp.Node(_Empty).job.__call__)
+    # Users get the rest from attributes and calls, and never import their classes.
+    node = rafthttp.Node(_Empty)
+    yield from function_facts("rafthttp.Node.job()", node.job.__call__)
+    if hasattr(node, "task"):
+        yield from function_facts("rafthttp.Node.task()", node.task.__call__)
+    if hasattr(node, "process") and "role" in attributes(type(node.process)):
+        yield "rafthttp.Node.process.role", None
+    if hasattr(node, "subscribe"):
+        with rafthttp.Client(node) as client:
+            for owner in (node, client):
+                for name in attributes(type(owner.subscribe("topic"))) - {"__init__"}:
+                    yield f"rafthttp.{type(owner).__name__}.subscribe().{name}", None
     entry = inspect.get_annotations(vars(rafthttp.StateMachine)["entry"].fget, eval_str=True)
     for name in attributes(entry["return"]):
         if not name.startswith("_"):
@@ -115,13 +128,20 @@ class _Empty(rafthttp.StateMachine):
         pass
 
 
+class _WithDefault(rafthttp.StateMachine):
+    """A node reads the variable about defaults only if it has a default and keeps data."""
+
+    count: int = 1
+
+
 def _variables() -> Facts:
-    async def start_and_stop() -> None:
-        async with rafthttp.Node(_Empty):
+    async def start_and_stop(data_dir: str | None) -> None:
+        async with rafthttp.Node(_WithDefault, data_dir=data_dir):
             pass
 
-    with _variables_read() as variables:
-        asyncio.run(start_and_stop())
+    with _variables_read() as variables, tempfile.TemporaryDirectory() as data_dir:
+        asyncio.run(start_and_stop(None))
+        asyncio.run(start_and_stop(data_dir))
     yield from ((f"rafthttp.Node reads {name}", None) for name in variables)
     with (
         patch.dict(os.environ, RAFTHTTP_MEMBERS=f"127.0.0.1:{free_ports(1)[0]}"),

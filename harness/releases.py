@@ -1,7 +1,7 @@
 """Build earlier releases from the git history, and run programs with them or with today's code.
 
 A release is pure Python, so its files on `PYTHONPATH` are all that it needs besides the packages of
-the test environment. Its metadata lie beside them, so that it reports its own version. Every
+the test environment. Its metadata lie beside them, with its own version and entry points. Every
 process checks which `rafthttp` it has imported before it does anything.
 """
 
@@ -38,8 +38,19 @@ LAST_WITH_FORMAT_2: Final = "222706da52933751deb05a08ed2649458bbd2bbf"
 LAST_WITHOUT_QUEUES: Final = "d62f220dda6e414d25406a7e7b320604c50cda56"
 """The last commit with version 7 of `ClusterState`, which has no queues."""
 
-NUMBERS: Final = {FIRST: "0.1", LAST_WITH_FORMAT_1: "0.2", LAST_WITH_FORMAT_2: "0.3"}
+FIRST_WITH_QUEUES: Final = "925f31c10a915deff472d84b43329dd8dff64662"
+"""Release 0.6, with format 3 and version 9 of `ClusterState`. It also has local reads."""
+
+NUMBERS: Final = {
+    FIRST: "0.1",
+    LAST_WITH_FORMAT_1: "0.2",
+    LAST_WITH_FORMAT_2: "0.3",
+    FIRST_WITH_QUEUES: "0.6",
+}
 """The number of each release, by its commit."""
+
+FORMATS: Final = {"0.2": 1, "0.3": 2, "0.6": 3}
+"""The format that a cluster writes while it has a member of a release, by the release's number."""
 
 RELEASES: Final = tuple(commit for commit in NUMBERS if commit != FIRST)
 """The commits with which today's code must share a cluster. `tests/release` runs with each."""
@@ -125,7 +136,7 @@ def build(commit: str, repository: Path = ROOT) -> Library:
             except OSError:
                 if not target.exists():  # otherwise another process was faster
                     raise
-    _add_metadata(commit, repository, target / "src" / "raft_http.dist-info" / "METADATA")
+    _add_metadata(commit, repository, target / "src" / "raft_http.dist-info")
     return Library(name_of(commit), target / "src")
 
 
@@ -134,15 +145,27 @@ def name_of(commit: str) -> str:
     return NUMBERS.get(commit, commit[:7])
 
 
-def _add_metadata(commit: str, repository: Path, file: Path) -> None:
-    if file.exists():
+def _add_metadata(commit: str, repository: Path, directory: Path) -> None:
+    metadata = directory / "METADATA"
+    entry_points = directory / "entry_points.txt"
+    if metadata.exists() and entry_points.exists():
         return
-    project = tomllib.loads(_git(commit, repository, "show", f"{commit}:pyproject.toml").decode())
-    file.parent.mkdir(exist_ok=True)
+    settings = _git(commit, repository, "show", f"{commit}:pyproject.toml").decode()
+    project = tomllib.loads(settings)["project"]
+    lines: list[str] = []
+    for group, entries in project.get("entry-points", {}).items():
+        lines.append(f"[{group}]\n")
+        lines.extend(f"{name} = {target}\n" for name, target in entries.items())
+    version = project["version"]
+    directory.mkdir(exist_ok=True)
+    _write_atomically(metadata, f"Metadata-Version: 2.1\nName: raft-http\nVersion: {version}\n")
+    _write_atomically(entry_points, "".join(lines))
+
+
+def _write_atomically(file: Path, text: str) -> None:
     with tempfile.TemporaryDirectory(dir=file.parent) as scratch:
         draft = Path(scratch, file.name)
-        version = project["project"]["version"]
-        draft.write_text(f"Metadata-Version: 2.1\nName: raft-http\nVersion: {version}\n")
+        draft.write_text(text)
         draft.replace(file)
 
 

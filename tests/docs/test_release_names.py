@@ -25,14 +25,19 @@ def test_only_the_table_of_releases_names_their_commits():
 
 def test_the_changelog_has_a_section_for_each_release_and_for_this_version():
     sections = re.findall(r"^## (\S+)", (ROOT / "CHANGELOG.md").read_text("utf-8"), re.MULTILINE)
-    assert sections == sorted({VERSION, *NUMBERS.values(), *sections}, reverse=True)
-    assert sections[0] == VERSION
+    assert sections == [VERSION, *reversed(NUMBERS.values())]
+
+
+def test_the_upgrade_page_and_the_security_policy_name_the_same_releases():
+    numbers = list(reversed(NUMBERS.values()))
+    assert re.findall(r"(?m)^## From (\S+)", (ROOT / UPGRADE).read_text("utf-8")) == numbers
+    assert re.findall(r"\d+\.\d+", (ROOT / "SECURITY.md").read_text("utf-8")) == numbers[:1]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("commit", [*NUMBERS, None], ids=lambda one: name_of(one or "today"))
 def test_one_line_tells_which_release_is_installed(commit, tmp_path):
-    library = build(commit) if commit else Library(VERSION, ROOT / "src")
+    library = build(commit) if commit else Library(VERSION.removesuffix(".0"), ROOT / "src")
     command, _ = block(UPGRADE, "$ python -c").splitlines()
     with Terminal(tmp_path) as terminal:
         terminal.environment["PYTHONPATH"] = str(library.source)

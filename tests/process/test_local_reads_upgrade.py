@@ -9,7 +9,13 @@ from harness.hosts import Hosts, gunicorn
 from harness.hosts.local_reads import WSGI, Watch, check_no_lease, figures, running
 from harness.hosts.servers import TODAY
 from harness.release_clusters import DIFFERS
-from harness.releases import LAST_WITH_FORMAT_2, LAST_WITHOUT_QUEUES, build, name_of
+from harness.releases import (
+    FIRST_WITH_QUEUES,
+    LAST_WITH_FORMAT_2,
+    LAST_WITHOUT_QUEUES,
+    build,
+    name_of,
+)
 from harness.waiting import wait_until
 
 pytestmark = [
@@ -17,6 +23,15 @@ pytestmark = [
     pytest.mark.process,
     pytest.mark.skipif(sys.platform != "linux", reason="only Linux has local reads"),
 ]
+
+
+def restart_upgraded(hosts, host):
+    """The other hosts write and read while this one is down. Its scripts go on running."""
+    host.send(host.server.stop_signal)
+    wait_until(lambda: not (host.is_running or host.members()), "only the script is left")
+    Watch(*hosts.others(host)).change()
+    host.start(replace(host.server, library=TODAY))
+    host.wait_ready()
 
 
 @pytest.mark.parametrize(
@@ -38,11 +53,7 @@ def test_no_host_has_a_lease_until_the_last_member_is_upgraded(commit, tmp_path)
 
         def upgrade(host):
             read_everywhere()
-            host.send(server.stop_signal)
-            wait_until(lambda: not (host.is_running or host.members()), "only the script is left")
-            Watch(*hosts.others(host)).change()
-            host.start(replace(server, library=TODAY))
-            host.wait_ready()
+            restart_upgraded(hosts, host)
 
         upgrade(first)
         upgrade(second)
@@ -56,5 +67,34 @@ def test_no_host_has_a_lease_until_the_last_member_is_upgraded(commit, tmp_path)
         upgrade(last)
         for watch in (*new, watches[-1]):
             watch.check_hits()
+        for host in hosts:
+            assert DIFFERS not in host.output()
+
+
+def test_the_tables_answer_with_fresh_values_throughout_an_upgrade_from_0_6(tmp_path):
+    release = build(FIRST_WITH_QUEUES)
+    server = replace(gunicorn(app=WSGI, workers=1), library=release)
+    first, second, last = hosts = Hosts(tmp_path, server)
+    old_script = running(first, "local_script.py", "django", PYTHONPATH=str(release.source))
+    new_script = running(last, "local_script.py", "django", PYTHONPATH=str(TODAY.source))
+    with hosts, old_script as get_as_old_client, new_script as get_as_new_client:
+        watches = [
+            Watch(first, last, get=get_as_old_client),
+            Watch(second, first),
+            Watch(last, first, get=get_as_new_client),
+        ]
+
+        def check_hits_under(leader):
+            hosts.lead(leader)
+            for watch in watches:
+                watch.check_hits()
+
+        check_hits_under(first)
+        restart_upgraded(hosts, first)  # it stops while the others hold its leases
+        check_hits_under(last)  # an old leader of a new holder
+        check_hits_under(first)  # a new leader of old holders
+        restart_upgraded(hosts, second)
+        restart_upgraded(hosts, last)
+        check_hits_under(first)
         for host in hosts:
             assert DIFFERS not in host.output()

@@ -6,6 +6,7 @@ import random
 import pytest
 
 from harness.releases import (
+    FIRST_WITH_QUEUES,
     LAST_WITH_FORMAT_1,
     LAST_WITH_FORMAT_2,
     LAST_WITH_LARGE_SAMPLES,
@@ -15,6 +16,19 @@ from harness.releases import (
 )
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
+
+
+@pytest.fixture
+def run(tmp_path):
+    """Runs an action of `applications/checksums.py`, each time with another hash seed."""
+    seeds = random.Random(0)
+
+    def run(library, action):
+        environment = library.environment(tmp_path, ROOT / "tests/release/applications")
+        environment["PYTHONHASHSEED"] = str(seeds.randrange(1000))
+        return json.loads(library.run(environment, "checksums", action, tmp_path / "log"))
+
+    return run
 
 
 @pytest.mark.parametrize(
@@ -28,14 +42,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.process]
     ],
     ids=lambda commits: "-".join(map(name_of, commits)),
 )
-def test_a_rolling_upgrade_and_its_replay_find_no_difference(commits, today, tmp_path):
-    seeds = random.Random(0)
-
-    def run(library, action):
-        environment = library.environment(tmp_path, ROOT / "tests/release/applications")
-        environment["PYTHONHASHSEED"] = str(seeds.randrange(1000))
-        return json.loads(library.run(environment, "checksums", action, tmp_path / "log"))
-
+def test_a_rolling_upgrade_and_its_replay_find_no_difference(commits, today, run):
     for commit in commits:
         old = run(release := build(commit), "activate")
     mixed = run(today, "write")
@@ -48,3 +55,12 @@ def test_a_rolling_upgrade_and_its_replay_find_no_difference(commits, today, tmp
     assert len(checksums) == len(mixed) + 1  # it applies the activation, and stops behind it
     assert checksums[:-1] == mixed
     assert checksums[-1] != upgraded[len(mixed)]  # the new checksums begin with the activation
+
+
+def test_both_versions_have_the_same_checksums_in_format_3(today, run):
+    release = build(FIRST_WITH_QUEUES)
+    old = run(release, "activate")
+    mixed = run(today, "write")
+    assert len(mixed) > len(old)
+    assert mixed[: len(old)] == old
+    assert run(release, "replay") == mixed

@@ -10,6 +10,7 @@ import pytest
 
 from harness.release_clusters import KeyValueCluster, TypedCluster
 from harness.releases import (
+    FIRST_WITH_QUEUES,
     LAST_WITH_FORMAT_1,
     LAST_WITH_FORMAT_2,
     LAST_WITH_LARGE_SAMPLES,
@@ -44,8 +45,9 @@ def test_clients_and_members_of_both_versions_work_together(release, today, tmp_
         assert fences == sorted(set(fences))
 
 
-def test_clients_and_members_of_both_versions_share_the_cache(today, tmp_path):
-    release = build(LAST_WITH_FORMAT_2)
+@pytest.mark.parametrize("commit", [LAST_WITH_FORMAT_2, FIRST_WITH_QUEUES], ids=name_of)
+def test_clients_and_members_of_both_versions_share_the_cache(commit, today, tmp_path):
+    release = build(commit)
     with TypedCluster(tmp_path, 1, "theatre") as cluster:
         (member,) = cluster.members
         runs = map(str, itertools.count())

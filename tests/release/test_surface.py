@@ -10,7 +10,13 @@ import pytest
 
 from harness.name_surface import lacking
 from harness.release_clusters import KeyValueCluster
-from harness.releases import LAST_WITH_FORMAT_1, LAST_WITH_FORMAT_2, Library, build
+from harness.releases import (
+    FIRST_WITH_QUEUES,
+    LAST_WITH_FORMAT_1,
+    LAST_WITH_FORMAT_2,
+    Library,
+    build,
+)
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
@@ -105,6 +111,25 @@ def test_the_surface_has_the_cache_the_workers_and_the_adapters(surface):
         "rafthttp.contrib.limits.AsyncStorage.acquire_entry",
         "rafthttp.kv.client.KVClient.put",
     }
+
+
+def test_the_surface_has_tasks_broadcasts_and_local_reads(surface):
+    release = build(FIRST_WITH_QUEUES)
+    facts = surface(release, release)
+    assert facts.keys() >= {
+        "rafthttp.Node.task()",
+        "rafthttp.StateMachine.enqueue",
+        "rafthttp.Node.subscribe().index",
+        "rafthttp.Client.subscribe().__next__",
+        "rafthttp.Node.process.role",
+        "rafthttp.contrib.cachelib.Cache",
+        "rafthttp.contrib.channels.Layer",
+        "rafthttp.contrib.django.Tasks.enqueue",
+        "rafthttp.testing.fixtures.raft_in_memory",
+        "rafthttp member --listen",
+        "rafthttp queue revive --message",
+    }
+    assert ["local_reads", "KEYWORD_ONLY", False] in facts["rafthttp.cache.Cache.namespace"]
 
 
 def test_each_kind_of_incompatible_change_is_found(surface, tmp_path):

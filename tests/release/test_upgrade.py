@@ -3,6 +3,7 @@
 import pytest
 
 from harness.release_clusters import KeyValueCluster, TypedCluster
+from harness.releases import FORMATS
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
@@ -13,7 +14,8 @@ def test_a_rolling_upgrade_with_rollbacks_loses_nothing(release, today, kind, tm
         first, second, third = cluster.members
         cluster.start(release)
         cluster.write()
-        formats = cluster.formats()
+        formats = {FORMATS[release.name]}
+        assert cluster.formats() == formats
         with cluster.writing() as more_writes:
 
             def lead(member):
@@ -49,7 +51,7 @@ def test_a_rolling_upgrade_with_rollbacks_loses_nothing(release, today, kind, tm
 
             cluster.start(today, second)
             lead(third)
-            assert cluster.formats() == formats != {3}
+            assert cluster.formats() == formats
             cluster.start(today, third)  # the last old member stops while it leads
             lead(third)
             cluster.wait_for_format_3()

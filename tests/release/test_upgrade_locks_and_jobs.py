@@ -14,6 +14,7 @@ import pytest
 
 from harness.pages.terminal import Server
 from harness.release_clusters import TypedCluster
+from harness.releases import FORMATS
 from harness.servers.ports import free_ports
 from harness.waiting import wait_until
 
@@ -185,7 +186,7 @@ def test_locks_and_jobs_hold_during_a_rolling_upgrade(release, today, tmp_path):
         depot.check_killed_holders(third, doomed_old, heir=first)
         depot.restart(release, third)  # it applies what today's code wrote to remove its claims
         depot.check_all_goes_on(second, clients)
-        assert 3 not in depot.formats()
+        assert depot.formats() == {FORMATS[release.name]}
 
         depot.restart(today, third)
         depot.wait_for_format_3()

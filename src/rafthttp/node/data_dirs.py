@@ -97,7 +97,7 @@ def check_relative(settings: NodeSettings, path: str) -> None:
 
 
 def _in_other_release(here: Path, address: str | None) -> Path | None:
-    """Find the data of a member of release 0.4 or earlier, which has left no note.
+    """Find the data of a member of release 0.3 or earlier, which has left no note.
 
     A release is a directory to which a link leads, from beside it or from beside its parent.
     """

@@ -30,7 +30,7 @@ _COLUMNS: Final = (
     *("disk free", "version", "may stop", "health"),
 )
 _RELEASES: Final = {"0.1.0": "0.3 or earlier"}
-"""The releases before 0.4.0 all report one version, and their reports do not tell them apart."""
+"""The releases before 0.6 all report one version, and their reports do not tell them apart."""
 
 
 def status_options(parser: Parser) -> None:

@@ -12,14 +12,11 @@ callers.blocks_loop = False  # the import has set it, which must not change the 
 
 
 @pytest.fixture
-def member(monkeypatch):
+def member(monkeypatch, own_adapters):
     """A client of the member that `rafthttp://` finds."""
-    monkeypatch.setattr(clients, "_shared", [])
     with Node() as node, Client(node) as client:
         monkeypatch.setattr(clients, "find_members", lambda *_: node)
         yield client
-        for caches in clients._shared:
-            caches._clients.blocking.close()
 
 
 def app_with(url="rafthttp://", **settings):

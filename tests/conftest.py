@@ -7,17 +7,10 @@ must leave neither tasks nor open sockets behind. It waits for conditions with
 `make test` runs the tests that are not marked `slow`, and `make test-all` those that are. All tests
 of the directories in `CLUSTERS` start clusters of real processes, and are marked here.
 
-A busy machine can make a test of a duration fail. So a test marked `timing` is repeated after a
-failed assertion, and the summary names it in a line that begins with RERUN. So is a test marked
-`forks` whose child has stalled, which ADR 19 allows. No other test is repeated: a rare failure may
-be a real race.
+No failed test is repeated: a rare failure may be a real race.
 
 Each worker of `pytest -n` gets whole files. Those that take longest come first, so that no worker
-is left alone with one at the end: the simulators, then the clusters.
-
-On a slow machine, `.ci/run` lacks the time for all slow tests. It sets RAFTHTTP_BEGIN_UNTIL to a
-Unix time. Those of `ALWAYS` come first and always run, and those of `NEXT` follow. No test outside
-`ALWAYS` begins after that time, and the summary names each in a line that begins with NOT RUN.
+is left alone with one at the end.
 """
 
 from __future__ import annotations
@@ -29,35 +22,29 @@ import inspect
 import os
 import signal
 import sys
-import time
 from collections.abc import Coroutine, Generator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final
 
+import hypothesis
 import pytest
 
-# For one `async def` test, so that its report shows which `await` did not return. `pytest-timeout`,
-# whose limit is longer (pyproject.toml), ends all other tests.
-ASYNC_TEST_SECONDS_MAX: Final = 120.0
 # What asyncio itself begins, such as taking in an accepted connection, ends within milliseconds.
 _TASKS_END_SECONDS: Final = 5.0
-_TIMING_REPEATS_MAX: Final = 3
-# A test that makes its child stall shortens this time.
-_STALL: Final = "did nothing for 5 s"
 
 CLUSTERS: Final = ("tests/process/", "tests/proxy/", "tests/interop/")
+_VALUES: Final = ("tests/state/values/", "tests/state/encoding/", "tests/compat/format1/")
+_LONGEST: Final = (*CLUSTERS, "tests/docs/", "tests/harness/", "tests/release/")
 
-ALWAYS: Final = (
-    *("tests/harness/", "tests/raft/core/"),  # they catch the planted bugs
-    *("tests/release/test_data.py", "tests/release/test_surface.py"),
+# The same examples in every run, however long they take.
+hypothesis.settings.register_profile(
+    "steady",
+    derandomize=True,
+    deadline=None,
+    suppress_health_check=[hypothesis.HealthCheck.too_slow],
 )
-NEXT: Final = (
-    *("tests/release/test_upgrade.py", "tests/process/test_hosts_upgrade_workers.py"),
-    *("tests/process/test_member_", "tests/node/", "tests/state/", "tests/compat/"),
-    *("tests/features/", "tests/cli/", "tests/client/", "tests/contrib/", "tests/kv/"),
-)
-_UNTIL: Final = "RAFTHTTP_BEGIN_UNTIL"
-_NO_TIME: Final = "there was no time left for it"
+hypothesis.settings.load_profile("steady")
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -70,15 +57,24 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> None:
         def run(**arguments: Any) -> None:
             loops = (one.loop_factory for one in arguments.values() if hasattr(one, "loop_factory"))
             with asyncio.Runner(loop_factory=next(loops, None)) as runner:
-                runner.run(_run_to_the_end(test(**arguments)))
+                runner.run(_run_to_the_end(test(**arguments), _async_timeout(pyfuncitem)))
             # Unclosed sockets and forgotten errors fail this test, and not a later one.
             gc.collect()
 
         pyfuncitem.obj = run
 
 
-async def _run_to_the_end(test: Coroutine[Any, Any, None]) -> None:
-    async with asyncio.timeout(ASYNC_TEST_SECONDS_MAX):
+def _async_timeout(item: pytest.Item) -> float | None:
+    """Return half the limit of `pytest-timeout`, so that a report shows the `await` that hangs."""
+    if marker := item.get_closest_marker("timeout"):
+        seconds = marker.args[0]
+    elif (seconds := item.config.getoption("timeout")) is None:
+        seconds = item.config.getini("timeout")
+    return float(seconds) / 2 or None
+
+
+async def _run_to_the_end(test: Coroutine[Any, Any, None], timeout: float | None) -> None:
+    async with asyncio.timeout(timeout):
         await test
     if left := asyncio.all_tasks() - {asyncio.current_task()}:
         _, left = await asyncio.wait(left, timeout=_TASKS_END_SECONDS)
@@ -132,39 +128,10 @@ def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> 
 def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
     """Make a skipped test a failure where RAFTHTTP_SKIP_NOTHING=1 (`.ci/run` sets it)."""
     report = yield
-    is_excused = not report.skipped or _NO_TIME in report.longreprtext
-    if not is_excused and os.environ.get("RAFTHTTP_SKIP_NOTHING") == "1":
+    if report.skipped and os.environ.get("RAFTHTTP_SKIP_NOTHING") == "1":
         report.outcome = "failed"
         report.longrepr = f"must not be skipped: {report.longreprtext}"
     return report
-
-
-@pytest.hookimpl(wrapper=True)
-def pytest_runtest_call(item: Any) -> Generator[None]:
-    """Name the stall of a child in the failure that it has caused. A member only logs it."""
-    try:
-        return (yield)
-    except (Exception, pytest.fail.Exception) as error:
-        caplog = item.funcargs.get("caplog") if item.get_closest_marker("forks") else None
-        if caplog is not None and _STALL in caplog.text:
-            raise AssertionError(f"a child {_STALL}") from error
-        raise
-
-
-def _may_be_left_out(item: pytest.Item) -> bool:
-    return item.get_closest_marker("slow") is not None and not item.nodeid.startswith(ALWAYS)
-
-
-@pytest.hookimpl(tryfirst=True)  # before its fixtures start servers
-def pytest_runtest_setup(item: pytest.Item) -> None:
-    if _may_be_left_out(item) and time.time() > float(os.environ.get(_UNTIL) or "inf"):
-        pytest.skip(_NO_TIME)
-
-
-def pytest_terminal_summary(terminalreporter: Any) -> None:
-    skipped = terminalreporter.stats.get("skipped", ())
-    for name in sorted(one.nodeid for one in skipped if _NO_TIME in one.longreprtext):
-        terminalreporter.write_line(f"NOT RUN {name}")
 
 
 @pytest.hookimpl(tryfirst=True)  # before `-m` selects
@@ -172,22 +139,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     for item in items:
         if item.nodeid.startswith(CLUSTERS):
             item.add_marker("slow")
-        if item.get_closest_marker("flaky"):
-            raise pytest.UsageError(
-                f"{item.nodeid} is marked `flaky`. Mend the test, or mark it `timing` if it "
-                "asserts only how long something takes."
-            )
-        if item.get_closest_marker("timing"):
-            item.add_marker(
-                pytest.mark.flaky(reruns=_TIMING_REPEATS_MAX, only_rerun="^AssertionError")
-            )
-        if item.get_closest_marker("forks"):
-            item.add_marker(pytest.mark.flaky(reruns=_TIMING_REPEATS_MAX, only_rerun=_STALL))
+        if item.nodeid.startswith(_VALUES):
+            item.add_marker("values")
     if hasattr(config, "workerinput"):
-        items.sort(key=lambda item: not item.nodeid.startswith((*CLUSTERS, "tests/docs/")))
-        items.sort(key=lambda item: not item.nodeid.startswith("tests/harness/"))
-        if os.environ.get(_UNTIL):
-            items.sort(key=lambda item: (_may_be_left_out(item), not item.nodeid.startswith(NEXT)))
+        items.sort(key=lambda item: not item.nodeid.startswith(_LONGEST))
 
 
 @pytest.fixture
@@ -206,6 +161,26 @@ def both_modes(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) 
 
         monkeypatch.setattr(request.module, "Node", WorkerNode, raising=False)
         monkeypatch.setattr("harness.servers.typed_nodes.Node", WorkerNode)
+
+
+@pytest.fixture
+def own_adapters(monkeypatch):
+    """End with the test what the adapters and asgiref otherwise keep until the process ends."""
+    from asgiref.sync import SyncToAsync
+
+    from rafthttp.contrib import clients, members
+    from rafthttp.node.member_process.in_thread import end_unasked_members
+
+    shared = []
+    monkeypatch.setattr(clients, "_shared", shared)
+    monkeypatch.setattr(members, "_stand_ins", {})
+    with ThreadPoolExecutor(1) as executor:
+        monkeypatch.setattr(SyncToAsync, "single_thread_executor", executor)
+        yield
+    for caches in (*shared, clients.caches_in_memory()):
+        caches._clients.blocking.close()
+        caches._clients.on_loop._close()
+    end_unasked_members()
 
 
 @pytest.fixture(autouse=True)

@@ -10,7 +10,6 @@ from rafthttp.contrib.cachelib import Cache
 
 @pytest.fixture
 def raw(monkeypatch):
-    monkeypatch.setattr(clients, "_shared", [])
     with Node() as node, Client(node) as client:
         monkeypatch.setattr(clients, "find_members", lambda *_: node)
         yield client.cache.namespace("cachelib")

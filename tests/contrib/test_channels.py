@@ -28,7 +28,6 @@ from harness.servers.in_process import address_of, loopback_listener, served
 from harness.servers.typed_nodes import Empty, TypedNodes
 from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import Node
-from rafthttp.contrib import clients
 from rafthttp.contrib.channels import Layer, inboxes
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.client import ClientConsumer
@@ -36,13 +35,8 @@ from rafthttp.raft.transport.bounded_log import LINES_MAX
 
 
 @pytest.fixture(autouse=True)
-def own_clients(monkeypatch):
-    monkeypatch.setattr(clients, "_shared", shared := [])
+def own_warnings(monkeypatch):
     monkeypatch.setattr(inboxes.log, "_periods", {})
-    yield
-    for caches in shared:
-        caches._clients.blocking.close()
-        caches._clients.on_loop._close()
 
 
 @pytest.fixture

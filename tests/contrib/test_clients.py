@@ -10,7 +10,7 @@ import pytest
 
 from harness.servers.ports import free_ports
 from rafthttp import Client, Node
-from rafthttp.contrib import clients, members
+from rafthttp.contrib import members
 from rafthttp.contrib.clients import caches_for, expect_blocked_loop
 from rafthttp.contrib.members import find_members
 from rafthttp.node.guesses import callers
@@ -23,19 +23,10 @@ THREE = ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"]
 
 @pytest.fixture(autouse=True)
 def fresh_process(monkeypatch):
-    shared, stand_ins = [], {}
     monkeypatch.setattr(origin, "_all", [])
-    monkeypatch.setattr(clients, "_shared", shared)
-    monkeypatch.setattr(members, "_stand_ins", stand_ins)
     monkeypatch.setattr(callers, "blocks_loop", False)
     for name in [name for name in os.environ if name.startswith("RAFTHTTP_")]:
         monkeypatch.delenv(name)
-    yield
-    for caches in shared:
-        caches._clients.blocking.close()
-        caches._clients.on_loop._close()
-    for node in stand_ins.values():
-        node._thread.exit()
 
 
 @pytest.fixture

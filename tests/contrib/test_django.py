@@ -22,8 +22,8 @@ from django.utils.asyncio import async_unsafe
 from fastapi import FastAPI
 
 from harness.servers.in_process import address_of, loopback_listener, served
+from harness.sizes import small_and_full
 from rafthttp import ConfigError, EntryTooLargeError, Node, TimedOutError
-from rafthttp.contrib import clients
 from rafthttp.contrib.django import Cache, backend, plans
 from rafthttp.features.cache.operations import Get
 from rafthttp.raft.transport.bounded_log import LINES_MAX, BoundedLog
@@ -38,10 +38,9 @@ TOO_LARGE = bytes(4 << 20)
 
 @pytest.fixture(autouse=True)
 def project(monkeypatch):
-    """Give a test its own settings, clients and limit for warnings."""
+    """Give a test its own settings and limit for warnings."""
     before, settings._wrapped = settings._wrapped, UserSettingsHolder(global_settings)
     settings.SECRET_KEY = "first"
-    monkeypatch.setattr(clients, "_shared", type(clients._shared)())
     monkeypatch.setattr(plans, "_log", BoundedLog(logging.getLogger("rafthttp.contrib.django")))
     yield
     settings._wrapped = before
@@ -135,14 +134,15 @@ async def test_a_session_that_cannot_be_asked_for_does_not_count_as_missing(monk
         unread["user"]
 
 
-async def test_random_calls_in_both_forms_agree_with_a_dictionary():
+@pytest.mark.parametrize("call_count", small_and_full(30, 200))
+async def test_random_calls_in_both_forms_agree_with_a_dictionary(call_count):
     rng, model = random.Random(1), {}
     keys = ["a", 7, "é", "\ud800", "x" * 2000, "x" * 2000 + "y", SESSION, PAGE, "rl:1"]
     values = [None, True, 0, -5, 1 << 63, 1.5, "7", b"7", {"a": [1]}]
 
     async with lone_node() as node:
         call = partial(call_in_either_form, rng, cache_of(node))
-        for _ in range(200):
+        for _ in range(call_count):
             key, value, version = rng.choice(keys), rng.choice(values), rng.choice([1, 2])
             at, timeout = (key, version), rng.choice([None, 60, 60.5, 0, -1])
             has, old = at in model, model.get(at)

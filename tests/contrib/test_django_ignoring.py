@@ -29,7 +29,6 @@ def _cluster_is_down(monkeypatch):
 
     before, settings._wrapped = settings._wrapped, UserSettingsHolder(global_settings)
     settings.SECRET_KEY = "secret"
-    monkeypatch.setattr(clients, "_shared", [])
     monkeypatch.setattr(clients.Caches, "_current", fail)
     monkeypatch.setattr(ignoring, "_log", BoundedLog(ignoring._log._logger))
     yield

@@ -25,7 +25,6 @@ from harness.servers.in_process import address_of, loopback_listener, served
 from harness.servers.typed_nodes import Empty, TypedNodes
 from harness.waiting import wait_until
 from rafthttp import ConfigError, Node, RaftError
-from rafthttp.contrib import clients
 from rafthttp.contrib import limits as adapter
 from rafthttp.http import Role, TLSFiles, read_secrets, role_key, write_secret
 from rafthttp.node.guesses import callers
@@ -60,14 +59,9 @@ def storage_at(scheme: str, address: str, query: str = "", **options: Any) -> Aw
 
 
 @pytest.fixture(autouse=True)
-def own_clients(monkeypatch: pytest.MonkeyPatch) -> Any:
-    """Let the clients of a test, and what a blocking storage notes, end with it."""
-    monkeypatch.setattr(clients, "_shared", shared := list[Any]())
+def unblocked_loop(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let what a blocking storage notes end with the test."""
     monkeypatch.setattr(callers, "blocks_loop", False)
-    yield
-    for caches in shared:
-        caches._clients.blocking.close()
-        caches._clients.on_loop._close()
 
 
 @asynccontextmanager

@@ -45,7 +45,6 @@ def _fail_at_once(monkeypatch):
     outage._until = float("inf")
     before, settings._wrapped = settings._wrapped, UserSettingsHolder(global_settings)
     settings.SECRET_KEY = "secret"
-    monkeypatch.setattr(clients, "_shared", [])
     monkeypatch.setattr(clients, "Outage", lambda *_: outage)
     monkeypatch.setattr(clients, "find_members", lambda *_: NODE)
     monkeypatch.setattr(limits, "expect_blocked_loop", lambda: None)

@@ -11,6 +11,8 @@ from harness.pages import Terminal, block, run_python
 from rafthttp import Node, Outcome, TimedOutError
 from rafthttp.contrib.outages import Outage
 
+pytestmark = pytest.mark.usefixtures("own_adapters")
+
 PAGE = "docs/how-to/building/replace-redis.md"
 
 FASTAPI_APP = """

@@ -91,8 +91,7 @@ def value(result):
 
 
 @pytest.fixture
-def open_site(tmp_path, monkeypatch):
-    monkeypatch.setattr(clients, "_shared", [])
+def open_site(tmp_path, monkeypatch, own_adapters):
     with ExitStack() as stack:
 
         def open_site(size=1, hosts=None):
@@ -100,7 +99,6 @@ def open_site(tmp_path, monkeypatch):
             monkeypatch.setenv("RAFTHTTP_SECRET_FILE", str(cluster.secret_file))
             if hosts is None:
                 cluster.start_all()
-            stack.callback(lambda: [caches.client.close() for caches in clients._shared])
             return Site(stack, tmp_path, [one.address for one in hosts or cluster.nodes], cluster)
 
         yield open_site

@@ -13,7 +13,6 @@ import pytest
 from harness.celery_results import app_with
 from harness.servers.processes import serve_cluster
 from harness.waiting import TIMEOUT_SECONDS
-from rafthttp.contrib import clients
 
 pytestmark = pytest.mark.slow
 
@@ -54,13 +53,10 @@ def die_once(**_):
 
 @pytest.fixture
 def cluster(tmp_path, monkeypatch):
-    monkeypatch.setattr(clients, "_shared", [])
     with serve_cluster(tmp_path) as cluster:
         monkeypatch.setenv("RAFTHTTP_SECRET_FILE", str(cluster.secret_file))
         cluster.start_all()
         yield cluster
-        for caches in clients._shared:
-            caches.client.close()
 
 
 def url_of(nodes):

@@ -18,15 +18,19 @@ PIP_INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 PORT ?= 8101
 # How many tests run at a time. Most of them wait for processes or timers, so there can be more than
 # processor cores. `JOBS=` runs them one by one.
-JOBS ?= 6
+JOBS ?= 4
+# `SHUFFLE=1` runs the files, and the tests of each file, in the random order of this seed.
+ORDER := $(if $(JOBS),-n $(JOBS)) $(if $(SHUFFLE),--random-order --random-order-seed $(SHUFFLE))
 GO ?= go
 # The tests start Python hundreds of times, which is faster if it may store its bytecode.
 unexport PYTHONDONTWRITEBYTECODE
 INTEROP := build/interop/rafthttp-interop
 COMPILED := build/compiled
 OLDEST := .venv-oldest
+# `ALSO=values` adds the slow tests with this marker to the quick ones.
+QUICK_MARKS := (not slow$(if $(ALSO), or $(ALSO))) and not soak
 # All tests of these directories are slow (tests/conftest.py), and some import what only $(STAMP) installs.
-QUICK_TESTS := -m 'not slow and not soak' $(addprefix --ignore tests/,process proxy interop)
+QUICK_TESTS := -m '$(QUICK_MARKS)' $(addprefix --ignore tests/,process proxy interop)
 
 .DEFAULT_GOAL := help
 .PHONY: help run test test-all coverage test-oldest test-types test-compiled compiled dist site test-site docs pictures interop soak mutants fuzz bench verify fix clean
@@ -69,14 +73,13 @@ run: $(SERVER)  ## start a cluster of three nodes on one port each (PORT=8101)
 	@# `set -m` lets Ctrl-C reach only the cluster, which then exits with 0. Otherwise make reports an error.
 	@if [ -t 0 ]; then set -m; fi; $(BIN)/rafthttp cluster --nodes 3 --port $(PORT)
 
-test: $(QUICK_TOOLS)  ## run the quick tests, in 3 minutes (JOBS=6 at a time)
-	$(BIN)/python -m pytest $(QUICK_TESTS) $(if $(JOBS),-n $(JOBS))
+test: $(QUICK_TOOLS)  ## run the quick tests, in 3 minutes (JOBS=4 at a time; SHUFFLE=1: in a random order)
+	$(BIN)/python -m pytest $(QUICK_TESTS) $(ORDER) $(TESTS)
 
 test-all: $(STAMP)  ## run the slow tests, which `make test` leaves out
 	@# Without Go or its modules, pytest skips the tests that need them, and says so.
 	@if command -v $(GO) >/dev/null; then $(MAKE) --no-print-directory interop || true; fi
-	@# Only three at a time: most of them start a cluster of three processes.
-	$(BIN)/python -m pytest -m 'slow and not soak' $(if $(JOBS),-n 3)
+	$(BIN)/python -m pytest -m 'slow and not soak' $(ORDER) $(TESTS)
 
 coverage: $(STAMP)  ## report the lines and branches of src that the quick tests miss (SLOW=1: and the slow ones)
 	@if [ -n "$(SLOW)" ] && command -v $(GO) >/dev/null; then $(MAKE) --no-print-directory interop || true; fi
@@ -93,7 +96,7 @@ $(OLDEST)/.installed: $(QUICK_TOOLS) tools/oldest.py
 	@touch $@
 
 test-oldest: $(OLDEST)/.installed  ## run the quick tests (or TESTS) with the oldest Python and the lowest declared versions
-	$(OLDEST)/bin/python -m pytest $(QUICK_TESTS) $(if $(JOBS),-n $(JOBS)) $(TESTS)
+	$(OLDEST)/bin/python -m pytest $(QUICK_TESTS) $(ORDER) $(TESTS)
 
 test-types: $(CHECKERS)  ## check that mypy and pyright accept the examples, and find mistakes in users' code
 	$(BIN)/python -m pytest tests/type_checkers/check_types.py
@@ -110,8 +113,8 @@ test-compiled: compiled  ## run the quick tests in TESTS (raft, state, testing a
 	PYTHONPATH="$(CURDIR)/$(COMPILED)" $(BIN)/python -c \
 		'from rafthttp import raft; assert raft.IS_COMPILED, raft.__file__'
 	PYTHONPATH="$(CURDIR)/$(COMPILED)" RAFTHTTP_DIST=build/dist RAFTHTTP_INTEROP_GO="$(CURDIR)/$(INTEROP)" \
-		$(BIN)/python -m pytest -m 'not slow and not soak and not interpreted' -k 'not tar.gz and not none-any' \
-		$(if $(JOBS),-n $(JOBS)) $(or $(TESTS),tests/release/check_dist.py tests/raft tests/state tests/testing tests/compat)
+		$(BIN)/python -m pytest -m '$(QUICK_MARKS) and not interpreted' -k 'not tar.gz and not none-any' \
+		$(ORDER) $(or $(TESTS),tests/release/check_dist.py tests/raft tests/state tests/testing tests/compat)
 
 dist: $(CHECKERS)  ## build the source distribution and all wheels into dist, and run a cluster with each
 	$(BIN)/python -m tools.dist dist

@@ -45,7 +45,7 @@ jobs:
     container:
       image: python:3.11-bookworm  # the script installs Debian's packages
       options: --privileged --init  # tests mount small disks to fill them
-    timeout-minutes: 45
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
         with:

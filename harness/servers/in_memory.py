@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Final
 
+from rafthttp import Config
 from rafthttp.raft.offline.cluster_id import CLUSTER_ID
 from rafthttp.raft.runtime.log import stored_state
 from rafthttp.raft.storage.memory import MemorySnapshotStore, MemoryStore
 from rafthttp.raft.types import Configuration, Server, ServerAddress, ServerID
+
+STABLE_LEADER: Final = Config(heartbeat_timeout=30, election_timeout=30, leader_lease_timeout=30)
+"""For tests that wait for no election timeout: a busy machine does not depose their leader."""
 
 
 def in_memory(number: int, addresses: Sequence[str]) -> dict[str, Any]:

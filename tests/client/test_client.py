@@ -252,6 +252,7 @@ threading.Thread(target=work).start()
 """
 
 
+@pytest.mark.slow
 @pytest.mark.process
 async def test_a_client_works_and_reads_a_new_key_after_the_main_thread_has_ended(
     tmp_path: Path,
@@ -266,6 +267,7 @@ async def test_a_client_works_and_reads_a_new_key_after_the_main_thread_has_ende
         assert (await program.communicate())[0].strip() == b"held"
 
 
+@pytest.mark.slow
 async def test_clients_and_members_wait_for_a_lock_in_one_queue() -> None:
     fences: list[int] = []
 

@@ -11,6 +11,7 @@ from harness.relays.server import RelayServer, connect
 from harness.relays.server import relay as copy_both_ways
 from harness.servers.in_process import address_of, loopback_listener, served
 from harness.servers.typed_nodes import TypedNodes
+from harness.sizes import some_quick
 from harness.streaming_clients import Tally, calling
 from harness.waiting import until
 from rafthttp import AsyncClient, Client, Node, Outcome, ShutdownError, TimedOutError, query
@@ -71,7 +72,9 @@ async def test_a_silent_member_is_left_after_one_attempt(kind):
         assert (relay.held, node.state.value) == (1, 3)
 
 
-@pytest.mark.parametrize("has_stream", [True, False], ids=["stream", "request"])
+@pytest.mark.parametrize(
+    "has_stream", some_quick([True, False], every=2), ids=["stream", "request"]
+)
 async def test_one_silent_connection_ends_all_idle_ones_to_its_address(
     kind, has_stream, monkeypatch
 ):
@@ -154,6 +157,7 @@ async def test_close_ends_a_call_on_a_stream(kind, monkeypatch):
         assert (caught.value.outcome, caller.handed_over) == (Outcome.UNKNOWN, 0)
 
 
+@pytest.mark.slow
 async def test_a_member_that_knows_neither_session_nor_class_gets_both(kind):
     async with behind_relay(kind) as (node, _, caller):
         await node.stop()

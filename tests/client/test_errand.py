@@ -68,7 +68,8 @@ def nested_locks(client):
         lock(client)
 
 
-@pytest.mark.parametrize("use", [call, lock, pytest.param(nested_locks, marks=pytest.mark.slow)])
+@pytest.mark.slow
+@pytest.mark.parametrize("use", [call, lock, nested_locks])
 async def test_a_client_works_after_an_exception_at_any_step(use, monkeypatch):
     monkeypatch.setattr(streams, "CONNECTIONS_MAX", 0)  # so the thread gets every call
     interrupted = []

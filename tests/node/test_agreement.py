@@ -8,6 +8,7 @@ import pytest
 
 from harness.servers.typed_nodes import TypedNodes
 from harness.shop_releases import call, compare_often, release, until_withheld
+from harness.sizes import some_quick
 from harness.waiting import until
 from rafthttp import (
     Config,
@@ -48,6 +49,7 @@ class MoreSeats(StateMachine):
         return len(self.taken)
 
 
+@pytest.mark.slow
 async def test_a_release_is_active_soon_after_the_last_member_runs_it(tmp_path: Path) -> None:
     async with TypedNodes[Any](tmp_path, Seats) as nodes:
         assert await nodes.running[0].call(Seats.book, "a") == 1
@@ -83,7 +85,7 @@ async def until_active(node):
     await until(lambda: not node._typed.fsm.rules.differ, "it is active")
 
 
-@pytest.mark.parametrize("has_crashed", [False, True])
+@pytest.mark.parametrize("has_crashed", some_quick([False, True], every=2))
 async def test_a_sole_voter_activates_before_its_first_command(tmp_path, caplog, has_crashed):
     async with Node(Seats, data_dir=tmp_path) as node:
         await node.call(Seats.book, "a")
@@ -97,6 +99,7 @@ async def test_a_sole_voter_activates_before_its_first_command(tmp_path, caplog,
     assert "discards" not in caplog.text
 
 
+@pytest.mark.slow
 async def test_commands_wait_while_the_workers_of_a_new_leader_attach(tmp_path):
     async with Node(Seats, data_dir=tmp_path) as node:
         await node.call(Seats.book, "a")
@@ -191,6 +194,7 @@ async def test_an_idle_leader_writes_one_entry_after_each_burst(monkeypatch):
             assert node.raft.last_index == index + 1
 
 
+@pytest.mark.slow
 async def test_a_new_cluster_with_different_programs_calls_nothing(tmp_path, caplog, monkeypatch):
     monkeypatch.setattr(agreement, "_FIRST_INACTIVE_SECONDS", 0.1)
     monkeypatch.setattr(agreement, "_INACTIVE_REMINDER_SECONDS", 0.1)
@@ -221,6 +225,7 @@ class Stock(StateMachine):
         return self.count
 
 
+@pytest.mark.slow
 async def test_a_member_whose_state_differs_is_named_with_the_last_equal_index(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -257,6 +262,7 @@ async def test_a_difference_in_an_old_item_is_reported_after_any_members_snapsho
         assert list(leader.health().differing) == [odd.id]
 
 
+@pytest.mark.slow
 async def test_a_large_idle_state_is_compared_once_and_again_after_a_command(monkeypatch):
     rounds, sweeps = [], []
     ask_all = agreement.Agreement._ask_all
@@ -326,6 +332,7 @@ async def test_the_leader_names_the_members_that_hold_up_its_release(tmp_path, c
         assert "nothing new in it takes effect" in caplog.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("owner", "name"),
     [
@@ -353,6 +360,7 @@ async def test_an_internal_error_is_logged_and_the_work_goes_on(
     assert "KeyError: 'planted'" in caplog.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_older", [False, True], ids=["alone", "behind one that fits"])
 async def test_a_snapshot_of_another_release_is_not_reported_as_damage(tmp_path, caplog, has_older):
     config = Config(trailing_logs=0)

@@ -39,6 +39,7 @@ async def test_a_start_from_another_directory_is_refused_with_both_paths(
     await start_in("two", "../one/data")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("inside", ["", "src"])
 async def test_data_of_a_release_that_has_left_no_note_are_found_behind_a_link(
     start_in, tmp_path, inside

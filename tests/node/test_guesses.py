@@ -5,6 +5,8 @@ import subprocess
 import sys
 from unittest import mock
 
+import pytest
+
 from rafthttp.node.guesses import runners
 
 SUITE = """
@@ -26,6 +28,7 @@ def test_pytest_is_noticed_without_variables_and_is_remembered(monkeypatch):
     assert runners.is_under_test_runner()
 
 
+@pytest.mark.slow
 def test_a_program_that_a_test_starts_is_no_test():
     assert output_of(f"import pytest{SUITE}print(is_under_test_runner())", "test") == ["False"]
 

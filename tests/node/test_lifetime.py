@@ -78,6 +78,7 @@ async def test_a_node_started_again_applies_each_command_once(
         assert counter(node).value == expected, "the state can be read after the stop"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("is_kept", "answers"), [(False, [5, 5, 5]), (True, [5, 10, 15])])
 def test_an_application_can_run_in_several_test_clients_one_after_the_other(
     is_kept: bool, answers: list[int], tmp_path: Path
@@ -125,6 +126,7 @@ async def _starts(data_dir: Path) -> None:
         pass
 
 
+@pytest.mark.slow
 async def test_a_cancelled_start_leaves_the_data_directory_free(tmp_path: Path) -> None:
     turns, ended = 0, False
     while not ended:
@@ -169,6 +171,7 @@ async def test_a_cancelled_start_waits_for_the_thread_that_opens_the_store(
     await _starts(tmp_path)
 
 
+@pytest.mark.slow
 async def test_a_cancelled_stop_goes_on_and_the_next_one_waits_for_it(
     tmp_path: Path,
 ) -> None:
@@ -233,6 +236,7 @@ async def test_a_node_stops_without_an_error_after_file_descriptors_ran_out(
         await until(lambda: looks > 1, "it looks again")
 
 
+@pytest.mark.slow
 def test_a_process_may_end_without_stopping_its_node() -> None:
     """Python then discards the coroutine of the node, which can await nothing any more."""
     program = """if True:

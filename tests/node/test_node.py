@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncGenerator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -12,8 +13,9 @@ import pytest
 from fastapi import FastAPI
 from starlette.applications import Starlette
 
-from harness.servers.in_memory import in_memory
+from harness.servers.in_memory import STABLE_LEADER, in_memory
 from harness.servers.in_process import address_of, loopback_listener, served
+from harness.sizes import some_quick
 from harness.waiting import until
 from rafthttp import (
     FSM,
@@ -153,17 +155,17 @@ async def test_an_exception_of_the_state_machine_reaches_the_caller() -> None:
             await nodes[1].apply(b"object")
 
 
+@pytest.mark.slow
 async def test_a_command_is_not_affected_by_others_that_share_its_request() -> None:
     """They share one request to the leader: a timeout of days, answers that cannot cross, 75 MB."""
-    patient = {"heartbeat_timeout": 5, "election_timeout": 5, "leader_lease_timeout": 5}
-    async with cluster(config=lambda node_id: Config(node_id, **patient)) as nodes:
+    async with cluster(config=lambda _: STABLE_LEADER) as nodes:
         days = (float("inf"), 1e6)
         odd = [nodes[1].apply(b"\x01", timeout=timeout) for timeout in days]
-        odd += [nodes[1].apply(data) for data in (b"raise", b"object", b"tuple as key")]
-        odd += [nodes[1].apply(b"large") for _ in range(250)]
-        *answers, bystander = await asyncio.gather(
-            *odd, nodes[1].apply(b"\x03"), return_exceptions=True
-        )
+        # A node refuses the part of a burst that it does not expect to serve within the timeout.
+        apply = partial(nodes[1].apply, timeout=1000)
+        odd += [apply(data) for data in (b"raise", b"object", b"tuple as key")]
+        odd += [apply(b"large") for _ in range(250)]
+        *answers, bystander = await asyncio.gather(*odd, apply(b"\x03"), return_exceptions=True)
         assert answers[:2] == [1, 1]
         assert all(isinstance(answer, CommandError) for answer in answers[2:5])
         assert answers[5:] == [bytes(300_000)] * 250
@@ -198,6 +200,7 @@ async def test_concurrent_commands_share_a_request_and_so_do_reads() -> None:
         assert [request.op for request in seen] == ["apply", "read_index"]
 
 
+@pytest.mark.slow
 async def test_a_leader_in_go_that_accepts_no_forwards_is_a_definite_not_leader_error() -> None:
     """As a Go leader answers: 405."""
     refused = []
@@ -236,7 +239,7 @@ def answer_instead(leader: Node, answer: Callable[[], ForwardResponse]) -> list[
     return applied
 
 
-@pytest.mark.parametrize("status", [200, 500, 502, 503])
+@pytest.mark.parametrize("status", some_quick([200, 500, 502, 503], every=4))
 async def test_a_command_that_may_have_reached_the_leader_is_not_sent_again(
     status: int,
 ) -> None:
@@ -280,6 +283,7 @@ async def test_a_failed_read_is_repeated() -> None:
         assert next(failures, None) is None
 
 
+@pytest.mark.slow
 async def test_commands_wait_for_the_next_leader() -> None:
     async with cluster() as nodes:
         await nodes[0].raft.shutdown()
@@ -289,6 +293,7 @@ async def test_commands_wait_for_the_next_leader() -> None:
             await nodes[0].apply(b"\x01")
 
 
+@pytest.mark.slow
 async def test_without_a_quorum_commands_and_reads_time_out() -> None:
     async with cluster(2) as nodes:
         await nodes[0].raft.shutdown()
@@ -318,6 +323,7 @@ async def test_every_member_can_leave_but_the_last_voter() -> None:
             await nodes[1].leave(timeout=2)
 
 
+@pytest.mark.slow
 async def test_members_may_need_a_token_beside_the_secret() -> None:
     async with cluster(authorize=bearer_token("secret"), headers=token_headers("secret")) as nodes:
         assert await nodes[1].apply(msgpack.packb("with")) == "with"

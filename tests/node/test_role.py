@@ -166,6 +166,7 @@ def no_guess(monkeypatch):
     monkeypatch.setitem(sys.modules, "django.test.utils", None)
 
 
+@pytest.mark.usefixtures("own_adapters")
 def test_nothing_is_guessed_for_a_given_role_and_the_log_names_it(
     monkeypatch, tmp_path, caplog, no_guess
 ):

@@ -32,6 +32,7 @@ def at_top_of_a_module(directory: Path, text: str) -> Node:
     return runpy.run_path(str(path), names)["node"]
 
 
+@pytest.mark.slow
 def test_a_test_client_gets_a_fresh_node_in_its_own_process(tmp_path: Path) -> None:
     with warnings.catch_warnings(action="ignore"):  # of the version of httpx
         from fastapi.testclient import TestClient
@@ -67,6 +68,7 @@ def test_a_test_client_reaches_a_node_that_is_mounted_without_a_copy(tmp_path: P
             assert client.get("/raft/healthz").status_code == 200
     finally:
         node._thread.exit()
+        node.asgi._passer._threads.shutdown()  # a worker keeps these until its process ends
 
 
 @pytest.mark.parametrize(

@@ -104,9 +104,8 @@ async def inject_fault(cluster, caller, may_restart):
         cluster.loop.at(cluster.loop.now + rng.random() * 0.003, leader.crash)
 
 
-@pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 8))]
-)
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(8))
 def test_it_does_what_a_dictionary_with_a_clock_does(seed):
     """A call takes time, so none is made while a deadline is uncertain."""
     keys, ttls, has_wrong_date = list("abcdef"), [None, 0, 1.5, 3, 60], seed % 2
@@ -163,6 +162,7 @@ def test_an_idle_cluster_removes_an_expired_key_with_one_entry_and_then_writes_n
     simulate(scenario)
 
 
+@pytest.mark.slow
 def test_a_key_that_a_read_has_found_expired_stays_away_when_all_clocks_go_back():
     async def scenario(cluster):
         leader = await cluster.leader()
@@ -180,6 +180,7 @@ def test_a_key_that_a_read_has_found_expired_stays_away_when_all_clocks_go_back(
     simulate(scenario)
 
 
+@pytest.mark.slow
 def test_a_key_expires_while_the_cluster_is_down():
     async def scenario(cluster):
         await cluster.use(cluster.all[0], lambda cache: cache.set("a", 1, 3600))
@@ -191,6 +192,7 @@ def test_a_key_expires_while_the_cluster_is_down():
     simulate(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [-3600, YEAR])
 def test_keys_last_their_ttl_while_and_after_a_leader_has_a_wrong_clock(error):
     async def scenario(cluster):
@@ -210,6 +212,7 @@ def test_keys_last_their_ttl_while_and_after_a_leader_has_a_wrong_clock(error):
     simulate(scenario)
 
 
+@pytest.mark.slow
 def test_a_follower_whose_clock_is_ahead_expires_nothing_and_asks_the_log_once():
     async def scenario(cluster):
         leader, follower, _ = cluster.all
@@ -225,6 +228,7 @@ def test_a_follower_whose_clock_is_ahead_expires_nothing_and_asks_the_log_once()
     simulate(scenario)
 
 
+@pytest.mark.slow
 def test_without_a_quorum_only_a_stale_read_is_answered():
     async def scenario(cluster):
         alone, *others = cluster.all
@@ -242,6 +246,7 @@ def test_without_a_quorum_only_a_stale_read_is_answered():
     simulate(scenario)
 
 
+@pytest.mark.slow
 def test_members_warn_once_when_two_clocks_have_moved_the_log_ahead(monkeypatch):
     skews = []
     monkeypatch.setattr(log_clock, "_report_skew", skews.append)
@@ -260,6 +265,7 @@ def test_members_warn_once_when_two_clocks_have_moved_the_log_ahead(monkeypatch)
     simulate(scenario)
 
 
+@pytest.mark.slow
 def test_a_stale_read_has_the_writes_that_its_host_has_answered():
     async def work(node):
         for number in range(10):
@@ -275,6 +281,7 @@ def test_a_stale_read_has_the_writes_that_its_host_has_answered():
     simulate(scenario)
 
 
+@pytest.mark.slow
 def test_a_stale_read_on_a_follower_whose_clock_is_ahead_finds_a_live_key():
     async def scenario(cluster):
         leader, follower, _ = cluster.all
@@ -287,6 +294,7 @@ def test_a_stale_read_on_a_follower_whose_clock_is_ahead_finds_a_live_key():
     simulate(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [-3600, 3600])
 @pytest.mark.parametrize("restarts", [False, True])
 def test_one_wrong_clock_neither_ends_a_key_nor_brings_one_back(error, restarts):
@@ -334,6 +342,7 @@ def test_keys_last_their_ttl_if_a_new_process_has_a_clock_that_is_behind(stop, l
     simulate(scenario)
 
 
+@pytest.mark.slow
 def test_the_first_key_after_a_long_stop_lasts_its_ttl():
     async def scenario(cluster):
         await cluster.use(cluster.all[0], lambda cache: cache.set("first", 1))
@@ -348,6 +357,7 @@ def test_the_first_key_after_a_long_stop_lasts_its_ttl():
     simulate(scenario)
 
 
+@pytest.mark.slow
 def test_a_write_that_the_copy_never_gets_holds_up_only_stale_reads_of_its_key():
     async def scenario(cluster):
         leader, follower, third = cluster.all

@@ -140,6 +140,7 @@ def test_incr_gives_a_ttl_only_to_a_key_that_it_creates(cache):
     assert cache.ttl("visits") <= 60
 
 
+@pytest.mark.slow
 def test_an_answer_that_is_too_large_is_refused(cache):
     keys = list("abcdefghi")
     for key in keys:
@@ -207,6 +208,7 @@ async def test_an_operation_of_a_later_version_is_not_written(monkeypatch):
         assert await node.cache.get("key") == 1
 
 
+@pytest.mark.slow
 async def test_the_data_of_a_node_without_a_class_can_be_recovered(tmp_path):
     async with Node(data_dir=tmp_path) as node:
         await node.cache.set("key", "kept")

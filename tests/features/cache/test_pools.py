@@ -5,6 +5,7 @@ import random
 import pytest
 
 from harness.cache_copies import Copies, contents
+from harness.sizes import some_quick
 from rafthttp import EntryTooLargeError, OverloadedError
 from rafthttp.features.cache import state
 from rafthttp.features.cache.records import BY_SIZE
@@ -45,7 +46,8 @@ def test_a_flood_of_small_keys_leaves_a_quarter_to_large_ones():
 
 @pytest.mark.parametrize("flooding", [0, 1])
 @pytest.mark.parametrize(
-    ("kept", "flood"), [(8, 200), (8, 400), (200, 8), (600, 8), (600, 1100), (600, 9000)]
+    ("kept", "flood"),
+    some_quick([(8, 200), (8, 400), (200, 8), (600, 8), (600, 1100), (600, 9000)], every=3),
 )
 def test_a_flood_displaces_only_values_of_its_own_size(kept, flood, flooding):
     copies = Copies()
@@ -107,6 +109,7 @@ def test_releases_do_not_use_up_the_namespaces(monkeypatch):
     assert copies.state.namespaces["django:5/other"].evictions == 1
 
 
+@pytest.mark.slow
 def test_earlier_entries_keep_their_rules_and_the_upgrade_evicts_nothing(monkeypatch):
     with monkeypatch.context() as earlier:
         earlier.setattr(ClusterState, "version", BY_SIZE - 1)
@@ -130,6 +133,7 @@ def test_earlier_entries_keep_their_rules_and_the_upgrade_evicts_nothing(monkeyp
     assert list(copies.state.namespaces["django:0/other"].records) == ["lockout", "e", "f"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_the_sums_stay_exact_and_copies_stay_equal(seed):
     rng, copies = random.Random(seed), Copies()

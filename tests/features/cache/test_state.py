@@ -6,12 +6,13 @@ import pytest
 
 from harness.cache_copies import Copies, contents
 from harness.cache_model import CacheModel, outcome_of, random_call, size_of
+from harness.sizes import some_quick
 from rafthttp import EntryTooLargeError, OverloadedError
 from rafthttp.features.cache import state
 from rafthttp.state.expiring import REMOVALS_MAX
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", some_quick(range(8), every=8))
 def test_it_does_what_a_dictionary_with_a_clock_does(seed):
     rng, copies = random.Random(seed), Copies()
     # With a limit, each deadline is inside a slot that ends at the next time of the clock.
@@ -137,6 +138,7 @@ def test_a_write_of_an_earlier_release_does_not_lower_a_limit_that_was_raised():
         assert len(earlier.get_many(keys)) == count
 
 
+@pytest.mark.slow
 def test_keys_with_long_ttls_share_few_slots_and_are_removed_soon_after_their_deadline():
     rng, copies = random.Random(0), Copies()
     ttls = {str(number): 2 ** rng.uniform(14, 20) for number in range(1500)}

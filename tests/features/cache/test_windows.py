@@ -7,6 +7,7 @@ from fractions import Fraction
 
 import pytest
 
+from harness.sizes import some_quick
 from rafthttp.features.cache.namespace import Namespace
 from rafthttp.features.cache.operations import Hit, Store
 from rafthttp.features.cache.records import INTEGER_MAX
@@ -38,7 +39,7 @@ def attempts(seed: int) -> tuple[int, list[tuple[int, int, int]]]:
     return window, made
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", some_quick(SEEDS, every=5))
 def test_a_moving_window_admits_what_a_list_of_hits_admits(seed: int) -> None:
     (window, made), space = attempts(seed), Namespace()
     hits: list[tuple[int, int]] = []
@@ -54,7 +55,7 @@ def test_a_moving_window_admits_what_a_list_of_hits_admits(seed: int) -> None:
             hits.append((now, amount))
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", some_quick(SEEDS, every=5))
 def test_a_sliding_window_weighs_the_previous_hits_as_limits_does(seed: int) -> None:
     (window, made), space = attempts(seed), Namespace()
     hits: list[tuple[int, int]] = []
@@ -77,6 +78,7 @@ def test_a_sliding_window_weighs_the_previous_hits_as_limits_does(seed: int) -> 
             hits.append((now, amount))
 
 
+@pytest.mark.slow
 def test_a_crowded_moving_window_stays_small_and_errs_only_by_refusing_briefly() -> None:
     rng, space, window, limit = random.Random(0), Namespace(), 10**9, 9000
     step = window // 4096 + 1

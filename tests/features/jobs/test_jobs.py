@@ -52,6 +52,7 @@ async def test_a_job_runs_on_one_node_and_a_clean_stop_hands_it_over(tmp_path: P
         assert fences == sorted(set(fences))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("both_modes")
 async def test_a_job_with_once_is_repeated_until_it_ends_and_never_again(tmp_path: Path) -> None:
     begun: list[int] = []
@@ -215,6 +216,7 @@ def test_one_function_is_several_jobs_by_their_names() -> None:
     ]
 
 
+@pytest.mark.slow
 def test_a_job_beyond_the_limit_is_refused() -> None:
     node = Node(Empty)
     for number in range(jobs.JOBS_MAX):

@@ -14,6 +14,7 @@ import uvloop
 from fastapi import FastAPI
 
 from harness.servers.typed_nodes import Empty
+from harness.sizes import some_quick
 from harness.waiting import until
 from rafthttp import LockLostError, Node
 from rafthttp.features.jobs import call as job_call
@@ -81,7 +82,9 @@ FAILURES = {
 }
 
 
-@pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop])
+@pytest.mark.parametrize(
+    "new_loop", some_quick([asyncio.new_event_loop, uvloop.new_event_loop], every=2)
+)
 @pytest.mark.parametrize("has_factory", [False, True])
 def test_whatever_a_job_raises_is_logged_and_tried_again(new_loop, has_factory, caplog):
     node, seen, created = Node(Empty), {}, []
@@ -255,6 +258,7 @@ async def test_a_job_that_swallows_its_timeout_has_timed_out_and_is_cancelled_ag
         assert status(node).error == "it took longer than 0.01 s"
 
 
+@pytest.mark.slow
 async def test_a_run_that_swallows_a_stop_is_not_done(tmp_path):
     node, calls = Node(Empty, data_dir=tmp_path), []
 

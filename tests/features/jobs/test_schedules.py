@@ -6,6 +6,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 import pytest
 
+from harness.sizes import some_quick
 from rafthttp import ConfigError
 from rafthttp.features.jobs.schedules import Cron, Every, Schedule, zone_of
 
@@ -129,18 +130,21 @@ def due_minute_by_minute(zone, minutes, hours, follows_clocks, first, last):
 
 @pytest.mark.parametrize(
     ("name", "day"),
-    [
-        ("Europe/Dublin", "2026-03-29"),
-        ("Europe/Dublin", "2026-10-25"),
-        ("America/New_York", "2025-03-09"),
-        ("America/New_York", "2025-11-02"),
-        ("Australia/Lord_Howe", "2025-04-05"),
-        ("Australia/Lord_Howe", "2025-10-04"),
-        ("America/Santiago", "2024-04-07"),
-        ("America/Santiago", "2024-09-08"),
-        ("Antarctica/Troll", "2025-10-26"),
-        ("Pacific/Apia", "2011-12-30"),
-    ],
+    some_quick(
+        [
+            ("Europe/Dublin", "2026-03-29"),
+            ("Europe/Dublin", "2026-10-25"),
+            ("America/New_York", "2025-03-09"),
+            ("America/New_York", "2025-11-02"),
+            ("Australia/Lord_Howe", "2025-04-05"),
+            ("Australia/Lord_Howe", "2025-10-04"),
+            ("America/Santiago", "2024-04-07"),
+            ("America/Santiago", "2024-09-08"),
+            ("Antarctica/Troll", "2025-10-26"),
+            ("Pacific/Apia", "2011-12-30"),
+        ],
+        every=5,
+    ),
 )
 def test_the_latest_and_the_following_run_agree_with_the_clocks(name: str, day: str) -> None:
     rng, zone, middle = random.Random(name + day), ZoneInfo(name), int(at(day))

@@ -5,6 +5,7 @@ import math
 import pytest
 
 from harness.servers.typed_nodes import Empty
+from harness.sizes import some_quick
 from harness.typed_members import Members
 from rafthttp import Log, VersionError
 from rafthttp.features.jobs.job import Job
@@ -70,7 +71,7 @@ def test_attempts_are_recorded_only_when_all_members_know_them() -> None:
 
 
 @pytest.mark.parametrize("due", [0, 2000])
-@pytest.mark.parametrize("ends", ["before", "after", "never"])
+@pytest.mark.parametrize("ends", some_quick(["before", "after", "never"], every=3))
 def test_a_run_of_the_earlier_release_begins_again_only_if_it_did_not_end(due, ends) -> None:
     cluster = Cluster()
     if due:
@@ -85,6 +86,7 @@ def test_a_run_of_the_earlier_release_begins_again_only_if_it_did_not_end(due, e
     assert cluster.attempt(due).answer == ("begun" if ends == "never" else "done")
 
 
+@pytest.mark.slow
 def test_a_member_whose_copy_is_behind_cannot_repeat_a_run_by_the_earlier_rules() -> None:
     cluster = Cluster()
     cluster.upgrade()
@@ -93,6 +95,7 @@ def test_a_member_whose_copy_is_behind_cannot_repeat_a_run_by_the_earlier_rules(
     assert cluster.begin(0) == "not holder"
 
 
+@pytest.mark.slow
 def test_a_run_with_once_under_the_earlier_release_counts_after_any_number_of_others() -> None:
     cluster = Cluster()
     cluster.begin(0)
@@ -103,6 +106,7 @@ def test_a_run_with_once_under_the_earlier_release_counts_after_any_number_of_ot
     assert cluster.attempt(0).answer == "done"
 
 
+@pytest.mark.slow
 def test_a_schedule_counts_from_its_declaration_unless_the_earlier_release_had_it() -> None:
     cluster = Cluster()
     cluster.upgrade()

@@ -82,6 +82,7 @@ async def test_a_lock_is_renewed_while_its_block_runs() -> None:
         assert not lock.lost
 
 
+@pytest.mark.slow
 async def test_the_block_is_cancelled_when_its_node_is_cut_off(tmp_path: Path) -> None:
     async with TypedNodes(tmp_path, Empty) as nodes:
         node = nodes.running[0]
@@ -103,6 +104,7 @@ async def test_the_block_is_cancelled_when_its_node_is_cut_off(tmp_path: Path) -
         assert refused.value.outcome is Outcome.DEFINITE
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("both_modes")
 async def test_a_node_that_stops_gives_its_locks_back_at_once(tmp_path: Path) -> None:
     async with TypedNodes(tmp_path, Empty) as nodes:
@@ -169,6 +171,7 @@ async def test_a_lock_counts_as_lost_after_its_block() -> None:
         assert lock.lost
 
 
+@pytest.mark.slow
 async def test_a_lock_that_was_given_back_can_be_taken_without_waiting(tmp_path: Path) -> None:
     async with TypedNodes(tmp_path, Empty, 2) as nodes:
         for number, timeout in ((0, None), (0, 0), (1, 0), (0, 0), (1, 0)):
@@ -217,6 +220,7 @@ async def test_a_lock_that_is_taken_again_is_released_first() -> None:
             assert again.fence == node.raft.last_index
 
 
+@pytest.mark.slow
 async def test_a_follower_keeps_the_order_of_its_waiters_and_hears_of_each_hand_over(
     tmp_path: Path,
 ) -> None:

@@ -9,6 +9,7 @@ from contextlib import AsyncExitStack, suppress
 import pytest
 
 from harness.server_simulator.runs import simulated
+from harness.sizes import some_quick
 from rafthttp import CommandError, LockLostError, Outcome, RaftError, TimedOutError
 from rafthttp.features.locks.block import LockBlock
 from rafthttp.features.locks.claims import CHANGES_MAX, FENCES_MAX, Asking, Place, read_clock
@@ -187,6 +188,7 @@ def test_requests_without_a_leader_fail_at_their_timeout_however_many_there_are(
     simulate(scenario)
 
 
+@pytest.mark.slow
 def test_many_locks_are_taken_and_renewed_in_pieces_for_longer_than_one_timeout():
     async def scenario(cluster):
         cluster.latency = 1.0
@@ -213,7 +215,7 @@ def test_a_ttl_may_be_infinite():
     simulate(scenario)
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", some_quick(range(10), every=5))
 def test_cancelled_requests_leave_their_locks_free_also_without_a_leader(seed):
     async def scenario(cluster):
         rng, inside = cluster.rng, set()

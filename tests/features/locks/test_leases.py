@@ -15,6 +15,7 @@ from typing import Any
 
 import pytest
 
+from harness.sizes import small_and_full, some_quick
 from rafthttp.features.locks import leases
 from rafthttp.features.locks.leases import Lease, Leases, Silences
 from rafthttp.features.locks.state import Locks
@@ -251,12 +252,14 @@ def find_failure(seeds: Iterable[int], faults: Faults, **rules: Any) -> str | No
     return None
 
 
-def test_no_two_processes_hold_a_lock_and_it_is_soon_taken_over() -> None:
-    assert find_failure(range(30), Faults()) is None
+@pytest.mark.parametrize("seed_count", small_and_full(3, 30))
+def test_no_two_processes_hold_a_lock_and_it_is_soon_taken_over(seed_count: int) -> None:
+    assert find_failure(range(seed_count), Faults()) is None
 
 
-def test_no_process_loses_its_place_when_there_is_no_leader_for_a_while() -> None:
-    assert find_failure(range(30), replace(CALM, outage=0.2)) is None
+@pytest.mark.parametrize("seed_count", small_and_full(3, 30))
+def test_no_process_loses_its_place_when_there_is_no_leader_for_a_while(seed_count: int) -> None:
+    assert find_failure(range(seed_count), replace(CALM, outage=0.2)) is None
 
 
 class AnyRenewal(Locks):
@@ -290,12 +293,13 @@ PLANTED: dict[str, tuple[int, Faults, dict[str, Any]]] = {
 """With a seed that finds the bug soon: about one in forty does."""
 
 
-@pytest.mark.parametrize("bug", PLANTED)
+@pytest.mark.parametrize("bug", some_quick(PLANTED, every=3))
 def test_the_random_schedules_find_a_planted_bug(bug: str) -> None:
     seed, faults, rules = PLANTED[bug]
     assert find_failure(range(seed, seed + 40), faults, **rules) is not None
 
 
+@pytest.mark.slow
 def test_the_random_schedules_find_a_lock_without_a_margin(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -35,6 +35,7 @@ async def take(who, name, served):
         served.append(name)
 
 
+@pytest.mark.slow
 async def test_waiters_write_nothing_while_they_wait_and_are_served_in_order(monkeypatch):
     async def wait(number):
         async with client.lock("x", ttl=600):
@@ -132,6 +133,7 @@ async def test_a_lock_of_a_client_is_also_a_decorator():
         assert [await work(), await work()] == [["x"], ["x"]]
 
 
+@pytest.mark.slow
 async def test_a_hand_over_does_not_ask_about_all_other_locks_again(monkeypatch):
     async def count(self, claims, fences, *arguments):
         sizes.append(len(fences))

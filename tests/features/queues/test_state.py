@@ -7,6 +7,7 @@ from uuid import UUID
 
 import pytest
 
+from harness.sizes import some_quick
 from rafthttp import Log, QueueFullError, StateMachine, command
 from rafthttp.features.queues import calls, dispatch, records, ring
 from rafthttp.features.queues.operations import Join, Work
@@ -274,7 +275,7 @@ def test_a_consumer_that_seemed_dead_gets_messages_once_it_renews(copy):
     assert copy.held("y") == [b"a"]
 
 
-@pytest.mark.parametrize("idle_seconds", [0, 3600])
+@pytest.mark.parametrize("idle_seconds", some_quick([0, 3600], every=2))
 @pytest.mark.parametrize("error_seconds", [0, 10**7, -(10**7)])
 def test_the_times_of_a_commands_task_need_no_right_leader(copy, error_seconds, idle_seconds):
     copy.put(b"sets the clock")
@@ -432,6 +433,6 @@ def play(seed, *, restarts):
     return vars(copy.state)
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", some_quick(range(6), every=6))
 def test_random_commands_lose_no_message_leave_none_waiting_and_survive_restarts(seed):
     assert play(seed, restarts=True) == play(seed, restarts=False)

@@ -47,6 +47,7 @@ async def test_subscribers_get_only_their_topic_from_their_beginning_on(caller):
             assert one.index == index
 
 
+@pytest.mark.slow
 async def test_many_topics_share_one_request_and_miss_nothing(caller):
     async with node_and(caller) as (node, who):
         subscriptions = []

@@ -217,6 +217,7 @@ async def test_a_full_queue_refuses_a_caller_definitely_and_never_a_command():
         assert len(queue_of(node, "receipt").waiting) == 1
 
 
+@pytest.mark.slow
 async def test_a_message_waits_for_a_release_that_knows_its_task_and_its_arguments(
     tmp_path, monkeypatch
 ):

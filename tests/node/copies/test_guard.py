@@ -6,6 +6,7 @@ import re
 import pytest
 
 from harness.shop_releases import call, orders, release, snapshot_index
+from harness.sizes import some_quick
 from harness.waiting import until
 from rafthttp import (
     Config,
@@ -41,7 +42,9 @@ async def refusal_of(machine, data_dir):
 
 
 @pytest.mark.parametrize(
-    ("first", "second"), [(100, 9), (9, 100)], ids=["now refused", "now accepted"]
+    ("first", "second"),
+    some_quick([(100, 9), (9, 100)], every=2),
+    ids=["now refused", "now accepted"],
 )
 async def test_a_replay_that_differs_is_refused_and_changes_nothing(tmp_path, first, second):
     calls = [("order", "small", 3), ("order", "large", 20), ("order", "last", 1)]
@@ -62,7 +65,7 @@ async def test_a_changed_effect_shows_although_no_command_raises_or_returns(tmp_
     assert "Shop.pay()" in await refusal_of(release(fee=3), tmp_path)
 
 
-@pytest.mark.parametrize("typed", ["{}", " {}\r\n", '"{}"', "'{}'", "0{}"])
+@pytest.mark.parametrize("typed", some_quick(["{}", " {}\r\n", '"{}"', "'{}'", "0{}"], every=5))
 async def test_an_operator_can_accept_a_replay_once(tmp_path, monkeypatch, caplog, typed):
     await crash_after(tmp_path, release(), ("order", "large", 20), ("order", "small", 3))
     index = int(re.search(rf"{ACCEPT}=(\d+)", await refusal_of(release(9), tmp_path))[1])
@@ -142,7 +145,7 @@ def test_a_checkpoint_keeps_its_sample_when_the_same_index_is_stored_again():
     assert [one.sample for one in stored.points] == [7, None]
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", some_quick(range(3), every=3))
 async def test_the_same_program_always_repeats_its_commands(tmp_path, seed):
     rng, expected = random.Random(seed), []
     for start in range(6):

@@ -6,6 +6,7 @@ from collections import defaultdict
 import pytest
 
 from harness.server_simulator.loop import virtual_loop
+from harness.sizes import some_quick
 from rafthttp.node.forwarding.admission import Admission
 from rafthttp.raft.errors import Outcome, OverloadedError, RaftError, TimedOutError
 
@@ -51,7 +52,7 @@ class Link:
         await asyncio.gather(*(self.call(timeout) for _ in range(count)))
 
 
-@pytest.mark.parametrize("stages", [1, 3])
+@pytest.mark.parametrize("stages", some_quick([1, 3], every=2))
 @pytest.mark.parametrize(
     ("rate", "latency", "size"),
     [

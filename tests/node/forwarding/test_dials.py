@@ -8,6 +8,7 @@ import random
 import pytest
 
 from harness.servers.call_streams import Pair, listening
+from harness.sizes import some_quick
 from harness.waiting import until
 from rafthttp.node.forwarding.dials import Dials
 from rafthttp.raft.errors import ForwardError, Outcome, TransportError
@@ -53,7 +54,7 @@ async def test_a_call_that_relies_on_an_earlier_dial_keeps_its_own_timeout() -> 
         await until(lambda: pair.calls._idle)
 
 
-@pytest.mark.parametrize("seed", range(100))
+@pytest.mark.parametrize("seed", some_quick(range(100), every=10))
 async def test_no_stream_is_lost_or_given_twice_and_no_call_is_left_waiting(seed: int) -> None:
     chance = random.Random(seed)
     pending: list[asyncio.Future[None]] = []

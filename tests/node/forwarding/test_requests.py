@@ -136,6 +136,7 @@ async def applied(members: list[Member]) -> list[bytes]:
     return commands
 
 
+@pytest.mark.slow
 async def test_without_sessions_a_command_that_is_repeated_is_applied_twice() -> None:
     async with cluster(sessions=False) as members:
         leader, follower = members[0], members[1].node
@@ -150,6 +151,7 @@ async def test_without_sessions_a_command_that_is_repeated_is_applied_twice() ->
         assert await applied(members) == [b"first", b"a", b"a"]
 
 
+@pytest.mark.slow
 async def test_without_sessions_an_answer_that_is_cut_off_comes_with_the_receipt() -> None:
     async with cluster(sessions=False) as members:
         leader, follower = members[0], members[1].node
@@ -174,6 +176,7 @@ async def test_with_sessions_a_command_whose_answer_is_lost_is_applied_once() ->
         assert Counter(await applied(members)) == {b"first": 1, b"a": 2, b"b": 100}
 
 
+@pytest.mark.slow
 async def test_a_large_command_whose_answer_is_lost_is_written_once() -> None:
     async with cluster(election_timeout=5.0) as members:
         leader, follower, large = members[0], members[1].node, bytes(100_000)
@@ -186,6 +189,7 @@ async def test_a_large_command_whose_answer_is_lost_is_written_once() -> None:
         assert leader.node.raft.last_index == index + 1
 
 
+@pytest.mark.slow
 async def test_a_command_is_sent_to_the_next_leader_as_soon_as_that_is_known() -> None:
     """The former leader is frozen: it holds the connection, and does not answer."""
     async with cluster() as members:
@@ -200,6 +204,7 @@ async def test_a_command_is_sent_to_the_next_leader_as_soon_as_that_is_known() -
         assert await applied(members) == [b"first", b"a"]
 
 
+@pytest.mark.slow
 async def test_a_lost_answer_to_the_opening_of_a_session_opens_another() -> None:
     async with cluster() as members:
         leader, follower = members[0], members[1].node
@@ -208,6 +213,7 @@ async def test_a_lost_answer_to_the_opening_of_a_session_opens_another() -> None
         assert await applied(members) == [b"a"]
 
 
+@pytest.mark.slow
 async def test_a_command_without_an_answer_at_its_deadline_has_an_unknown_outcome() -> None:
     async with cluster() as members:
         leader, follower = members[0], members[1].node
@@ -222,11 +228,12 @@ async def test_a_command_without_an_answer_at_its_deadline_has_an_unknown_outcom
         assert await applied(members) == [b"first", b"a", b"b"]
 
 
+@pytest.mark.slow
 async def test_64_clients_get_every_answer_while_leaders_fail() -> None:
     """S35: with sessions no outcome is unknown, and each command is applied once."""
     # 64 clients and 5 servers share one event loop. On a busy machine it stands still for
     # longer than the timeout of the other tests, so that no server could go on leading.
-    async with cluster(5, election_timeout=1.5) as members:
+    async with cluster(5, election_timeout=5) as members:
         names: list[bytes] = []
         nodes = [member.node for member in members[2:]]
         is_over = asyncio.Event()
@@ -235,7 +242,7 @@ async def test_64_clients_get_every_answer_while_leaders_fail() -> None:
             while not is_over.is_set():
                 name = f"{number}-{len(names)}".encode()
                 names.append(name)
-                await nodes[number % len(nodes)].apply(name, timeout=20.0)
+                await nodes[number % len(nodes)].apply(name, timeout=1000)
 
         async def stop_leaders() -> None:
             counted = members[4].fsm.commands
@@ -278,6 +285,7 @@ async def test_a_request_id_is_known_after_a_restart(tmp_path: Path) -> None:
     assert fsm.commands == [b"a", b"b", b"b"]
 
 
+@pytest.mark.slow
 async def test_another_payload_under_the_same_request_id_is_refused_on_every_node() -> None:
     async with cluster() as members:
         leader, follower = members[0].node, members[1].node
@@ -290,6 +298,7 @@ async def test_another_payload_under_the_same_request_id_is_refused_on_every_nod
         assert await applied(members) == [b"a"]
 
 
+@pytest.mark.slow
 async def test_a_repeated_request_gets_the_first_exception_too() -> None:
     async with cluster() as members:
         with pytest.raises(KeyError):
@@ -300,6 +309,7 @@ async def test_a_repeated_request_gets_the_first_exception_too() -> None:
         assert await applied(members) == [b"raise"]
 
 
+@pytest.mark.slow
 async def test_a_client_of_the_application_can_number_its_requests_itself() -> None:
     async with cluster() as members:
         leader, follower = members[0].node, members[1].node

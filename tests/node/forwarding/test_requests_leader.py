@@ -12,11 +12,12 @@ from starlette.applications import Starlette
 
 from harness.memory_cluster import Recorder
 from harness.servers.endpoints import keeping_socket, uvicorn_server
-from harness.servers.in_memory import in_memory
+from harness.servers.in_memory import STABLE_LEADER, in_memory
 from harness.servers.in_process import address_of, loopback_listener
 from harness.servers.ports import free_ports
-from harness.waiting import until
+from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import (
+    Config,
     EntryTooLargeError,
     Leader,
     Node,
@@ -71,13 +72,17 @@ def test_a_refusal_is_definite_only_if_the_member_says_so(status: int) -> None:
 
 @asynccontextmanager
 async def over_websocket(
-    *, applies_once: bool = False
+    *, applies_once: bool = False, config: Config | None = None
 ) -> AsyncGenerator[tuple[Node, Node, uvicorn.Server]]:
     """Run three nodes. Yield the leader, a follower that has written, and the leader's server."""
     ports = free_ports(3)
     addresses = [f"127.0.0.1:{port}" for port in ports]
     nodes: list[Node] = [
-        Node(SessionFSM(Recorder()) if applies_once else Recorder(), **in_memory(number, addresses))
+        Node(
+            SessionFSM(Recorder()) if applies_once else Recorder(),
+            config=config,
+            **in_memory(number, addresses),
+        )
         for number in (1, 2, 3)
     ]
     leader, follower, _ = nodes
@@ -128,6 +133,7 @@ async def test_a_command_under_way_succeeds_when_plain_uvicorn_stops(
         assert on_stream == {True}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stopping", ["node", "web server"])
 async def test_a_leader_that_stops_sends_its_receipts_before_it_hands_over(
     stopping: str, monkeypatch: pytest.MonkeyPatch
@@ -154,21 +160,19 @@ async def test_a_leader_that_stops_sends_its_receipts_before_it_hands_over(
         assert steps[:2] == ["receipt for n2", "hand over"]
 
 
+@pytest.mark.slow
 async def test_no_command_waits_for_a_dial_to_a_former_leader(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(forwarder, "REQUESTS_MAX", 1)
-    async with over_websocket() as (leader, follower, _):
+    async with over_websocket(config=STABLE_LEADER) as (leader, follower, _):
         client = follower._runner.parts().leader_client
         with loopback_listener() as silent:
-
-            def silent_address(_: Leader) -> ServerAddress:
-                return ServerAddress(address_of(silent))
-
-            client._address_of = silent_address
+            silent_address = ServerAddress(address_of(silent))
+            client._address_of = lambda _: silent_address
             dialling = asyncio.ensure_future(follower.apply(b"2", timeout=1000))
             await until(lambda: client.calls._opening)
             queued = asyncio.ensure_future(follower.apply(b"3", timeout=1000))
-            await leader.leadership_transfer(follower.id)
-            await until(lambda: dialling.done() and queued.done(), "both are answered", 5)
+            await leader.leadership_transfer(follower.id, timeout=TIMEOUT_SECONDS)
+            await until(lambda: dialling.done() and queued.done(), "both are answered")
             assert {await dialling, await queued} == {2, 3}

@@ -11,6 +11,7 @@ import pytest
 
 from harness.linked_copies import LinkedHost
 from harness.servers.typed_nodes import TypedNodes
+from harness.sizes import some_quick
 from harness.waiting import until
 from rafthttp import Config, Node, RaftError, StateMachine, VersionError, command
 from rafthttp.node import agreement
@@ -38,7 +39,9 @@ def is_active(node: Node[Any]) -> bool:
     return not node._typed.fsm.rules.differ
 
 
-@pytest.mark.parametrize("source", ["cache", "disk", "snapshot", "damaged disk"])
+@pytest.mark.parametrize(
+    "source", some_quick(["cache", "disk", "snapshot", "damaged disk"], every=4)
+)
 async def test_a_stopped_worker_costs_no_memory_and_catches_up(
     source: str, tmp_path: Path, monkeypatch, caplog
 ) -> None:
@@ -70,6 +73,7 @@ async def test_a_stopped_worker_costs_no_memory_and_catches_up(
         await host.assert_equal(copy)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_successor", [True, False])
 async def test_a_new_member_gives_old_workers_time_to_come_back(
     is_successor: bool, tmp_path: Path, monkeypatch, caplog

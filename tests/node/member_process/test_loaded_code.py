@@ -7,6 +7,7 @@ from types import ModuleType
 import pytest
 from msgspec.structs import replace
 
+from harness.sizes import some_quick
 from rafthttp.node.member_process.loaded_code import LoadedCode
 from rafthttp.node.workers.messages import Hello
 
@@ -24,7 +25,9 @@ def file(tmp_path, monkeypatch):
     return tmp_path / "imported.py"
 
 
-@pytest.mark.parametrize("change", [lambda file: file.write_text("other"), lambda f: f.unlink()])
+@pytest.mark.parametrize(
+    "change", some_quick([lambda file: file.write_text("other"), lambda f: f.unlink()], every=2)
+)
 def test_a_changed_file_counts_only_for_a_worker_that_is_newer_than_the_member(file, change):
     began = time.time() + 10
     code = LoadedCode(hello(began - 2), began, [])
@@ -34,6 +37,7 @@ def test_a_changed_file_counts_only_for_a_worker_that_is_newer_than_the_member(f
     assert not code.welcome(hello(began - 1)).is_outdated
 
 
+@pytest.mark.slow
 def test_a_file_counts_only_with_other_content_that_the_worker_has_read(file):
     time.sleep(0.02)  # the clock of files is coarse
     code = LoadedCode(hello(0.1), began := time.time(), [])
@@ -45,6 +49,7 @@ def test_a_file_counts_only_with_other_content_that_the_worker_has_read(file):
     assert code.welcome(hello(began + 60)).is_outdated
 
 
+@pytest.mark.slow
 def test_a_file_that_changes_during_the_imports_may_have_been_missed(file):
     began = time.time() - 10
     assert LoadedCode(hello(began), began, []).welcome(hello(time.time())).is_outdated
@@ -57,6 +62,7 @@ def test_an_older_worker_never_brings_its_settings_back(file):
     assert not code.welcome(hello(born - 1, b"other")).is_outdated
 
 
+@pytest.mark.slow
 def test_a_successor_for_a_late_job_also_gets_the_other_jobs(file):
     born = time.time() + 10
     code = LoadedCode(hello(born, modules=("a",)), born, ["b"])

@@ -12,6 +12,7 @@ from starlette.applications import Starlette
 
 from harness.servers.in_memory import in_memory
 from harness.servers.in_process import address_of, loopback_listener, served
+from harness.sizes import some_quick
 from harness.waiting import until
 from rafthttp import (
     FSM,
@@ -273,6 +274,7 @@ async def test_a_dead_server_is_removed_once_a_replacement_has_joined() -> None:
         assert await n1.apply(b"12") == 2
 
 
+@pytest.mark.slow
 async def test_no_server_is_removed_unless_the_setting_is_on() -> None:
     async with cluster(4, replace(QUICK, cleanup_dead_servers=False)) as members:
         n1, *_, n4 = members.nodes
@@ -282,6 +284,7 @@ async def test_no_server_is_removed_unless_the_setting_is_on() -> None:
         assert len(ids(n1)) == 4
 
 
+@pytest.mark.slow
 async def test_a_pause_of_the_leader_is_no_answer_of_a_dead_server() -> None:
     async with cluster(3) as members:
         n1, _, n3 = members.nodes
@@ -321,6 +324,7 @@ async def test_a_server_gets_its_vote_after_the_stabilization_time() -> None:
         await until(lambda: not n2.joining, "the request to join is answered")
 
 
+@pytest.mark.slow
 async def test_the_next_leader_goes_on_with_a_joining_server() -> None:
     """The log says that it is joining, so it need not ask again."""
     slow = replace(QUICK, server_stabilization_time=1.0)
@@ -432,14 +436,17 @@ class ModelRaft:
 
 @pytest.mark.parametrize(
     ("changes", "is_removed"),
-    [
-        ({}, True),
-        ({"answer": "n9"}, True),  # another server is at its address
-        ({"answer": "n5"}, False),
-        ({"answer": RemoteError("this server has no state")}, False),
-        ({"leads": False}, False),
-        ({"heard_again": True}, False),
-    ],
+    some_quick(
+        [
+            ({}, True),
+            ({"answer": "n9"}, True),  # another server is at its address
+            ({"answer": "n5"}, False),
+            ({"answer": RemoteError("this server has no state")}, False),
+            ({"leads": False}, False),
+            ({"heard_again": True}, False),
+        ],
+        every=6,
+    ),
 )
 async def test_a_dead_server_that_answers_at_the_last_moment_is_not_removed(
     changes: dict[str, Any], *, is_removed: bool

@@ -130,6 +130,7 @@ async def test_a_cluster_grows_by_nodes_with_a_longer_list(hosts: Callable[[int]
             assert n3.cluster_id == n1.cluster_id
 
 
+@pytest.mark.slow
 async def test_a_node_that_is_alone_in_its_list_adds_nobody(hosts: Callable[[int], Hosts]) -> None:
     """Else two clusters could form: the others have another list."""
     two = hosts(2)
@@ -142,6 +143,7 @@ async def test_a_node_that_is_alone_in_its_list_adds_nobody(hosts: Callable[[int
         await until(lambda: is_whole([n1, n2]), "with the longer list it is added")
 
 
+@pytest.mark.slow
 async def test_a_node_that_lost_its_disk_joins_although_its_old_list_names_only_itself(
     hosts: Callable[[int], Hosts], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -171,6 +173,7 @@ async def test_a_node_is_not_empty_before_a_cluster_without_a_leader_has_campaig
     assert node.introduction(now - seconds).stage is Stage.EMPTY
 
 
+@pytest.mark.slow
 async def test_a_node_that_lost_its_disk_and_its_list_reports_a_conflict(
     hosts: Callable[[int], Hosts],
 ) -> None:
@@ -188,6 +191,7 @@ async def test_a_node_that_lost_its_disk_and_its_list_reports_a_conflict(
             assert (shown.healthy, shown.reason) == (False, status["conflict"])
 
 
+@pytest.mark.slow
 async def test_a_node_waits_for_a_name_that_does_not_resolve_yet(
     hosts: Callable[[int], Hosts], monkeypatch: pytest.MonkeyPatch
 ) -> None:

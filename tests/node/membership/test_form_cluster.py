@@ -49,6 +49,7 @@ async def test_nodes_with_written_data_are_one_cluster_without_asking_each_other
     assert (tmp_path / "secret").stat().st_mode & 0o777 == 0o600
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("completed", [0, 1])
 async def test_nodes_complete_what_an_interrupted_call_began(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, completed: int

@@ -113,6 +113,7 @@ async def test_a_node_that_left_stays_out_until_its_data_are_deleted(
             assert "left its cluster" not in caplog.text
 
 
+@pytest.mark.slow
 async def test_a_node_that_leaves_while_it_joins_stays_out(tmp_path: Path) -> None:
     # It is a member without a vote for a minute, and asks again and again.
     async with two_hosts(tmp_path, stabilization_time=60.0) as hosts, hosts.runs(1) as n1:
@@ -127,6 +128,7 @@ async def test_a_node_that_leaves_while_it_joins_stays_out(tmp_path: Path) -> No
             assert not again.joining, "the join that was given up is not taken up again"
 
 
+@pytest.mark.slow
 async def test_a_node_that_belongs_to_no_cluster_yet_cannot_leave_and_goes_on_waiting(
     tmp_path: Path,
 ) -> None:
@@ -137,6 +139,7 @@ async def test_a_node_that_belongs_to_no_cluster_yet_cannot_leave_and_goes_on_wa
             await until(lambda: not n2.joining, "n2 is a member")
 
 
+@pytest.mark.slow
 async def test_a_node_that_was_refused_for_its_id_removes_no_other_by_leaving(
     tmp_path: Path,
 ) -> None:
@@ -150,6 +153,7 @@ async def test_a_node_that_was_refused_for_its_id_removes_no_other_by_leaving(
         assert n1.raft.get_configuration().configuration.has_vote(n2.id)
 
 
+@pytest.mark.slow
 async def test_a_copy_of_a_member_does_not_take_its_place(tmp_path: Path) -> None:
     """As of a virtual machine or a volume that was cloned: the same id and state, elsewhere."""
     async with two_hosts(tmp_path) as hosts, hosts.runs(1):
@@ -193,12 +197,13 @@ async def test_a_node_that_is_alone_can_move_too(tmp_path: Path, alone_in_list: 
             assert known_address(n1) == n1.address
 
 
+@pytest.mark.slow
 async def test_a_member_that_was_demoted_gets_no_vote_by_a_restart(tmp_path: Path) -> None:
     async with two_hosts(tmp_path) as hosts, hosts.runs(1) as n1:
         async with hosts.runs(2) as n2:
             await until(lambda: not n2.joining, "n2 is a member")
             await n1.raft.demote_voter(n2.id)
-            await n2.raft.read_index()
+            await n2.read_index()
         async with hosts.runs(2) as again:
             assert not again.joining
             await again.read_index()
@@ -207,6 +212,7 @@ async def test_a_member_that_was_demoted_gets_no_vote_by_a_restart(tmp_path: Pat
         assert known.suffrage is Suffrage.NONVOTER
 
 
+@pytest.mark.slow
 async def test_a_join_that_was_interrupted_is_continued_without_asking_itself(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -253,6 +253,7 @@ async def test_a_wiped_server_does_not_vote_for_one_that_was_removed_unnoticed(
             assert servers.nodes[name].raft.state is not State.LEADER
 
 
+@pytest.mark.slow
 async def test_a_server_taken_for_another_cluster_is_not_sent_the_log_of_its_old_one(
     tmp_path: Path, may_join: asyncio.Event, monkeypatch: pytest.MonkeyPatch
 ) -> None:

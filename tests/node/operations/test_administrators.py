@@ -133,6 +133,7 @@ async def test_a_client_cannot_do_what_administrators_do(tmp_path: Path) -> None
         assert leader.leader == (leader.id, leader.address)
 
 
+@pytest.mark.slow
 async def test_the_keys_of_administrators_change_with_the_secret(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -161,6 +161,7 @@ async def test_no_stale_query_runs_while_the_state_is_behind_an_earlier_answer()
         assert (is_allowed, reads.allows_stale_read()) == (False, True)
 
 
+@pytest.mark.slow
 async def test_a_member_that_has_left_refuses_a_stale_query(tmp_path) -> None:
     async with TypedNodes(tmp_path, Counter, 2) as nodes:
         node = nodes.running[1 - nodes.leader]
@@ -179,6 +180,7 @@ async def test_a_member_that_has_failed_refuses_a_stale_query(tmp_path) -> None:
             await ask(node, "total", is_stale=True)
 
 
+@pytest.mark.slow
 async def test_a_member_whose_disk_has_failed_refuses_a_stale_query_at_once(tmp_path) -> None:
     async with TypedNodes(tmp_path, Counter) as nodes:
         leader, failing = nodes.running[nodes.leader], nodes.running[(nodes.leader + 1) % 3]

@@ -11,6 +11,7 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from harness.servers.echoing_member import echoing_member
 from harness.servers.endpoints import uvicorn_server
+from harness.sizes import some_quick
 from harness.waiting import until
 from rafthttp.http import raft_protocol
 from rafthttp.node.web.asgi_passing import AsgiPasser
@@ -63,7 +64,7 @@ def framings(body):
 
 
 @pytest.mark.parametrize("http", ["h11", "httptools", raft_protocol()])
-@pytest.mark.parametrize("dispatch", [None, read_first, call_at_once])
+@pytest.mark.parametrize("dispatch", some_quick([None, read_first, call_at_once], every=3))
 async def test_bodies_of_any_size_and_framing_reach_the_member(http, dispatch, caplog):
     choices = random.Random(31)
     with echoing_member() as host:

@@ -15,6 +15,7 @@ from starlette.responses import HTMLResponse
 
 from harness.error_ids import details, fields
 from harness.servers.ports import free_ports
+from harness.sizes import some_quick
 from rafthttp import AsyncClient, Client, Node, Outcome, RaftError, StateMachine, command, query
 from rafthttp.admin import admin_app
 from rafthttp.contrib.clients import Caches
@@ -76,7 +77,7 @@ STEPS = {
 }
 
 
-@pytest.mark.parametrize("name", STEPS)
+@pytest.mark.parametrize("name", some_quick(STEPS, every=2))
 async def test_an_answer_is_definite_only_if_the_request_has_changed_nothing(name, caplog):
     (step, status), node = STEPS[name], Node(Bank)
     app = node.mount(FastAPI())
@@ -236,7 +237,7 @@ def test_the_error_of_an_adapter_is_never_definite(is_async, monkeypatch):
     assert (answer.status_code, answer.json) == (504, fields(answer.text, "unknown"))
 
 
-@pytest.mark.parametrize("handled", [503, 500, Exception, HTTPException, None])
+@pytest.mark.parametrize("handled", some_quick([503, 500, Exception, HTTPException, None], every=3))
 @pytest.mark.parametrize("make", [FastAPI, Starlette])
 async def test_a_browser_gets_the_page_of_a_starlette_site(make, handled, caplog):
     app, part, node = make(), make(), Node(Bank)

@@ -118,6 +118,7 @@ async def test_the_endpoint_alone_starts_the_node_and_the_dashboard_does_not():
     await node.stop()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_kept", [False, True])
 def test_a_test_client_without_with_has_an_event_loop_for_each_request(is_kept, tmp_path, caplog):
     with warnings.catch_warnings():

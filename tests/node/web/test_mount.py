@@ -17,6 +17,7 @@ from starlette.staticfiles import StaticFiles
 from harness.error_ids import fields
 from harness.memory_cluster import Recorder
 from harness.servers.in_process import address_of, loopback_listener, served
+from harness.sizes import some_quick
 from harness.waiting import until
 from rafthttp import ConfigError, Node, Outcome, RaftError, StateMachine, command, form_cluster
 
@@ -56,7 +57,9 @@ def client_of(app, **options):
     return httpx.AsyncClient(transport=httpx.ASGITransport(app, **options), base_url="http://here")
 
 
-@pytest.mark.parametrize(("name", "is_first"), list(itertools.product(OBSTACLES, [True, False])))
+@pytest.mark.parametrize(
+    ("name", "is_first"), some_quick(list(itertools.product(OBSTACLES, [True, False])), every=3)
+)
 async def test_the_paths_of_the_node_are_served_whatever_the_application_has(
     name, is_first, tmp_path
 ):

@@ -177,6 +177,7 @@ async def test_the_size_of_commands_is_bounded() -> None:
         assert list(map(type, results)) == [EntryTooLargeError, int, OverloadedError]
 
 
+@pytest.mark.slow
 async def test_a_command_waits_for_a_new_member_that_starts_empty() -> None:
     async with LinkedHost() as host:
         await host.start(Node(Seats))

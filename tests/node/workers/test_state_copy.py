@@ -12,6 +12,7 @@ from typing import Any, ClassVar
 import pytest
 
 from harness.linked_copies import LinkedCopy, LinkedHost
+from harness.sizes import some_quick
 from harness.waiting import until
 from rafthttp import Config, Node, Outcome, Server, ShutdownError, StateMachine, command
 from rafthttp.node.member_process import feed
@@ -74,6 +75,7 @@ async def test_a_new_worker_loads_the_snapshot_and_the_log_behind_it() -> None:
         await host.assert_equal(copy)
 
 
+@pytest.mark.slow
 async def test_readers_see_no_part_of_a_snapshot() -> None:
     async with LinkedHost() as host:
         node = await host.start(Node(Notes, config=QUICK))
@@ -119,7 +121,7 @@ async def test_a_copy_is_kept_when_its_member_is_replaced(tmp_path: Path) -> Non
         await host.assert_equal(copy)
 
 
-@pytest.mark.parametrize("count", [0, 2, 9])
+@pytest.mark.parametrize("count", some_quick([0, 2, 9], every=3))
 async def test_a_copy_takes_the_state_of_a_member_with_another_log(count: int) -> None:
     async with LinkedHost() as host:
         old = await host.start(Node(Notes))
@@ -138,6 +140,7 @@ async def test_a_copy_takes_the_state_of_a_member_with_another_log(count: int) -
         await host.assert_equal(copy)
 
 
+@pytest.mark.slow
 async def test_a_copy_takes_a_backup_that_was_restored_while_its_member_was_down() -> None:
     async with LinkedHost() as host:
         node = await host.start(Node(Notes))
@@ -196,9 +199,13 @@ async def test_a_copy_of_an_older_program_refuses_all_calls(has_snapshot: bool, 
         assert await copy.call(Notes.add, "c") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seed",
-    [0, 1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 60))],
+    [
+        *range(2),
+        *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 60)),
+    ],
 )
 async def test_copies_equal_the_member_under_random_faults(
     seed: int, tmp_path: Path, monkeypatch, caplog

@@ -9,6 +9,7 @@ from contextlib import closing
 
 import pytest
 
+from harness.sizes import some_quick
 from rafthttp.features.cache.local import memory as sealing
 from rafthttp.features.cache.local import table as tables
 from rafthttp.features.cache.local.table import Table, find, has_lease, name_of
@@ -29,7 +30,7 @@ def table():
         yield made
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", some_quick(range(5), every=5))
 def test_a_crowded_table_returns_the_last_record_or_a_miss(table, monkeypatch, seed):
     monkeypatch.setattr(tables, "_BUCKETS", 4)
     monkeypatch.setattr(tables, "SIZE_BYTES", table.used_bytes + 3000)
@@ -153,6 +154,7 @@ print("rafthttp-cache" in f"{open('/proc/self/maps').read()} {files}")
 """
 
 
+@pytest.mark.slow
 @on_linux
 def test_a_forked_child_of_the_member_has_no_table():
     assert subprocess.check_output([sys.executable, "-c", FORK]).split() == [b"False", b"True"]

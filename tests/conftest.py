@@ -22,6 +22,7 @@ import inspect
 import os
 import signal
 import sys
+import weakref
 from collections.abc import Coroutine, Generator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -171,15 +172,24 @@ def own_adapters(monkeypatch):
     from rafthttp.contrib import clients, members
     from rafthttp.node.member_process.in_thread import end_unasked_members
 
-    shared = []
-    monkeypatch.setattr(clients, "_shared", shared)
+    # Also those that an adapter has replaced: the traceback of a logged error keeps them open.
+    created = weakref.WeakSet()
+
+    def create(kind, *args, **options):
+        client = kind(*args, **options)
+        created.add(client)
+        return client
+
+    monkeypatch.setattr(clients, "Client", functools.partial(create, clients.Client))
+    monkeypatch.setattr(clients, "AsyncClient", functools.partial(create, clients.AsyncClient))
+    monkeypatch.setattr(clients, "_shared", [])
     monkeypatch.setattr(members, "_stand_ins", {})
     with ThreadPoolExecutor(1) as executor:
         monkeypatch.setattr(SyncToAsync, "single_thread_executor", executor)
         yield
-    for caches in (*shared, clients.caches_in_memory()):
-        caches._clients.blocking.close()
-        caches._clients.on_loop._close()
+    in_memory = clients.caches_in_memory()._clients
+    for client in (*created, in_memory.blocking, in_memory.on_loop):
+        client._close()
     end_unasked_members()
 
 

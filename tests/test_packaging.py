@@ -40,6 +40,7 @@ def test_an_application_imports_exactly_the_packages_that_are_always_installed()
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("missing", ["uvicorn", "starlette"])
 def test_the_command_names_what_to_install_when_the_service_is_not_installed(missing: str) -> None:
     done = run(
@@ -78,6 +79,7 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return path
 
 
+@pytest.mark.slow
 def test_the_wheel_holds_the_package_alone(wheel: Path) -> None:
     packed = {name for name in zipfile.ZipFile(wheel).namelist() if ".dist-info/" not in name}
     source = ROOT / "src"

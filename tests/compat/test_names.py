@@ -125,6 +125,7 @@ def test_what_never_existed_is_still_missing():
         warnings_of("from rafthttp.http import Raft")
 
 
+@pytest.mark.slow
 def test_a_program_of_today_does_not_load_the_package():
     program = """
 import asyncio, sys

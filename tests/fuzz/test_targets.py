@@ -25,6 +25,7 @@ from fuzz.targets.rpc import (
     check_requests_memory,
 )
 from fuzz.targets.target import HEAD_SIZE_BYTES
+from harness.sizes import some_quick
 from harness.waiting import PROMPT_SECONDS_MAX
 
 TESTDATA: Final = Path(__file__).parent / "testdata"
@@ -82,7 +83,7 @@ def test_inputs_that_once_caused_an_error(path: Path, endpoint: Endpoint) -> Non
     check(TARGETS[path.parent.name], path.read_bytes(), endpoint)
 
 
-@pytest.mark.parametrize("name", TARGETS)
+@pytest.mark.parametrize("name", some_quick(TARGETS, every=10))
 def test_valid_inputs(name: str, endpoint: Endpoint) -> None:
     for data in TARGETS[name].seeds():
         check(TARGETS[name], data, endpoint)
@@ -163,6 +164,7 @@ def test_many_damaged_inputs(name: str, endpoint: Endpoint) -> None:
     search(name, SOAK_EXAMPLES, endpoint)
 
 
+@pytest.mark.slow
 def test_an_upgrade_is_answered_alike_everywhere(endpoint: Endpoint) -> None:
     """All web servers accept the same upgrade requests."""
     target = TARGETS["endpoint"]

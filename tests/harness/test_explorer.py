@@ -16,6 +16,7 @@ from harness.explorer import (
 from harness.explorer.frozen import freeze, thaw
 from harness.mutants import MUTANTS, Mutant
 from harness.mutants.detection import caught_by_explorer
+from harness.sizes import some_quick
 from rafthttp.raft.types import State
 
 pytestmark = pytest.mark.interpreted
@@ -32,12 +33,13 @@ def test_random_walks_break_no_invariant(name: str) -> None:
     assert explorer.hits > 100 or not explorer.scenario.holders
 
 
-@pytest.mark.parametrize("name", HEALING)
+@pytest.mark.parametrize("name", some_quick(HEALING, every=4))
 def test_a_cluster_recovers_from_any_state(name: str) -> None:
     found = walk_and_heal(Explorer(SCENARIOS[name]), 1, walks=10)
     assert not found.broken, str(found)
 
 
+@pytest.mark.slow
 def test_the_nearest_states_break_no_invariant() -> None:
     explorer = Explorer(SCENARIOS["elections"])
     found = search_all(explorer, 5_000)

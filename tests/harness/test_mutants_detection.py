@@ -44,6 +44,7 @@ def test_a_crash_in_a_link_check_is_no_catch() -> None:
         caught_by_link_check(mutant)
 
 
+@pytest.mark.slow
 def test_a_crash_of_replicas_is_no_catch() -> None:
     with pytest.raises(AssertionError, match="a crash"):
         caught_by_replicas(crashing(Count, "restore"))

@@ -19,6 +19,7 @@ from harness.server_simulator.member import Member
 from harness.server_simulator.patches import deterministic
 from harness.server_simulator.run import TIMEOUT, SimulatedCluster
 from harness.simulator.faults import Faults
+from harness.sizes import some_quick
 from rafthttp.raft.core.durability import Durability
 from rafthttp.raft.types import State
 
@@ -75,7 +76,7 @@ def seconds_to_step_down(seed: int) -> float:
         loop.close()
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", some_quick(range(SEEDS), every=10))
 def test_the_leader_steps_down_within_twice_the_election_timeout(seed: int) -> None:
     """It takes about one election timeout."""
     assert seconds_to_step_down(seed) < 2 * TIMEOUT

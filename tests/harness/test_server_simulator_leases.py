@@ -12,6 +12,7 @@ from harness.server_simulator.application import DefaultHosts
 from harness.server_simulator.cache import cluster_state
 from harness.server_simulator.local_reads import Tally, has_hit
 from harness.server_simulator.runs import simulated
+from harness.sizes import some_quick
 from rafthttp import RaftError
 from rafthttp.features.cache.local import holder
 from rafthttp.raft.raft import leases_of
@@ -99,7 +100,7 @@ def hang_its_disk(site, host):
     host.disk.hung_until = site.loop.now + 10
 
 
-@pytest.mark.parametrize("fault", [kill, power_off, freeze, hang_its_disk])
+@pytest.mark.parametrize("fault", some_quick([kill, power_off, freeze, hang_its_disk], every=4))
 def test_a_lost_holder_stalls_writes_once(run, fault):
     async def scenario(site, leader, follower):
         fault(site, follower)
@@ -163,6 +164,7 @@ def test_only_writes_to_shared_namespaces_wait_for_a_dead_holder(run):
     run(scenario)
 
 
+@pytest.mark.slow
 def test_a_crashed_leader_is_replaced_within_300_ms(run):
     async def scenario(site, leader, follower):
         leader.crash()
@@ -173,6 +175,7 @@ def test_a_crashed_leader_is_replaced_within_300_ms(run):
     run(scenario)
 
 
+@pytest.mark.slow
 def test_an_orderly_stop_of_a_holder_stalls_no_write(run):
     async def scenario(site, leader, follower):
         site.reading.remove(follower)

@@ -19,15 +19,19 @@ from harness.server_simulator.releases.ledger import (
     WRONG_MAJORITY,
 )
 from harness.server_simulator.releases.steps import CHANGES, SCOPES
+from harness.sizes import some_quick
 
 
 @pytest.mark.parametrize(
     "step",
-    [
-        Step(("limit",), "rolling", "stop"),
-        Step(("limit",), "withdrawn", "crash"),
-        Step(("limit",), "restore", "empty"),
-    ],
+    some_quick(
+        [
+            Step(("limit",), "rolling", "stop"),
+            Step(("limit",), "withdrawn", "crash"),
+            Step(("limit",), "restore", "empty"),
+        ],
+        every=3,
+    ),
     ids=lambda step: step.scope,
 )
 def test_another_limit_changes_no_acknowledged_order(step: Step) -> None:

@@ -92,6 +92,7 @@ def test_invalid_addresses(text: str) -> None:
         validation.parse_address(text)
 
 
+@pytest.mark.slow
 @given(st.text())
 def test_valid_ids_and_addresses_need_no_escaping_in_headers(text: str) -> None:
     for parse in (validation.parse_id, validation.parse_address):

@@ -11,6 +11,7 @@ import pytest
 from starlette.applications import Starlette
 from starlette.routing import Mount
 
+from harness.sizes import some_quick
 from rafthttp.admin.access import Guard, JSONLine
 from rafthttp.kv.app import create_app
 from rafthttp.kv.client import KVClient
@@ -296,14 +297,17 @@ async def test_everything_but_health_needs_the_token(services: Any, http: Any) -
 
 @pytest.mark.parametrize(
     ("networks", "headers", "status"),
-    [
-        (["127.0.0.0/8"], {}, 200),
-        (["::1/128", "127.0.0.1/32"], {}, 200),
-        (["10.0.0.0/8"], {}, 403),
-        (["127.0.0.0/8"], {"X-Forwarded-For": "127.0.0.1"}, 403),
-        (["127.0.0.0/8"], {"Forwarded": "for=127.0.0.1"}, 403),
-        (["127.0.0.0/8"], {"Via": "1.1 proxy"}, 403),
-    ],
+    some_quick(
+        [
+            (["127.0.0.0/8"], {}, 200),
+            (["::1/128", "127.0.0.1/32"], {}, 200),
+            (["10.0.0.0/8"], {}, 403),
+            (["127.0.0.0/8"], {"X-Forwarded-For": "127.0.0.1"}, 403),
+            (["127.0.0.0/8"], {"Forwarded": "for=127.0.0.1"}, 403),
+            (["127.0.0.0/8"], {"Via": "1.1 proxy"}, 403),
+        ],
+        every=4,
+    ),
 )
 async def test_other_networks_may_only_use_health(
     services: Any, http: Any, networks: list[str], headers: dict[str, str], status: int
@@ -327,11 +331,20 @@ async def test_pages_of_other_sites_cannot_change_keys(services: Any, http: Any)
 
 @pytest.mark.parametrize(
     ("host", "status"),
-    [
-        *((host, 200) for host in ("127.0.0.1", "[::1]:8101", "localhost:1", "LocalHost.")),
-        *((host, 403) for host in ("evil.example", "evil.example:8101", "127.0.0.1.evil.example")),
-        *((host, 403) for host in ("localhost.evil.example", "", "[evil.example]", "a@127.0.0.1")),
-    ],
+    some_quick(
+        [
+            *((host, 200) for host in ("127.0.0.1", "[::1]:8101", "localhost:1", "LocalHost.")),
+            *(
+                (host, 403)
+                for host in ("evil.example", "evil.example:8101", "127.0.0.1.evil.example")
+            ),
+            *(
+                (host, 403)
+                for host in ("localhost.evil.example", "", "[evil.example]", "a@127.0.0.1")
+            ),
+        ],
+        every=9,
+    ),
 )
 async def test_without_a_token_a_foreign_name_for_this_machine_is_refused(
     services: Any, http: Any, host: str, status: int
@@ -358,6 +371,7 @@ async def test_the_name_of_the_node_and_any_name_with_a_token_are_accepted() -> 
     assert await status("kv.example", "other.example", "t") == 200
 
 
+@pytest.mark.slow
 async def test_a_node_that_stops_lets_another_lead_first(services: Any) -> None:
     async with services(3) as (n1, n2, n3):
         term = n1.node.raft.current_term

@@ -6,6 +6,7 @@ from typing import Any, Self
 import httpx
 import pytest
 
+from harness.sizes import some_quick
 from rafthttp import Outcome, State
 from rafthttp.kv import client as client_module
 from rafthttp.kv.client import KVClient, ServiceError
@@ -65,6 +66,7 @@ async def test_unusual_keys_and_values_are_returned_unchanged(services: Any) -> 
         assert [info async for info in client.list()] == []
 
 
+@pytest.mark.slow
 async def test_the_client_finds_the_other_members_and_works_without_the_first(
     services: Any,
 ) -> None:
@@ -86,6 +88,7 @@ async def test_the_client_finds_the_other_members_and_works_without_the_first(
             assert (errors[-1].outcome, errors[-1].status) == (Outcome.DEFINITE, 503)
 
 
+@pytest.mark.slow
 async def test_the_client_updates_its_list_of_members(
     services: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -123,6 +126,7 @@ async def test_a_node_that_never_answers_is_not_used_first_again(services: Any) 
     frozen.close()
 
 
+@pytest.mark.slow
 async def test_cancelled_calls_lose_no_connections(services: Any) -> None:
     """The pool lost some of them, and with the last of its 100 the client reached nobody."""
     async with services() as (member,), KVClient([member.url]) as client:
@@ -172,7 +176,7 @@ async def test_an_unknown_outcome_is_retried_and_stays_unknown() -> None:
 _PROXYS = b"upstream connect error or disconnect/reset before headers"
 
 
-@pytest.mark.parametrize("status", [500, 502, 503, 504])
+@pytest.mark.parametrize("status", some_quick([500, 502, 503, 504], every=9))
 @pytest.mark.parametrize(
     ("body", "outcome"),
     [
@@ -194,7 +198,7 @@ async def test_only_the_service_itself_can_make_an_outcome_definite(
         assert caught.value.status == status
 
 
-@pytest.mark.parametrize("status", [308, 400, 401, 403, 413])
+@pytest.mark.parametrize("status", some_quick([308, 400, 401, 403, 413], every=3))
 async def test_a_final_refusal_is_not_retried(status: int) -> None:
     async with Stub(response(status)) as stub, KVClient([stub.url]) as client:
         with pytest.raises(ServiceError) as caught:
@@ -204,7 +208,10 @@ async def test_a_final_refusal_is_not_retried(status: int) -> None:
 
 
 @pytest.mark.parametrize(
-    "status_page", [b"nonsense", b"[]", b"{}", b'{"servers": 7}', b'{"servers": [{"id": 1}]}']
+    "status_page",
+    some_quick(
+        [b"nonsense", b"[]", b"{}", b'{"servers": 7}', b'{"servers": [{"id": 1}]}'], every=3
+    ),
 )
 async def test_an_unreadable_status_page_does_not_fail_a_request(status_page: bytes) -> None:
     answers = (response(200, b"v"), response(200, status_page))

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from harness.sizes import some_quick
 from rafthttp import Outcome
 from rafthttp.kv.client import KVClient, ServiceError
 
@@ -44,7 +45,7 @@ def response(status: int, body: bytes = b"", *headers: str) -> bytes:
     return "\r\n".join(lines).encode() + b"\r\n\r\n" + body
 
 
-@pytest.mark.parametrize("operation", ["put", "delete"])
+@pytest.mark.parametrize("operation", some_quick(["put", "delete"], every=4))
 @pytest.mark.parametrize(
     "answer",
     [
@@ -84,7 +85,7 @@ _PAGES = [
 ]
 
 
-@pytest.mark.parametrize("page", _PAGES)
+@pytest.mark.parametrize("page", some_quick(_PAGES, every=10))
 async def test_responses_of_other_servers_are_reported_as_such(page: bytes) -> None:
     asks: list[Callable[[KVClient], Awaitable[Any]]] = [
         KVClient.status,
@@ -101,6 +102,7 @@ async def test_responses_of_other_servers_are_reported_as_such(page: bytes) -> N
             assert str(caught.value) == f"{url} answered 200: {STRANGE}"
 
 
+@pytest.mark.slow
 async def test_a_status_with_a_field_of_another_type_is_refused() -> None:
     fields = {
         "id": "n1",

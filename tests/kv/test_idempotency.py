@@ -100,6 +100,7 @@ async def test_a_session_numbers_its_writes(services: Any, http: Any) -> None:
         assert (await client.get("/kv/a")).content == b"1"
 
 
+@pytest.mark.slow
 async def test_the_client_opens_a_session_for_more_than_one_write(services: Any) -> None:
     async with services(size=2) as members, KVClient([members[1].url]) as client:
         before = members[0].node.raft.last_index
@@ -133,6 +134,7 @@ async def test_a_number_used_again_for_another_write_is_refused(services: Any, h
         assert member.node.state.values.get("b") is None
 
 
+@pytest.mark.slow
 async def test_clients_can_use_the_same_key_without_meeting(
     services: Any, http: Any, tmp_path: Path
 ) -> None:

@@ -59,6 +59,7 @@ async def test_a_repeat_gets_the_first_answer(services: Any, http: Any) -> None:
         assert await create("lost") == 412
 
 
+@pytest.mark.slow
 async def test_the_counter_of_the_documentation_loses_no_visit(services: Any) -> None:
     code = block("docs/reference/key-value-api.md", "visits")
     async with services(3, election_timeout=1) as members, KVClient([members[0].url]) as client:
@@ -66,6 +67,7 @@ async def test_the_counter_of_the_documentation_loses_no_visit(services: Any) ->
         assert await client.get("visits") == b"6"
 
 
+@pytest.mark.slow
 async def test_the_command_line_fails_if_a_condition_does_not_hold(services: Any) -> None:
     async with services() as (member,):
         for command, code in (

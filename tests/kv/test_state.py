@@ -73,6 +73,7 @@ def test_pages_put_together_are_the_whole_list(keys: set[str], prefix: str, limi
     assert found == [KeyInfo(key, 1) for key in sorted(keys) if key.startswith(prefix)]
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(st.dictionaries(TEXT, st.binary(max_size=20), max_size=20))
 def test_a_snapshot_restores_to_the_same(values: dict[str, bytes]) -> None:
@@ -91,6 +92,7 @@ def test_later_changes_are_not_in_a_snapshot() -> None:
     assert fsm.application.values == {"a": b"1"}
 
 
+@pytest.mark.slow
 def test_a_damaged_snapshot_is_refused_and_the_old_state_stays() -> None:
     whole, fsm = written(filled({"a": b"12345"})), filled({"old": b"state"})
     content = b"\x91\xa1a\x91\xc4\x0512345"
@@ -106,6 +108,7 @@ def test_a_damaged_snapshot_is_refused_and_the_old_state_stays() -> None:
         assert fsm.application.values == {"old": b"state"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("count", "size"),
     [

@@ -53,6 +53,7 @@ async def test_a_watch_resumes_on_another_node(services: Any) -> None:
             assert (await anext(events)).type == "reset"
 
 
+@pytest.mark.slow
 async def test_a_client_with_a_hundred_watches_can_still_write(services: Any) -> None:
     async with (
         services() as (member,),
@@ -66,6 +67,7 @@ async def test_a_client_with_a_hundred_watches_can_still_write(services: Any) ->
         assert {(await anext(events)).key for events in watches} == {"a"}
 
 
+@pytest.mark.slow
 async def test_a_quiet_watch_gets_the_last_index_and_ends_without_a_quorum(
     services: Any, http: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -85,6 +87,7 @@ async def test_a_quiet_watch_gets_the_last_index_and_ends_without_a_quorum(
         assert (await client.get("/kv?watch")).status_code == 503
 
 
+@pytest.mark.slow
 async def test_writes_without_an_event_cause_no_reset(
     services: Any, http: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -161,6 +164,7 @@ async def test_a_watch_ends_when_its_client_is_closed(services: Any) -> None:
             await waiting
 
 
+@pytest.mark.slow
 async def test_watches_that_begin_among_writes_get_each_later_write_once(
     services: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -195,6 +199,7 @@ async def test_a_head_request_ends_and_frees_its_connection(services: Any, http:
         assert (await client.put("/kv/a")).status_code == 204  # on the same connection
 
 
+@pytest.mark.slow
 async def test_watches_copy_no_large_value(services: Any) -> None:
     value = bytes(1 << 20)
     async with services() as (member,), KVClient([member.url]) as client, AsyncExitStack() as stack:

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from harness.sizes import some_quick
 from harness.typed_members import Members
 from harness.waiting import until
 from rafthttp import ShutdownError, StateMachine, command
@@ -187,7 +188,7 @@ async def test_a_filter_that_must_be_awaited_is_refused(copy):
         await task
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", some_quick(range(5), every=5))
 @pytest.mark.parametrize("has_thread", [False, True])
 async def test_each_reader_gets_what_it_wants_once_and_in_order(copy, seed, has_thread):
     rng, first, written = random.Random(seed), copy.fsm.history.index, []

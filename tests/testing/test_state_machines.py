@@ -11,6 +11,7 @@ from typing import Any, BinaryIO
 import pytest
 
 from harness.pages import blocks
+from harness.sizes import some_quick
 from rafthttp import FSM, BytesSnapshot, ConfigError, Configuration, FSMSnapshot, Log
 from rafthttp.raft import Index
 from rafthttp.testing import simulate
@@ -151,32 +152,38 @@ def test_a_deterministic_state_machine_passes(machine: type[FSM]) -> None:
 
 @pytest.mark.parametrize(
     ("machine", "message"),
-    [
-        (Random, r"Random is not deterministic: the result of command \d+, b'.*', is \d+ on one"),
-        (WallTime, r"WallTime is not deterministic: after command \d+ the state is b'.*'"),
-        (
-            SortedOnRestore,
-            r"SortedOnRestore is not deterministic|SortedOnRestore has another state",
-        ),
-        (
-            SetOrder,
-            r"SetOrder is not deterministic: the result of b'.*' is .* another PYTHONHASHSEED",
-        ),
-        (
-            Forgets,
-            r"Forgets is not deterministic: the result .* something that a snapshot leaves out",
-        ),
-        (
-            HalfRestored,
-            r"HalfRestored has another state after snapshot and restore: at command \d+",
-        ),
-        (
-            SharedSnapshot,
-            r"SharedSnapshot has another state after snapshot and restore: at command \d+",
-        ),
-        (CannotRestore, r"no such snapshot.*seed \d+"),
-        (Unordered, r"If equal states may write different bytes, pass state="),
-    ],
+    some_quick(
+        [
+            (
+                Random,
+                r"Random is not deterministic: the result of command \d+, b'.*', is \d+ on one",
+            ),
+            (WallTime, r"WallTime is not deterministic: after command \d+ the state is b'.*'"),
+            (
+                SortedOnRestore,
+                r"SortedOnRestore is not deterministic|SortedOnRestore has another state",
+            ),
+            (
+                SetOrder,
+                r"SetOrder is not deterministic: the result of b'.*' is .* another PYTHONHASHSEED",
+            ),
+            (
+                Forgets,
+                r"Forgets is not deterministic: the result .* something that a snapshot leaves out",
+            ),
+            (
+                HalfRestored,
+                r"HalfRestored has another state after snapshot and restore: at command \d+",
+            ),
+            (
+                SharedSnapshot,
+                r"SharedSnapshot has another state after snapshot and restore: at command \d+",
+            ),
+            (CannotRestore, r"no such snapshot.*seed \d+"),
+            (Unordered, r"If equal states may write different bytes, pass state="),
+        ],
+        every=7,
+    ),
 )
 def test_the_error_names_the_state_machine_and_the_problem(
     machine: type[FSM], message: str
@@ -191,6 +198,7 @@ def test_the_error_names_the_state_machine_and_the_problem(
             simulate(machine, commands, seeds=[int(found[1])])
 
 
+@pytest.mark.slow
 def test_a_function_may_return_the_part_of_the_state_that_must_be_equal() -> None:
     simulate(Unordered, commands, state=lambda fsm: vars(fsm)["counts"], seeds=5)
 

@@ -87,6 +87,7 @@ async def test_an_operator_reads_revives_and_purges_and_sees_only_text(tmp_path,
         assert (await run("queue", "limit", "1MB", "mial"))[0].startswith("There is no queue mial")
 
 
+@pytest.mark.slow
 async def test_the_key_of_administrators_sets_limits_and_another_secret_does_not(tmp_path, capsys):
     async with operating(tmp_path, capsys) as (operator, _):
         run, put = operator.run, calls.put("mail", bytes(500))

@@ -73,6 +73,7 @@ async def test_a_member_warns_once_that_it_cannot_go_back(tmp_path, caplog, monk
     assert await run() == []
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks")
 @pytest.mark.parametrize("is_killed", [False, True])
 async def test_a_forked_process_checks_a_large_state(tmp_path, caplog, monkeypatch, is_killed):
@@ -152,6 +153,7 @@ async def test_an_outdated_check_is_repeated_when_the_last_member_is_there(
         await nodes.close()
 
 
+@pytest.mark.slow
 async def test_a_state_that_format_2_cannot_keep_is_named_and_a_release_can_mend_it(
     tmp_path, caplog, monkeypatch
 ):

@@ -214,6 +214,7 @@ class Counted(Decimal):
         return Decimal(cls.made)
 
 
+@pytest.mark.slow
 def test_what_was_never_stable_in_a_schema_matches_anything():
     @dataclass
     class Order:

@@ -7,6 +7,7 @@ import msgspec
 import pytest
 from sortedcontainers import SortedDict
 
+from harness.sizes import some_quick
 from harness.typed_members import Members
 from rafthttp import StateMachine
 
@@ -33,17 +34,20 @@ def reordered() -> OrderedDict[str, str]:
 
 @pytest.mark.parametrize(
     ("kind", "default", "value", "pieces"),
-    [
-        (Page, Page(title="", text=""), Page(title="a", text=LONG), 1),
-        (Page | None, None, Page(title="a", text=LONG), 1),
-        (Pair[int, str], Pair(first=0, second=""), Pair(first=1, second="a"), 1),
-        (Annotated[list[str], msgspec.Meta(min_length=2)], ["", ""], [LONG, ""], 1),
-        (list[str] | None, None, [LONG, ""], 2),
-        (Annotated[list[str], msgspec.Meta(description="a")], [], [LONG, ""], 2),
-        (Any, None, {"b": LONG, "a": ""}, 2),
-        (OrderedDict[str, str], OrderedDict[str, str](), reordered(), 2),
-        (SortedDict[str, str], SortedDict[str, str](), SortedDict(b=LONG, a=""), 2),
-    ],
+    some_quick(
+        [
+            (Page, Page(title="", text=""), Page(title="a", text=LONG), 1),
+            (Page | None, None, Page(title="a", text=LONG), 1),
+            (Pair[int, str], Pair(first=0, second=""), Pair(first=1, second="a"), 1),
+            (Annotated[list[str], msgspec.Meta(min_length=2)], ["", ""], [LONG, ""], 1),
+            (list[str] | None, None, [LONG, ""], 2),
+            (Annotated[list[str], msgspec.Meta(description="a")], [], [LONG, ""], 2),
+            (Any, None, {"b": LONG, "a": ""}, 2),
+            (OrderedDict[str, str], OrderedDict[str, str](), reordered(), 2),
+            (SortedDict[str, str], SortedDict[str, str](), SortedDict(b=LONG, a=""), 2),
+        ],
+        every=9,
+    ),
 )
 def test_a_field_is_split_only_if_its_parts_can_be_read(
     kind: Any, default: Any, value: Any, pieces: int

@@ -11,6 +11,7 @@ import msgspec
 import pytest
 from pydantic import BaseModel, Field, RootModel
 
+from harness.sizes import some_quick
 from harness.typed_members import Members
 from rafthttp import StateMachine
 from rafthttp.compat.format1.unusual_values import decode_unusual
@@ -91,30 +92,33 @@ def restored(kind: Any, value: object) -> object:
 
 @pytest.mark.parametrize(
     ("kind", "value"),
-    [
-        (int, HUGE),
-        (int, True),
-        (float, 10**400),
-        (str, "\ud83d\ude00\ud800"),
-        (list[int], [*range(10_001), -HUGE]),
-        (list[str], ["a", None]),
-        (Annotated[str, msgspec.Meta(max_length=1)], "long"),
-        (Counts, [-1]),
-        (dict[str, int], {"\ud800": 2 * HUGE - 1}),
-        (dict[tuple[int, Colour], int], {(True, Colour.RED): HUGE}),
-        (dict[Account, int], {Account(1): HUGE, Account(-1): 0}),
-        (dict[str, Account], {"a": Account(HUGE), "b": Account(0)}),
-        (tuple[Account, ...], (Account(-1),)),
-        (list[Item], [item(stock=HUGE), item(picture=b"\xff")]),
-        (list[Item], [item(stock=-1), item()]),
-        (Checked, Checked(0).take(1)),
-        (Checked, Checked(0).take(HUGE)),
-        (list[Stocks], [Stocks.model_construct([-1])]),
-        (Point, Point(-1, Colour.RED)),
-        (Page, Page(views=-1, colour=Colour.RED)),
-        (list[Cat | Dog], [Dog(-1), Cat(HUGE)]),
-        (list[Any], [HUGE, NOON, {(1, (2,)): [b"a"]}]),
-    ],
+    some_quick(
+        [
+            (int, HUGE),
+            (int, True),
+            (float, 10**400),
+            (str, "\ud83d\ude00\ud800"),
+            (list[int], [*range(10_001), -HUGE]),
+            (list[str], ["a", None]),
+            (Annotated[str, msgspec.Meta(max_length=1)], "long"),
+            (Counts, [-1]),
+            (dict[str, int], {"\ud800": 2 * HUGE - 1}),
+            (dict[tuple[int, Colour], int], {(True, Colour.RED): HUGE}),
+            (dict[Account, int], {Account(1): HUGE, Account(-1): 0}),
+            (dict[str, Account], {"a": Account(HUGE), "b": Account(0)}),
+            (tuple[Account, ...], (Account(-1),)),
+            (list[Item], [item(stock=HUGE), item(picture=b"\xff")]),
+            (list[Item], [item(stock=-1), item()]),
+            (Checked, Checked(0).take(1)),
+            (Checked, Checked(0).take(HUGE)),
+            (list[Stocks], [Stocks.model_construct([-1])]),
+            (Point, Point(-1, Colour.RED)),
+            (Page, Page(views=-1, colour=Colour.RED)),
+            (list[Cat | Dog], [Dog(-1), Cat(HUGE)]),
+            (list[Any], [HUGE, NOON, {(1, (2,)): [b"a"]}]),
+        ],
+        every=10,
+    ),
     ids=lambda value: ascii(value)[:30],
 )
 def test_a_value_comes_back_as_the_command_left_it(kind: Any, value: object) -> None:
@@ -131,6 +135,7 @@ def test_a_snapshot_that_could_not_be_restored_is_not_completed() -> None:
         fsm.snapshot().persist(io.BytesIO())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [-1, HUGE])
 def test_an_extension_from_a_client_does_not_become_a_number(number: int) -> None:
     value = (number, [msgspec.msgpack.Ext(code, b"\x01") for code in (0, 1)])
@@ -141,7 +146,7 @@ def test_an_object_of_another_release_gets_the_fields_of_this_one() -> None:
     assert decode_unusual(ENCODER.encode({"balance": -1, "new": 1}), Account) == Account(-1)
 
 
-@pytest.mark.parametrize("kind", [int, Page, Item, list[int], Point])
+@pytest.mark.parametrize("kind", some_quick([int, Page, Item, list[int], Point], every=4))
 def test_an_object_of_another_class_is_not_guessed(kind: Any) -> None:
     with pytest.raises(TypeError, match="the field content of Machine"):
         restored(list[kind], [[Account(1)]] if kind is Item else [Account(1)])

@@ -69,6 +69,7 @@ def test_a_valid_query_makes_its_change_and_an_invalid_one_none(
     assert outcome.changes == ((kind, server_id.decode(), (address or b"").decode()),)
 
 
+@pytest.mark.slow
 @settings(deadline=None, max_examples=100)
 @given(
     st.sampled_from(SERVERS),

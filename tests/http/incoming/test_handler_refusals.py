@@ -10,6 +10,7 @@ from aiohttp import web
 
 from harness.servers.aiohttp import aiohttp_server
 from harness.servers.endpoints import PATIENCE_SECONDS, ServerKind, raw_connection
+from harness.sizes import some_quick
 from rafthttp.http.incoming import budgets as bodies
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.security.access import PeerInfo, Principal, Refusal
@@ -58,7 +59,7 @@ def patience(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(bodies, "DRAIN_SECONDS", PATIENCE_SECONDS)
 
 
-@pytest.mark.parametrize("length", HEADS)
+@pytest.mark.parametrize("length", some_quick(HEADS, every=3))
 async def test_the_body_of_a_refused_request_is_not_kept_in_memory(
     any_kind: ServerKind, length: str
 ) -> None:

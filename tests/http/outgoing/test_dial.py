@@ -13,6 +13,7 @@ import pytest
 import trustme
 
 from harness.servers.endpoints import EchoReceiver, RecordingReceiver, ServerKind, raw_connection
+from harness.sizes import some_quick
 from harness.waiting import until
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.layer import Layer
@@ -140,7 +141,9 @@ async def test_the_error_names_an_untrusted_certificate_or_a_server_without_tls(
         assert "the server at this port does not speak TLS" in await here.refusal()
 
 
-@pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
+@pytest.mark.parametrize(
+    "version", some_quick([ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3], every=6)
+)
 @pytest.mark.parametrize("shown", ["none", "of another authority"])
 async def test_a_refused_client_certificate_is_explained(
     on_loop: ServerKind, authority: Any, version: ssl.TLSVersion, shown: str

@@ -12,6 +12,7 @@ import pytest
 from harness.servers.endpoints import EchoReceiver, RecordingReceiver
 from harness.servers.table import SERVERS, TlsFiles
 from harness.servers.web_servers import served
+from harness.sizes import some_quick
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.layer import Layer
 from rafthttp.http.outgoing.dial import dial_tcp, dial_tls
@@ -127,7 +128,7 @@ def test_the_table_names_every_server() -> None:
     assert list(rows()) == list(SERVERS)
 
 
-@pytest.mark.parametrize(("server", "column", "expected"), CELLS)
+@pytest.mark.parametrize(("server", "column", "expected"), some_quick(CELLS, every=5))
 async def test_streams_and_certificates_work_as_the_page_says(
     server: str, column: str, expected: str, tls: TlsFiles, tmp_path: Path
 ) -> None:

@@ -189,6 +189,7 @@ async def test_a_large_write_goes_out_in_pieces_as_the_connection_takes_them(
     await sender.until_ended()
 
 
+@pytest.mark.slow
 async def test_urgent_bytes_are_sent_before_buffered_ones(on_loop: ServerKind) -> None:
     one, two = await connected_pair()
     sender = RecordingReceiver(one)

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from websockets.frames import Frame, Opcode
 from websockets.protocol import CLIENT, SERVER, Protocol
 
+from harness.sizes import some_quick
 from rafthttp.http.headers import Headers
 from rafthttp.http.messages import Request
 from rafthttp.http.streams.handshake import ClientHandshake
@@ -188,7 +189,7 @@ def test_invalid_websocket_upgrades_are_refused(
 # -- frames
 
 
-@pytest.mark.parametrize("is_client", [True, False], ids=["client", "server"])
+@pytest.mark.parametrize("is_client", some_quick([True, False], every=4), ids=["client", "server"])
 def test_frames_carry_the_bytes_of_the_stream(is_client: bool, cut: Cut) -> None:
     here, there = Framing(is_client=is_client), Framing(is_client=not is_client)
     sent = here.send(b"one") + here.send(b"") + here.ping() + here.send(b"x" * 70_000)
@@ -199,6 +200,7 @@ def test_frames_carry_the_bytes_of_the_stream(is_client: bool, cut: Cut) -> None
     assert not there.ended
 
 
+@pytest.mark.slow
 @settings(deadline=None)  # others may have the processor
 @given(
     # None stands for a write of 70,000 bytes, which a report could not show.

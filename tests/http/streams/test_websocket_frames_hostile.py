@@ -18,6 +18,7 @@ from hypothesis import strategies as st
 
 from fuzz.targets.frames import frame
 from harness.servers.endpoints import RecordingReceiver, raw_connection, uvicorn_server
+from harness.sizes import some_quick
 from harness.waiting import PROMPT_SECONDS_MAX, TIMEOUT_SECONDS, until
 from rafthttp.http import raft_protocol
 from rafthttp.http.incoming.asgi_websocket import AsgiStream
@@ -56,7 +57,7 @@ def hostile_frames(seed: int) -> bytes:
     return bytes(octets)
 
 
-@pytest.mark.parametrize("ws", ["none", "websockets-sansio", "wsproto"])
+@pytest.mark.parametrize("ws", some_quick(["none", "websockets-sansio", "wsproto"], every=3))
 async def test_random_frames_deliver_bytes_in_order_or_end_the_stream(
     ws: str, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -114,6 +115,7 @@ _MESSAGES: st.SearchStrategy[Message] = st.one_of(
 )
 
 
+@pytest.mark.slow
 @settings(deadline=None, max_examples=100)
 @given(st.lists(_MESSAGES, max_size=8))
 def test_random_asgi_messages_deliver_bytes_in_order_or_end_the_stream(

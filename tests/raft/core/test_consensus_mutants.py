@@ -54,6 +54,7 @@ def test_a_stale_read_of_a_simulated_host_reveals_the_mutant(mutant: Mutant) -> 
     assert caught_by_hosts(mutant) is not None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mutant", [m for m in MUTANTS if m.in_replicas], ids=lambda m: m.name)
 def test_differing_replicas_reveal_the_mutant(mutant: Mutant) -> None:
     difference = caught_by_replicas(mutant)

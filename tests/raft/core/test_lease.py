@@ -121,6 +121,7 @@ def test_heartbeats_sent_before_a_suspend_do_not_renew_a_lease() -> None:
     assert not lease.holds(1100, [b, c], 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "batch", [0, *(pytest.param(n, marks=pytest.mark.slow) for n in range(1, 4))]
 )

@@ -16,6 +16,7 @@ import pytest
 
 from harness.faulty_store import FaultyStore
 from harness.memory_cluster import MemoryCluster, Recorder
+from harness.sizes import some_quick
 from harness.waiting import until
 from rafthttp.raft.core.messages import HardState
 from rafthttp.raft.errors import (
@@ -100,7 +101,7 @@ def small_reserve(monkeypatch: pytest.MonkeyPatch) -> None:
 # -- what it is for
 
 
-@pytest.mark.parametrize("stores", ["memory", "disk"])
+@pytest.mark.parametrize("stores", some_quick(["memory", "disk"], every=5))
 @pytest.mark.parametrize("snapshots", [0, 1, 2])
 async def test_one_of_three_members_is_recovered_alone(
     tmp_path: Path, stores: str, snapshots: int

@@ -243,6 +243,7 @@ def test_deleted_entries_are_not_taken_for_lost_ones(tmp_path: Path, last: int) 
         assert content(data_dir) == expected
 
 
+@pytest.mark.slow
 def test_every_older_mark_is_accepted_and_every_newer_one_refused(tmp_path: Path) -> None:
     """For the files after each commit of a history, with the mark of each other commit."""
     chosen = random.Random(3)

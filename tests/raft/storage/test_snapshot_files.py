@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 from harness.newest_snapshot import open_newest
+from harness.sizes import some_quick
 from rafthttp.raft.errors import CorruptSnapshotError, DataDirectoryError, StorageError
 from rafthttp.raft.storage import snapshot_meta
 from rafthttp.raft.storage.memory import MemorySnapshotStore
@@ -295,7 +296,7 @@ DAMAGES: dict[str, Damage] = {
 }
 
 
-@pytest.mark.parametrize("damage", DAMAGES)
+@pytest.mark.parametrize("damage", some_quick(DAMAGES, every=3))
 def test_the_snapshot_before_a_damaged_one_is_used(
     tmp_path: Path, damage: str, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -492,6 +493,7 @@ def test_there_is_a_snapshot_at_every_moment_while_a_newer_one_replaces_it(
     assert 0 not in listed
 
 
+@pytest.mark.slow
 def test_cancel_waits_for_a_running_write(tmp_path: Path) -> None:
     """A worker thread continues to write when the task that waits for it is cancelled."""
     store = snapshots(tmp_path)

@@ -271,6 +271,7 @@ if __name__ == "__main__":
         fork_and_die(Path(sys.argv[2]))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("disk", ["size=80m"], indirect=True)
 def test_a_snapshot_that_does_not_fit_leaves_room_for_the_log(disk: Path) -> None:
     """A server that cannot write its log stops, and would stop again at the next snapshot."""

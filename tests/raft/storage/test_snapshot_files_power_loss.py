@@ -23,6 +23,7 @@ from typing import Any
 import pytest
 
 from harness.power_loss import KINDS, Write, surviving
+from harness.sizes import some_quick
 from rafthttp.raft.errors import CorruptSnapshotError
 from rafthttp.raft.storage import snapshot_sink
 from rafthttp.raft.storage.snapshot_files import FileSnapshotStore
@@ -339,7 +340,9 @@ def test_the_newest_snapshot_is_not_lost_by_a_power_loss_at_any_write(
     assert len(outcomes) > len(KINDS), outcomes
 
 
-@pytest.mark.parametrize("missing", [STATE_FILE, META_FILE, PARTIAL_SUFFIX, "snapshots", "data"])
+@pytest.mark.parametrize(
+    "missing", some_quick([STATE_FILE, META_FILE, PARTIAL_SUFFIX, "snapshots", "data"], every=5)
+)
 def test_a_missing_flush_of_a_file_or_directory_would_be_noticed(
     tmp_path: Path, missing: str
 ) -> None:

@@ -55,6 +55,7 @@ def test_checkpoints_are_done_only_when_due(tmp_path: Path) -> None:
     store.close()
 
 
+@pytest.mark.slow
 def test_the_write_ahead_log_is_overwritten_after_a_checkpoint(tmp_path: Path) -> None:
     """After `kill -9`, the old data behind its end are not read."""
     store = SqliteStore.open(tmp_path / "data", N1)
@@ -181,6 +182,7 @@ def test_sqlite_does_no_automatic_checkpoints(tmp_path: Path) -> None:
     store.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at_open", [False, True])
 def test_files_become_small_again_after_a_burst_of_entries(tmp_path: Path, at_open: bool) -> None:
     store = SqliteStore.open(tmp_path, N1)

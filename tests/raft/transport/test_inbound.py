@@ -11,6 +11,7 @@ from typing import Any
 import msgpack
 import pytest
 
+from harness.sizes import some_quick
 from harness.waiting import until
 from rafthttp.raft.errors import PeerUnreachableError
 from rafthttp.raft.transport.inbound import OUTSTANDING_MAX
@@ -56,7 +57,7 @@ def _logged(caplog: pytest.LogCaptureFixture) -> list[logging.LogRecord]:
     return [r for r in caplog.records if r.name == "rafthttp.transport"]
 
 
-@pytest.mark.parametrize("piece_bytes", [0, 1])
+@pytest.mark.parametrize("piece_bytes", some_quick([0, 1], every=4))
 async def test_recorded_requests_of_a_go_member_are_understood(
     raw_client: Make, piece_bytes: int
 ) -> None:
@@ -133,6 +134,7 @@ async def test_an_unsupported_protocol_version_is_refused(raw_client: Make, vers
         assert len(node.server.requests) == 2
 
 
+@pytest.mark.slow
 async def test_a_peer_may_have_a_bounded_number_of_requests_without_an_answer(
     raw_client: Make,
 ) -> None:

@@ -11,6 +11,7 @@ from collections.abc import Callable
 import msgpack
 import pytest
 
+from harness.sizes import some_quick
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ConfigError, FrameTooLargeError, ProtocolError
 from rafthttp.raft.types import LogType, ServerAddress, ServerID
@@ -153,7 +154,7 @@ def test_a_megabyte_of_empty_values_takes_little_time(octets: bytes) -> None:
     assert time.process_time() - began < 0.5
 
 
-@pytest.mark.parametrize("octets", _NOTHING)
+@pytest.mark.parametrize("octets", some_quick(_NOTHING, every=4))
 def test_a_megabyte_of_empty_values_takes_little_memory(octets: bytes) -> None:
     tracemalloc.start()
     before = tracemalloc.get_traced_memory()[0]
@@ -179,6 +180,7 @@ def test_missing_fields_of_entries_count_against_the_limit() -> None:
     assert _refused(of_an_old_go(4097)) == "WireLimits.elements_max"
 
 
+@pytest.mark.slow
 def test_64_entries_of_1_mib_are_accepted() -> None:
     records = [
         encode_log(index, 3, LogType.COMMAND, bytes([index]) * (1 << 20), b"", 7)
@@ -248,7 +250,7 @@ def _of_unknown(count: int) -> bytes:
     return b"\x01" + packed
 
 
-@pytest.mark.parametrize("make", [_of_entries, _of_one_entry, _of_unknown])
+@pytest.mark.parametrize("make", some_quick([_of_entries, _of_one_entry, _of_unknown], every=3))
 def test_decoding_byte_by_byte_takes_linear_time(make: Callable[[int], bytes]) -> None:
     """Eight times the bytes take eight times the work, not sixty-four."""
     small, large = make(100), make(800)

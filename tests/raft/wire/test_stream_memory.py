@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from fuzz.targets.rpc import peak_bytes, peak_bytes_max
 from harness.entries import entries_of
+from harness.sizes import some_quick
 from rafthttp.raft.errors import ProtocolError
 from rafthttp.raft.types import LogType, ServerAddress, ServerID
 from rafthttp.raft.wire.entries import encode_log
@@ -187,7 +188,7 @@ def test_responses_take_little_more_memory_than_their_bytes(
     assert peak_bytes(decoder, _pieces(data, piece), keep=False) <= peak_bytes_max(len(data))
 
 
-@pytest.mark.parametrize("kind", sorted(_LARGE_RESPONSES))
+@pytest.mark.parametrize("kind", some_quick(sorted(_LARGE_RESPONSES), every=3))
 def test_the_responses_of_the_memory_test_are_what_their_names_say(kind: str) -> None:
     """All of them are complete responses, or raise a ProtocolError."""
     rpc, make = _LARGE_RESPONSES[kind]

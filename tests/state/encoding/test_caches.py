@@ -7,6 +7,7 @@ import pytest
 from django.utils import functional
 from werkzeug import utils
 
+from harness.sizes import some_quick
 from harness.typed_members import Members
 from rafthttp import StateMachine, command, query
 
@@ -33,7 +34,7 @@ def memo(function):
 CACHES = [functools.cached_property, functional.cached_property, utils.cached_property, Lazy, memo]
 
 
-@pytest.mark.parametrize("is_inherited", [False, True])
+@pytest.mark.parametrize("is_inherited", some_quick([False, True], every=3))
 @pytest.mark.parametrize("cached", CACHES)
 def test_a_cached_property_is_always_current(cached, is_inherited):
     class Sums(*(() if is_inherited else (StateMachine,))):
@@ -68,7 +69,7 @@ WRITES = [
 ]
 
 
-@pytest.mark.parametrize(("make", "write"), WRITES)
+@pytest.mark.parametrize(("make", "write"), some_quick(WRITES, every=3))
 @pytest.mark.parametrize("cached", CACHES)
 def test_a_write_into_a_cached_property_is_refused_by_name(cached, make, write):
     class Visits(StateMachine):

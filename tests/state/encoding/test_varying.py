@@ -8,6 +8,7 @@ from datetime import datetime
 import msgspec
 import pytest
 
+from harness.sizes import some_quick
 from harness.typed_members import Members
 from harness.waiting import until
 from rafthttp import Node, ReplicaFailedError, StateMachine, command
@@ -164,7 +165,7 @@ def release(default, **options):
     return Shop, Order
 
 
-@pytest.mark.parametrize("format_number", [1, 2])
+@pytest.mark.parametrize("format_number", some_quick([1, 2], every=8))
 @pytest.mark.parametrize(
     "typed", [str, str.lower, lambda text: f' "{text.replace(",", ", ")}," ', lambda t: t + " a.b"]
 )

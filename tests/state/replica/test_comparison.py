@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from pydantic import BaseModel
 from sortedcontainers import SortedDict
 
+from harness.sizes import some_quick
 from harness.typed_members import Members
 from harness.waiting import until
 from rafthttp import StateMachine, command
@@ -75,7 +76,7 @@ def tree(rng, leaves, depth=3):
     )
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", some_quick(range(30), every=10))
 def test_a_difference_is_found_wherever_it_is(seed):
     members, leaves = Members(Store, Store), []
     for member in members.members:
@@ -89,13 +90,16 @@ def test_a_difference_is_found_wherever_it_is(seed):
 
 @pytest.mark.parametrize(
     ("one", "other"),
-    [
-        (5, 5.0),
-        (1, True),
-        ([1], (1,)),
-        ({"a": 1, "b": 2}, {"b": 2, "a": 1}),
-        (deque(maxlen=1), deque()),
-    ],
+    some_quick(
+        [
+            (5, 5.0),
+            (1, True),
+            ([1], (1,)),
+            ({"a": 1, "b": 2}, {"b": 2, "a": 1}),
+            (deque(maxlen=1), deque()),
+        ],
+        every=4,
+    ),
 )
 def test_values_that_are_equal_but_behave_differently_differ(one, other):
     members = Members(Store, Store)
@@ -209,7 +213,7 @@ def readers(monkeypatch):
     return made
 
 
-@pytest.mark.parametrize("make", SHAPES)
+@pytest.mark.parametrize("make", some_quick(SHAPES, every=10))
 def test_each_entry_is_bounded_and_the_work_grows_as_the_state_does(make, readers, monkeypatch):
     monkeypatch.setattr(comparison, "WORK_MAX", 4000)
 
@@ -237,7 +241,7 @@ def test_an_entry_is_bounded_when_the_state_has_grown_since_it_was_planned(reade
     assert comparison.WORK_MAX < readers[-1].work < 3 * comparison.WORK_MAX
 
 
-@pytest.mark.parametrize("make", SHAPES)
+@pytest.mark.parametrize("make", some_quick(SHAPES, every=4))
 def test_the_whole_checksum_reads_each_object_once(make, monkeypatch):
     members, read, opened = Members(Store), [], checksums.opened
     members.first.state.content = make(600)
@@ -260,7 +264,7 @@ def reachable(root):
     return waiting
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", some_quick(range(20), every=10))
 def test_graphs_are_equal_whatever_they_share_and_differ_by_one_scalar(seed):
     rng, members = random.Random(seed), Members(Store)
     members.call(Store.add_guest)
@@ -288,12 +292,15 @@ def test_graphs_are_equal_whatever_they_share_and_differ_by_one_scalar(seed):
 
 @pytest.mark.parametrize(
     "make",
-    [
-        lambda last: {(*range(100), last): 0},
-        lambda last: "x" * 300_000 + str(last) + "x" * 999,
-        lambda last: bytearray([last]) + bytes(300_000),
-        lambda last: {key: [last * (key == 7), *range(40)] for key in range(100)},
-    ],
+    some_quick(
+        [
+            lambda last: {(*range(100), last): 0},
+            lambda last: "x" * 300_000 + str(last) + "x" * 999,
+            lambda last: bytearray([last]) + bytes(300_000),
+            lambda last: {key: [last * (key == 7), *range(40)] for key in range(100)},
+        ],
+        every=3,
+    ),
 )
 def test_a_difference_is_found_in_large_keys_texts_and_items(make):
     members = Members(Store, Store)
@@ -335,6 +342,7 @@ class Reviews(StateMachine):
         return self.price
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("function", "is_equal"), [(Reviews.review, True), (Reviews.tag, False)])
 def test_after_format_1_only_changed_values_count(function, is_equal):
     members = Members(Reviews, format_number=1)
@@ -349,7 +357,9 @@ def test_after_format_1_only_changed_values_count(function, is_equal):
     assert sweep(members)[0] is is_equal
 
 
-@pytest.mark.parametrize("make", [dict, OrderedDict, SortedDict, lambda pairs: deque(dict(pairs))])
+@pytest.mark.parametrize(
+    "make", some_quick([dict, OrderedDict, SortedDict, lambda pairs: deque(dict(pairs))], every=8)
+)
 @pytest.mark.parametrize("key", [int, lambda number: (number,)])
 def test_a_difference_is_found_at_both_ends_and_in_the_middle(make, key, monkeypatch):
     monkeypatch.setattr(comparison, "_WINDOW_MIN", 16)
@@ -388,6 +398,7 @@ def test_entries_that_end_by_the_clock_miss_nothing(monkeypatch):
     assert sorted(positions) == list(range(300))
 
 
+@pytest.mark.slow
 async def test_what_a_command_dropped_during_a_sweep_is_freed_on_another_thread():
     members = Members(Store)
     state, threads = members.first.state, []
@@ -426,6 +437,7 @@ def test_no_entry_hashes_the_keys_in_the_middle_of_an_ordered_dict(monkeypatch, 
         hashed.clear()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("make", [lambda number: number, lambda number: [number] * 30])
 def test_a_large_ordered_dict_is_compared_at_both_ends(monkeypatch, make):
     monkeypatch.setattr(comparison, "_ORDERED_REACH", 20)

@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from harness.sizes import some_quick
 from harness.waiting import until
 from rafthttp import Node, StateMachine, command
 from rafthttp.node.copies.snapshot_times import SnapshotTimes
@@ -131,6 +132,7 @@ async def test_commands_go_on_and_the_snapshot_has_the_bytes_of_its_moment(
         assert len(children) == 1
 
 
+@pytest.mark.slow
 async def test_a_large_table_of_sessions_alone_is_a_large_state(tmp_path, children):
     async with Node(Seats, data_dir=tmp_path) as node:
         await asyncio.gather(*(node.call_once(f"key-{n}", Seats.book, 0, 1) for n in range(400)))
@@ -156,11 +158,14 @@ async def test_a_field_that_cannot_be_kept_is_named_as_without_a_fork(
 
 @pytest.mark.parametrize(
     ("fault", "text"),
-    [
-        (lambda: os.kill(os.getpid(), signal.SIGKILL), "was killed"),
-        (lambda: threading.Event().wait(), "did nothing"),
-        (lambda: len(None), "failed with TypeError"),
-    ],
+    some_quick(
+        [
+            (lambda: os.kill(os.getpid(), signal.SIGKILL), "was killed"),
+            (lambda: threading.Event().wait(), "did nothing"),
+            (lambda: len(None), "failed with TypeError"),
+        ],
+        every=3,
+    ),
 )
 async def test_this_process_repeats_the_snapshot_of_a_failed_child(
     tmp_path, children, monkeypatch, caplog, fault, text
@@ -198,6 +203,7 @@ async def test_a_child_without_enough_memory_leaves_the_snapshot_to_this_process
         assert caplog.text.count("and 1 MiB are free") == 1
 
 
+@pytest.mark.slow
 async def test_the_copy_before_an_install_is_repeated_after_a_killed_child(
     tmp_path, children, monkeypatch
 ):
@@ -209,6 +215,7 @@ async def test_the_copy_before_an_install_is_repeated_after_a_killed_child(
         assert len(children) == 1
 
 
+@pytest.mark.slow
 async def test_a_stop_ends_a_silent_child(tmp_path, children, monkeypatch, caplog):
     async with large_node(tmp_path) as node:
         before_capture_in_child(monkeypatch, lambda _: any(iter(int, 1)))

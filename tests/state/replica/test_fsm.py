@@ -11,6 +11,7 @@ import pytest
 from fastapi import HTTPException
 from pydantic import AfterValidator, BaseModel, validate_call
 
+from harness.sizes import some_quick
 from harness.typed_members import Members
 from rafthttp import CommandError, Log, RaftError, ReplicaFailedError
 from rafthttp.raft.types import LogType
@@ -155,6 +156,7 @@ def test_a_snapshot_restores_every_field_with_its_type() -> None:
     assert second.call(Seats.draw) == first.call(Seats.draw)
 
 
+@pytest.mark.slow
 def test_a_large_field_is_written_in_pieces_and_keeps_its_order() -> None:
     first, second = Replica(), Replica()
     first.state.taken = {str(number): Booking("ann") for number in range(25_001, 0, -1)}
@@ -169,27 +171,30 @@ def test_a_large_field_is_written_in_pieces_and_keeps_its_order() -> None:
 
 @pytest.mark.parametrize(
     ("entry", "cause"),
-    [
-        (b"", "no command of a StateMachine"),
-        (b"5", "no command of a StateMachine"),
-        (MAGIC, "truncated"),
-        (MAGIC + b"\x92\xa4book", "truncated"),
-        (MAGIC + b"\x92\xa4nope\x80", "command nope, which this program lacks"),
-        (MAGIC + b"\x92\xa4free\x81\xa5seats\x90", "command free, which this program lacks"),
-        (MAGIC + b"\x92\xa4book\x81\xa4seat\x01", "a value is no .*Arguments"),
-        (
-            MAGIC + b"\x92\xa4book\x83\xa4seat\xa1A\xa4user\xa1u\xa5extra\x01",
-            "lacks the argument extra",
-        ),
-        (MAGIC[:-1] + b"\x02\x92\xa4draw\x92\xc2\x80", "no command of a StateMachine"),
-        (MAGIC + b"\x92\xa4book\x92\xc2\x81\xa4seat\xa1A", "missing required field `user`"),
-        (MAGIC + b"\x92\xa4draw\x92\xc2\x81\xa5extra\x01", "unknown field `extra`"),
-        (MAGIC + b"\x92\xa5greet\x92\xc3\x81\xa8customer\x81\xa0\xa4Nope", "no class Nope"),
-        (
-            MAGIC + b"\x92\xa5greet\x92\xc3\x81\xa8customer\x81\xa0\x07",
-            "UnreadableError: IndexError",
-        ),
-    ],
+    some_quick(
+        [
+            (b"", "no command of a StateMachine"),
+            (b"5", "no command of a StateMachine"),
+            (MAGIC, "truncated"),
+            (MAGIC + b"\x92\xa4book", "truncated"),
+            (MAGIC + b"\x92\xa4nope\x80", "command nope, which this program lacks"),
+            (MAGIC + b"\x92\xa4free\x81\xa5seats\x90", "command free, which this program lacks"),
+            (MAGIC + b"\x92\xa4book\x81\xa4seat\x01", "a value is no .*Arguments"),
+            (
+                MAGIC + b"\x92\xa4book\x83\xa4seat\xa1A\xa4user\xa1u\xa5extra\x01",
+                "lacks the argument extra",
+            ),
+            (MAGIC[:-1] + b"\x02\x92\xa4draw\x92\xc2\x80", "no command of a StateMachine"),
+            (MAGIC + b"\x92\xa4book\x92\xc2\x81\xa4seat\xa1A", "missing required field `user`"),
+            (MAGIC + b"\x92\xa4draw\x92\xc2\x81\xa5extra\x01", "unknown field `extra`"),
+            (MAGIC + b"\x92\xa5greet\x92\xc3\x81\xa8customer\x81\xa0\xa4Nope", "no class Nope"),
+            (
+                MAGIC + b"\x92\xa5greet\x92\xc3\x81\xa8customer\x81\xa0\x07",
+                "UnreadableError: IndexError",
+            ),
+        ],
+        every=3,
+    ),
 )
 def test_an_entry_that_cannot_be_read_stops_the_replica_with_its_index(
     entry: bytes, cause: str

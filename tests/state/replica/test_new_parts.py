@@ -12,6 +12,7 @@ from pydantic import BaseModel, create_model
 from sortedcontainers import SortedDict
 
 from harness.portraits import assert_same
+from harness.sizes import some_quick
 from harness.typed_members import Members
 from harness.value_releases import ITEM_CLASSES
 from rafthttp import StateMachine, command
@@ -206,7 +207,7 @@ def test_a_private_attribute_of_a_model_is_reset():
     assert one._count == 0
 
 
-@pytest.mark.parametrize("library", ["dataclass", "attrs", "struct", "model"])
+@pytest.mark.parametrize("library", some_quick(["dataclass", "attrs", "struct", "model"], every=3))
 def test_the_switch_from_format_1_resets_only_what_is_new(library):
     old, new = ITEM_CLASSES[library](fee=0), ITEM_CLASSES[library](fee=0, tax=0)
     cluster, (one,) = activated(old, new, lambda: new(name="a", fee=1, tax=2), format_number=1)

@@ -9,6 +9,7 @@ import pytest
 from pydantic import BaseModel, create_model
 
 from harness.portraits import assert_same
+from harness.sizes import some_quick
 from harness.typed_members import Member, Members
 from harness.value_releases import ITEM_CLASSES, activation_under
 from rafthttp import ReplicaFailedError, StateMachine, command
@@ -72,7 +73,9 @@ class Corrected(First):
     voucher: str = "none"
 
 
-@pytest.mark.parametrize(("version", "canary"), [(1, Canary), (5, Canary), (6, Counting)])
+@pytest.mark.parametrize(
+    ("version", "canary"), some_quick([(1, Canary), (5, Canary), (6, Counting)], every=3)
+)
 def test_the_old_program_and_a_successor_get_nothing_of_a_new_field(version, canary):
     members = cluster(version, First, canary)
     members.call(First.order, "a")
@@ -85,7 +88,7 @@ def test_the_old_program_and_a_successor_get_nothing_of_a_new_field(version, can
     assert (whole.failure, whole.restored_checksum) == (None, whole.checksum)
 
 
-@pytest.mark.parametrize("count", [2, 20])
+@pytest.mark.parametrize("count", some_quick([2, 20], every=10))
 @pytest.mark.parametrize("library", ITEM_CLASSES)
 def test_the_old_program_and_a_successor_get_nothing_of_a_new_attribute(library, count):
     old, canary, successor = (ITEM_CLASSES[library](**x) for x in ({}, {"fee": 9}, {"fee": "no"}))

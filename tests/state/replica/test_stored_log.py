@@ -54,6 +54,7 @@ async def test_a_rollback_is_refused_if_the_log_behind_the_snapshot_has_a_later_
         await Node(release(int), data_dir=tmp_path).start()
 
 
+@pytest.mark.slow
 async def test_a_release_without_old_rules_needs_a_snapshot_behind_their_commands(tmp_path):
     await double(release(int), tmp_path)
     await double(release(int, version=2), tmp_path)
@@ -64,6 +65,7 @@ async def test_a_release_without_old_rules_needs_a_snapshot_behind_their_command
     assert await double(last, tmp_path) == 16
 
 
+@pytest.mark.slow
 async def test_callers_of_a_member_that_learns_of_the_other_type_later_see_the_cause(
     tmp_path,
 ):
@@ -100,6 +102,7 @@ async def test_an_unreadable_entry_stops_the_node_at_every_start_and_callers_see
             await node.read()
 
 
+@pytest.mark.slow
 async def test_a_release_without_a_command_of_the_log_is_refused(tmp_path):
     class Last(StateMachine):
         version = 2

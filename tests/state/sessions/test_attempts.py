@@ -6,6 +6,7 @@ from collections import Counter
 
 import pytest
 
+from harness.sizes import some_quick
 from rafthttp import Outcome, OverloadedError, SessionExpiredError
 from rafthttp.kv.answers import ServiceError
 from rafthttp.raft.errors import ForwardError
@@ -144,7 +145,7 @@ def test_in_every_order_of_failures_a_command_is_applied_at_most_once():
     assert ends == {(None, 1), (DEFINITE, 0), (UNKNOWN, 0), (UNKNOWN, 1)}
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", some_quick(range(20), every=3))
 def test_commands_that_overlap_are_applied_at_most_once_while_sessions_change(seed, monkeypatch):
     monkeypatch.setattr(client, "_SPAN_MAX", 6)
     chance, cluster, calls = random.Random(seed), Cluster(), []

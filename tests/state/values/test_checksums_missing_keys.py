@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from harness.sizes import some_quick
 from harness.typed_members import Members
 from rafthttp import StateMachine
 from rafthttp.state.replica.comparison import StateDivider, checksum_of, whole_checksum
@@ -43,7 +44,7 @@ ITEMS = {
 }
 
 
-@pytest.mark.parametrize("count", [0, 5, 300])
+@pytest.mark.parametrize("count", some_quick([0, 5, 300], every=10))
 @pytest.mark.parametrize("factory", ITEMS)
 def test_reads_of_missing_keys_make_no_difference_except_for_the_inspector(factory, count):
     chance, read, plain = random.Random(count), defaultdict(factory), defaultdict(factory)
@@ -56,7 +57,7 @@ def test_reads_of_missing_keys_make_no_difference_except_for_the_inspector(facto
     assert first[2] != second[2]
 
 
-@pytest.mark.parametrize("count", [1, 300, 2 * FILLED_MAX])
+@pytest.mark.parametrize("count", some_quick([1, 300, 2 * FILLED_MAX], every=10))
 @pytest.mark.parametrize("factory", [int, Decimal, list])
 @pytest.mark.parametrize("changed", [0, 2])
 def test_another_newest_item_is_found(factory, count, changed):
@@ -74,6 +75,7 @@ def test_the_samples_of_a_large_one_ignore_reads_too():
     assert compared(read)[0] == compared(plain)[0]
 
 
+@pytest.mark.slow
 def test_subclasses_count_as_the_plain_values_that_a_snapshot_makes_of_them():
     def days(day, amount):
         stock = defaultdict(Decimal, {day(2026, 1, 9 - n): amount(n) for n in range(3)})

@@ -14,6 +14,7 @@ from fastapi import HTTPException
 from pydantic_core import PydanticCustomError
 
 from harness.portraits import assert_same
+from harness.sizes import some_quick
 from harness.typed_members import Members
 from harness.value_classes import Point, RejectedError
 from rafthttp import CommandError, ResultUnavailableError, StateMachine, command, query
@@ -91,7 +92,7 @@ ERRORS = {
 }
 
 
-@pytest.mark.parametrize("name", ERRORS)
+@pytest.mark.parametrize("name", some_quick(ERRORS, every=4))
 def test_an_exception_arrives_whole(name):
     found, expected = caught(ERRORS[name]), made(ERRORS[name])
     assert_same(found, expected)

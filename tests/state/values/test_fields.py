@@ -101,6 +101,7 @@ LARGE = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name",
     [*list(LARGE)[:3], *(pytest.param(one, marks=pytest.mark.slow) for one in list(LARGE)[3:])],

@@ -5,11 +5,14 @@ import gc
 import msgspec
 import pytest
 
+from harness.sizes import some_quick
 from harness.typed_members import Members
 from rafthttp import StateMachine, command
 
 
-@pytest.mark.parametrize("options", [{}, {"frozen": True}, {"gc": False}, {"dict": True}])
+@pytest.mark.parametrize(
+    "options", some_quick([{}, {"frozen": True}, {"gc": False}, {"dict": True}], every=8)
+)
 @pytest.mark.parametrize("format_number", [1, 2])
 def test_keeping_a_struct_defines_no_subclass_and_calls_no_hook(options, format_number):
     defined, checked = [], []

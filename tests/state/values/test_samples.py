@@ -11,6 +11,7 @@ import pytest
 from pydantic import BaseModel
 from sortedcontainers import SortedDict
 
+from harness.sizes import some_quick
 from harness.typed_members import Members
 from rafthttp import StateMachine, command
 from rafthttp.state.values import samples
@@ -122,7 +123,7 @@ def assert_is_small(member, monkeypatch):
     assert max(map(len, found)) < 20_000
 
 
-@pytest.mark.parametrize("was_format_1", [False, True])
+@pytest.mark.parametrize("was_format_1", some_quick([False, True], every=10))
 @pytest.mark.parametrize("shape", KEPT | OTHERS)
 def test_a_sample_copies_nothing_large_and_has_the_newest_item(shape, was_format_1, monkeypatch):
     member, make = start(was_format_1=was_format_1).first, (KEPT | OTHERS)[shape]
@@ -133,7 +134,7 @@ def test_a_sample_copies_nothing_large_and_has_the_newest_item(shape, was_format
     assert taken(member) != before
 
 
-@pytest.mark.parametrize("shape", KEPT)
+@pytest.mark.parametrize("shape", some_quick(KEPT, every=8))
 def test_a_restored_copy_has_the_same_samples(shape):
     member = start().first
     member.state.content = KEPT[shape](1)

@@ -10,6 +10,7 @@ import pytest
 from pydantic import BaseModel
 from sortedcontainers import SortedDict, SortedKeyList, SortedList
 
+from harness.sizes import some_quick
 from harness.typed_members import Members
 from rafthttp import StateMachine
 from rafthttp.state.values.custom import dump_field
@@ -85,14 +86,14 @@ DIFFERENT = [
 ]
 
 
-@pytest.mark.parametrize("format_number", [1, 2])
+@pytest.mark.parametrize("format_number", some_quick([1, 2], every=8))
 @pytest.mark.parametrize(("make", "other", "what"), DIFFERENT)
 def test_other_settings_than_those_of_the_default_are_refused(make, other, what, format_number):
     with pytest.raises(TypeError, match=rf"the field field of Game: a \w+ with another {what} "):
         member_with(make(), other, format_number).snapshot()
 
 
-@pytest.mark.parametrize("make", [make for make, _, _ in DIFFERENT])
+@pytest.mark.parametrize("make", some_quick([make for make, _, _ in DIFFERENT], every=10))
 def test_the_settings_of_the_default_are_kept_after_a_copy_a_restart_or_clear(make):
     member = member_with(make(), None)
     for change in (lambda one: one, copy.deepcopy, lambda _: make()):

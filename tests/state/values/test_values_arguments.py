@@ -25,6 +25,7 @@ from sortedcontainers import SortedDict
 
 from harness import value_classes as app
 from harness.portraits import assert_same
+from harness.sizes import some_quick
 from harness.typed_members import Members
 from harness.value_samples import made_from
 from rafthttp import StateMachine, command
@@ -167,7 +168,7 @@ KEPT = [
 ]
 
 
-@pytest.mark.parametrize(("annotation", "value"), KEPT, ids=short)
+@pytest.mark.parametrize(("annotation", "value"), some_quick(KEPT, every=10), ids=short)
 def test_an_argument_of_its_annotated_type_is_kept_exactly(annotation, value):
     assert_arrives(annotation, value, value)
 
@@ -197,7 +198,9 @@ LIMITS = [
 ]
 
 
-@pytest.mark.parametrize(("annotation", "good", "bad", "text"), LIMITS, ids=short)
+@pytest.mark.parametrize(
+    ("annotation", "good", "bad", "text"), some_quick(LIMITS, every=10), ids=short
+)
 def test_the_caller_checks_a_limit(annotation, good, bad, text):
     assert_arrives(annotation, good, good)
     assert_refused(annotation, bad, text)
@@ -232,16 +235,19 @@ def test_a_value_that_a_later_limit_would_refuse_is_still_replayed_and_restored(
 
 @pytest.mark.parametrize(
     ("annotation", "wrap"),
-    [
-        (Any, lambda inner: [inner]),
-        (Any, lambda inner: {"a": inner}),
-        (Any, lambda inner: (inner,)),
-        (Any, lambda inner: deque([inner])),
-        (pydantic.JsonValue, lambda inner: [inner]),
-        (app.Link, app.Link),
-        (app.Pair, app.Pair),
-        (app.Page, lambda inner: app.Page.model_construct(body=inner)),
-    ],
+    some_quick(
+        [
+            (Any, lambda inner: [inner]),
+            (Any, lambda inner: {"a": inner}),
+            (Any, lambda inner: (inner,)),
+            (Any, lambda inner: deque([inner])),
+            (pydantic.JsonValue, lambda inner: [inner]),
+            (app.Link, app.Link),
+            (app.Pair, app.Pair),
+            (app.Page, lambda inner: app.Page.model_construct(body=inner)),
+        ],
+        every=10,
+    ),
 )
 @pytest.mark.parametrize("core", [1, Decimal(1), SECOND_HALF_PAST_TWO], ids=short)
 def test_an_argument_may_have_100_levels_and_no_more(annotation, wrap, core):
@@ -260,24 +266,27 @@ class Line:
 
 @pytest.mark.parametrize(
     ("annotation", "value", "expected"),
-    [
-        (float, 5, 5.0),
-        (float | None, 5, 5.0),
-        (list[float], [5, 0.5], [5.0, 0.5]),
-        (UUID, str(ID), ID),
-        (dict[UUID, int], {str(ID): 1}, {ID: 1}),
-        (Decimal, "1.50", Decimal("1.50")),
-        (datetime, "2000-01-01T00:00:00Z", PAST),
-        (app.Tone, "soft", app.Tone.SOFT),
-        (list[int], (1, 2), [1, 2]),
-        (tuple[int, str], [1, "a"], (1, "a")),
-        (Line, {"id": str(ID)}, Line(ID)),
-        (Line | None, {"id": ID}, Line(ID)),
-        (Line, Line(str(ID), 5), Line(ID, 5)),
-        (list[Line], [Line(ID, 5), {"id": ID}], [Line(ID, 5), Line(ID)]),
-        (app.Card, {"kind": "card"}, app.Card(kind="card")),
-        (app.Pair, (1, 3), app.Pair(1, 3)),
-    ],
+    some_quick(
+        [
+            (float, 5, 5.0),
+            (float | None, 5, 5.0),
+            (list[float], [5, 0.5], [5.0, 0.5]),
+            (UUID, str(ID), ID),
+            (dict[UUID, int], {str(ID): 1}, {ID: 1}),
+            (Decimal, "1.50", Decimal("1.50")),
+            (datetime, "2000-01-01T00:00:00Z", PAST),
+            (app.Tone, "soft", app.Tone.SOFT),
+            (list[int], (1, 2), [1, 2]),
+            (tuple[int, str], [1, "a"], (1, "a")),
+            (Line, {"id": str(ID)}, Line(ID)),
+            (Line | None, {"id": ID}, Line(ID)),
+            (Line, Line(str(ID), 5), Line(ID, 5)),
+            (list[Line], [Line(ID, 5), {"id": ID}], [Line(ID, 5), Line(ID)]),
+            (app.Card, {"kind": "card"}, app.Card(kind="card")),
+            (app.Pair, (1, 3), app.Pair(1, 3)),
+        ],
+        every=5,
+    ),
     ids=short,
 )
 def test_the_caller_converts_what_format_1_converted(annotation, value, expected):
@@ -312,23 +321,31 @@ class Size(enum.Enum):
 
 @pytest.mark.parametrize(
     ("annotation", "value", "expected", "text"),
-    [
-        (app.Card, Premium(points=3), app.Card(), "a Premium arrives as a Card, without points"),
-        (Line, Printable(ID), Line(ID), "a Printable arrives as a Line"),
-        (int, app.Rank.HIGH, 1, "a Rank arrives as a int"),
-        (list[int], Names([1]), [1], "a Names arrives as a list"),
-        (Any, [Line(ID)], [{"id": str(ID), "price": 0.0}], "a Line arrives as a dict"),
-        (Any, {"a": app.Card()}, {"a": {"kind": "card"}}, "a Card arrives as a dict"),
-        (Any, (Size.LARGE, ID), ("L", ID), "a Size arrives as a str"),
-        (app.Link, app.Link(Size.LARGE), app.Link("L"), "a Size arrives as a str"),
-        (app.Bag, app.Bag([Size.LARGE]), app.Bag(["L"]), "a Size arrives as a str"),
-        (
-            app.Page[app.Card],
-            app.Page[app.Card](body=[Premium()]),
-            app.Page[app.Card](body=[app.Card()]),
-            "a Premium arrives as a Card, without points",
-        ),
-    ],
+    some_quick(
+        [
+            (
+                app.Card,
+                Premium(points=3),
+                app.Card(),
+                "a Premium arrives as a Card, without points",
+            ),
+            (Line, Printable(ID), Line(ID), "a Printable arrives as a Line"),
+            (int, app.Rank.HIGH, 1, "a Rank arrives as a int"),
+            (list[int], Names([1]), [1], "a Names arrives as a list"),
+            (Any, [Line(ID)], [{"id": str(ID), "price": 0.0}], "a Line arrives as a dict"),
+            (Any, {"a": app.Card()}, {"a": {"kind": "card"}}, "a Card arrives as a dict"),
+            (Any, (Size.LARGE, ID), ("L", ID), "a Size arrives as a str"),
+            (app.Link, app.Link(Size.LARGE), app.Link("L"), "a Size arrives as a str"),
+            (app.Bag, app.Bag([Size.LARGE]), app.Bag(["L"]), "a Size arrives as a str"),
+            (
+                app.Page[app.Card],
+                app.Page[app.Card](body=[Premium()]),
+                app.Page[app.Card](body=[app.Card()]),
+                "a Premium arrives as a Card, without points",
+            ),
+        ],
+        every=3,
+    ),
     ids=short,
 )
 def test_an_object_loses_a_class_that_nothing_names_with_a_warning(

@@ -12,6 +12,7 @@ from pydantic import BaseModel
 from sortedcontainers import SortedDict
 
 from harness.portraits import assert_same
+from harness.sizes import some_quick
 from harness.typed_members import Members
 from rafthttp import StateMachine, command
 from rafthttp.state.replica.whole_state import WholeState
@@ -53,7 +54,7 @@ MADE = [
 ]
 
 
-@pytest.mark.parametrize(("kind", "parameters", "given"), MADE)
+@pytest.mark.parametrize(("kind", "parameters", "given"), some_quick(MADE, every=6))
 def test_it_is_kept_in_a_field_an_argument_and_a_result(kind, parameters, given):
     class Store(StateMachine):
         last: kind | None = None

@@ -18,6 +18,7 @@ import pytest
 from pydantic import BaseModel, Field, SecretStr
 
 from harness.portraits import assert_same
+from harness.sizes import some_quick
 from harness.typed_members import Members
 from rafthttp import StateMachine, command
 from rafthttp.state.values import writer
@@ -165,7 +166,7 @@ STAND_INS = {
 }
 
 
-@pytest.mark.parametrize("count", [1, 20])
+@pytest.mark.parametrize("count", some_quick([1, 20], every=10))
 @pytest.mark.parametrize("name", STAND_INS)
 def test_a_cluster_that_began_with_format_1_stores_an_equal_value(name, count, caplog):
     annotation, make, expected = STAND_INS[name]
@@ -180,7 +181,7 @@ def test_a_cluster_that_began_with_format_1_stores_an_equal_value(name, count, c
     assert checksum(restored) == checksum(members.first)
 
 
-@pytest.mark.parametrize("count", [1, 20])
+@pytest.mark.parametrize("count", some_quick([1, 20], every=4))
 @pytest.mark.parametrize("name", STAND_INS)
 def test_a_new_cluster_names_the_field_that_a_snapshot_cannot_keep(name, count):
     machine = holder(*STAND_INS[name][:2])
@@ -234,20 +235,23 @@ LOGIN = Login(**GIVEN)
 
 @pytest.mark.parametrize(
     ("annotation", "value", "expected"),
-    [
-        (list[Login], (LOGIN,), [LOGIN]),
-        (tuple[Login, ...], [LOGIN], (LOGIN,)),
-        (tuple[Login, float], [LOGIN, 1], (LOGIN, 1.0)),
-        (Login | None, GIVEN, LOGIN),
-        (Visit, {"login": GIVEN, "at": BERLIN}, Visit(LOGIN, BERLIN)),
-        (Cat | Dog, {"type": "Dog", "name": "a"}, Dog("a")),
-        (list[Cat | Dog], ({"type": "Dog", "name": "a"},), [Dog("a")]),
-        (list[float | int], (1, 2.0), [1, 2.0]),
-        (list[int | float], (1, 2.0), [1, 2.0]),
-        (float | str, 1, 1.0),
-        (Decimal | float, 1, 1.0),
-        (float | HTTPStatus, 200, HTTPStatus.OK),
-    ],
+    some_quick(
+        [
+            (list[Login], (LOGIN,), [LOGIN]),
+            (tuple[Login, ...], [LOGIN], (LOGIN,)),
+            (tuple[Login, float], [LOGIN, 1], (LOGIN, 1.0)),
+            (Login | None, GIVEN, LOGIN),
+            (Visit, {"login": GIVEN, "at": BERLIN}, Visit(LOGIN, BERLIN)),
+            (Cat | Dog, {"type": "Dog", "name": "a"}, Dog("a")),
+            (list[Cat | Dog], ({"type": "Dog", "name": "a"},), [Dog("a")]),
+            (list[float | int], (1, 2.0), [1, 2.0]),
+            (list[int | float], (1, 2.0), [1, 2.0]),
+            (float | str, 1, 1.0),
+            (Decimal | float, 1, 1.0),
+            (float | HTTPStatus, 200, HTTPStatus.OK),
+        ],
+        every=4,
+    ),
 )
 def test_a_converted_argument_keeps_the_parts_that_fit(annotation, value, expected):
     assert_same(kept(annotation, value), expected)
@@ -300,6 +304,7 @@ def test_a_shared_dictionary_stays_shared_when_its_keys_are_converted():
     assert first is second
 
 
+@pytest.mark.slow
 def test_too_long_a_chain_of_classes_is_refused_with_its_place():
     annotation = int
     for number in range(500):

@@ -8,6 +8,7 @@ from hypothesis import HealthCheck, given, seed, settings
 from hypothesis import strategies as st
 
 from harness.portraits import assert_same, difference, portrait
+from harness.sizes import some_quick
 from harness.typed_members import Member, Members
 from harness.value_classes import HOOKS, Link, Point, RejectedError, Store, Task, User
 from harness.value_samples import MAKERS, SHAPES, made_from
@@ -87,6 +88,7 @@ def run_property(number, examples):
     holds()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [30, pytest.param(80, marks=pytest.mark.slow)])
 def test_all_ways_to_a_state_give_the_same_values_and_call_no_hook(count):
     run_property(0, count)
@@ -98,7 +100,7 @@ def test_all_ways_to_a_state_give_the_same_values_in_a_long_run(number):
     run_property(number, 300)
 
 
-@pytest.mark.parametrize("name", MAKERS)
+@pytest.mark.parametrize("name", some_quick(MAKERS, every=10))
 def test_each_type_is_kept_as_argument_result_field_column_and_in_an_exception(name):
     def one(number):
         return made_from([(name, number)])
@@ -147,7 +149,7 @@ def rows_in_a_ring():
     return rows, None
 
 
-@pytest.mark.parametrize("method", ["put", "extend"])
+@pytest.mark.parametrize("method", some_quick(["put", "extend"], every=10))
 @pytest.mark.parametrize(
     "make",
     [
@@ -164,6 +166,7 @@ def test_an_object_in_a_column_stays_shared(method, make):
     check([(method, make)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_dict", [False, True])
 def test_an_object_stays_shared_between_the_pieces_of_a_large_field(is_dict):
     def make():

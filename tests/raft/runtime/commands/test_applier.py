@@ -113,6 +113,7 @@ def costly(cluster: MemoryCluster, server_id: ServerID) -> Costly:
     return fsm
 
 
+@pytest.mark.slow
 async def test_a_slow_state_machine_lets_heartbeats_through_under_load_and_in_a_replay() -> None:
     """The slices are bounded by time: 2 ms, and the command that was begun."""
     count = 200

@@ -11,6 +11,7 @@ from typing import cast
 import pytest
 
 from harness.memory_cluster import MemoryCluster, Recorder
+from harness.sizes import some_quick
 from harness.waiting import until
 from rafthttp.raft.core.ready import ProgressState
 from rafthttp.raft.errors import CorruptLogError
@@ -137,7 +138,7 @@ def flip(at: int) -> Callable[[Path], None]:
     return damage
 
 
-@pytest.mark.parametrize("at", [100, 1 << 20, -1])
+@pytest.mark.parametrize("at", some_quick([100, 1 << 20, -1], every=3))
 async def test_a_large_snapshot_with_a_flipped_bit_is_installed_nowhere(
     tmp_path: Path,
     at: int,

@@ -9,6 +9,7 @@ import pytest
 from pydantic import NonNegativeInt
 from typing_extensions import TypeAliasType
 
+from harness.sizes import some_quick
 from harness.typed_members import Members
 from rafthttp import StateMachine, command
 
@@ -34,19 +35,22 @@ def machine(annotation):
 
 @pytest.mark.parametrize(
     "plain",
-    [
-        dict[str, int],
-        list[str],
-        tuple[int, ...],
-        deque[int],
-        OrderedDict[str, int],
-        defaultdict[str, list[int]],
-        Registry[str, int],
-        Optional[list[int]],  # noqa: UP045 - the old spelling
-        Decimal,
-        str,
-        bool,
-    ],
+    some_quick(
+        [
+            dict[str, int],
+            list[str],
+            tuple[int, ...],
+            deque[int],
+            OrderedDict[str, int],
+            defaultdict[str, list[int]],
+            Registry[str, int],
+            Optional[list[int]],  # noqa: UP045 - the old spelling
+            Decimal,
+            str,
+            bool,
+        ],
+        every=10,
+    ),
 )
 def test_a_wrapped_type_begins_like_the_plain_one(plain):
     rng, expected = random.Random(1), repr(machine(plain)().it)

@@ -13,6 +13,7 @@ import pytest
 from pydantic import BaseModel, Field, FutureDatetime, PositiveInt, create_model
 from typing_extensions import TypedDict
 
+from harness.sizes import some_quick
 from harness.typed_members import Member, Members
 from rafthttp import ReplicaFailedError, StateMachine, VersionError, command
 
@@ -119,7 +120,7 @@ GROWN = [
 ]
 
 
-@pytest.mark.parametrize(("old", "new", "value", "grown", "unknown"), GROWN)
+@pytest.mark.parametrize(("old", "new", "value", "grown", "unknown"), some_quick(GROWN, every=10))
 def test_a_type_grows_once_all_members_know_it(old, new, value, grown, unknown):
     Old, New = release(old), release(new)  # noqa: N806
     members = Members(Old, New)
@@ -150,25 +151,36 @@ def with_default(default):
 
 @pytest.mark.parametrize(
     ("old", "new", "text"),
-    [
-        (int, str, "items has another type"),
-        (int, float, "items has another type"),
-        (str | None, str, "items has another type"),
-        (Any, int, "items has another type"),
-        (list[int], deque[int], "items has another type"),
-        (Mail | Sms, Mail, "items has another type"),
-        (Literal["a", "b"], Literal["a"], "items has another type"),
-        (Seat, Point, "items has another type"),
-        (MoreRows, Row, "items lacks the value 'box'"),
-        (with_default(1), Seat, "items.key is missing"),
-        (MoreOptions, Options, "items.colour is missing"),
-        (Point, NamedTuple("Point", [("y", int), ("x", int)]), "items has its items in another"),
-        (with_default(1), with_default(2), "items.key has another default"),
-        (Seat, with_default(field(default_factory=uuid4)), "items.key is new and needs a default"),
-        (Enum("E", "A B"), Enum("E", "A NEW B"), "items has another value for E.B"),
-        (list[Mail], Any, "add() takes a Mail, which is missing"),
-        (tuple[Mail, Mail], tuple[Mail, Letter], "items has another type"),
-    ],
+    some_quick(
+        [
+            (int, str, "items has another type"),
+            (int, float, "items has another type"),
+            (str | None, str, "items has another type"),
+            (Any, int, "items has another type"),
+            (list[int], deque[int], "items has another type"),
+            (Mail | Sms, Mail, "items has another type"),
+            (Literal["a", "b"], Literal["a"], "items has another type"),
+            (Seat, Point, "items has another type"),
+            (MoreRows, Row, "items lacks the value 'box'"),
+            (with_default(1), Seat, "items.key is missing"),
+            (MoreOptions, Options, "items.colour is missing"),
+            (
+                Point,
+                NamedTuple("Point", [("y", int), ("x", int)]),
+                "items has its items in another",
+            ),
+            (with_default(1), with_default(2), "items.key has another default"),
+            (
+                Seat,
+                with_default(field(default_factory=uuid4)),
+                "items.key is new and needs a default",
+            ),
+            (Enum("E", "A B"), Enum("E", "A NEW B"), "items has another value for E.B"),
+            (list[Mail], Any, "add() takes a Mail, which is missing"),
+            (tuple[Mail, Mail], tuple[Mail, Letter], "items has another type"),
+        ],
+        every=5,
+    ),
 )
 def test_any_other_difference_is_named(old, new, text):
     members = Members(release(old))

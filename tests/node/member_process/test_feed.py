@@ -162,6 +162,8 @@ async def test_a_followers_worker_gets_the_state_that_the_leader_sends(
                 one.raft.reload_config(replace(one.raft.reloadable_config(), trailing_logs=0))
                 await one.read()
                 await one.raft.snapshot()
+            # The former leader may have a request with these entries that waits for a connection.
+            await lead(nodes, 2)
             if event == "lost disk":
                 assert directory is not None
                 shutil.rmtree(directory)

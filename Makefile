@@ -20,7 +20,9 @@ PORT ?= 8101
 # processor cores. `JOBS=` runs them one by one.
 JOBS ?= 4
 # `SHUFFLE=1` runs the files, and the tests of each file, in the random order of this seed.
-ORDER := $(if $(JOBS),-n $(JOBS)) $(if $(SHUFFLE),--random-order --random-order-seed $(SHUFFLE))
+RUN_OPTIONS := $(if $(JOBS),-n $(JOBS)) $(if $(SHUFFLE),--random-order --random-order-seed $(SHUFFLE))
+# `SLOWEST=15` lists the tests that took longest.
+RUN_OPTIONS += $(if $(SLOWEST),--durations $(SLOWEST))
 GO ?= go
 # The tests start Python hundreds of times, which is faster if it may store its bytecode.
 unexport PYTHONDONTWRITEBYTECODE
@@ -74,12 +76,12 @@ run: $(SERVER)  ## start a cluster of three nodes on one port each (PORT=8101)
 	@if [ -t 0 ]; then set -m; fi; $(BIN)/rafthttp cluster --nodes 3 --port $(PORT)
 
 test: $(QUICK_TOOLS)  ## run the quick tests, in 3 minutes (JOBS=4 at a time; SHUFFLE=1: in a random order)
-	$(BIN)/python -m pytest $(QUICK_TESTS) $(ORDER) $(TESTS)
+	$(BIN)/python -m pytest $(QUICK_TESTS) $(RUN_OPTIONS) $(TESTS)
 
 test-all: $(STAMP)  ## run the slow tests, which `make test` leaves out
 	@# Without Go or its modules, pytest skips the tests that need them, and says so.
 	@if command -v $(GO) >/dev/null; then $(MAKE) --no-print-directory interop || true; fi
-	$(BIN)/python -m pytest -m 'slow and not soak' $(ORDER) $(TESTS)
+	$(BIN)/python -m pytest -m 'slow and not soak' $(RUN_OPTIONS) $(TESTS)
 
 coverage: $(STAMP)  ## report the lines and branches of src that the quick tests miss (SLOW=1: and the slow ones)
 	@if [ -n "$(SLOW)" ] && command -v $(GO) >/dev/null; then $(MAKE) --no-print-directory interop || true; fi
@@ -96,7 +98,7 @@ $(OLDEST)/.installed: $(QUICK_TOOLS) tools/oldest.py
 	@touch $@
 
 test-oldest: $(OLDEST)/.installed  ## run the quick tests (or TESTS) with the oldest Python and the lowest declared versions
-	$(OLDEST)/bin/python -m pytest $(QUICK_TESTS) $(ORDER) $(TESTS)
+	$(OLDEST)/bin/python -m pytest $(QUICK_TESTS) $(RUN_OPTIONS) $(TESTS)
 
 test-types: $(CHECKERS)  ## check that mypy and pyright accept the examples, and find mistakes in users' code
 	$(BIN)/python -m pytest tests/type_checkers/check_types.py
@@ -114,7 +116,7 @@ test-compiled: compiled  ## run the quick tests in TESTS (raft, state, testing a
 		'from rafthttp import raft; assert raft.IS_COMPILED, raft.__file__'
 	PYTHONPATH="$(CURDIR)/$(COMPILED)" RAFTHTTP_DIST=build/dist RAFTHTTP_INTEROP_GO="$(CURDIR)/$(INTEROP)" \
 		$(BIN)/python -m pytest -m '$(QUICK_MARKS) and not interpreted' -k 'not tar.gz and not none-any' \
-		$(ORDER) $(or $(TESTS),tests/release/check_dist.py tests/raft tests/state tests/testing tests/compat)
+		$(RUN_OPTIONS) $(or $(TESTS),tests/release/check_dist.py tests/raft tests/state tests/testing tests/compat)
 
 dist: $(CHECKERS)  ## build the source distribution and all wheels into dist, and run a cluster with each
 	$(BIN)/python -m tools.dist dist

@@ -110,11 +110,8 @@ def pytest_collection() -> Generator[None, object, object]:
     try:
         return (yield)
     finally:
+        gc.freeze()
         gc.enable()
-
-
-def pytest_collection_finish() -> None:
-    _freeze()
 
 
 @pytest.hookimpl(wrapper=True)

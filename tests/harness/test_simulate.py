@@ -21,6 +21,7 @@ def _save_failures_elsewhere(monkeypatch, tmp_path):
     monkeypatch.setattr("harness.failed_runs.ROOT", tmp_path)
 
 
+@pytest.mark.slow
 def test_two_processes_do_the_seeds(capfd: pytest.CaptureFixture[str]) -> None:
     assert main(["--seeds", "30", "--first", "5", "--jobs", "2"]) == 0
     text = capfd.readouterr().out

@@ -11,8 +11,10 @@ import shutil
 import subprocess
 import textwrap
 from collections.abc import Iterator
+from functools import cache
 from importlib import import_module
 from pathlib import Path
+from types import ModuleType
 from typing import NamedTuple
 
 import pytest
@@ -106,16 +108,21 @@ def exists(name: str) -> bool:
     return any(can_be_reached(f"{package}.{name}") for package in packages)
 
 
+@cache
+def module_named(name: str) -> ModuleType | None:
+    try:
+        return import_module(name)
+    except ModuleNotFoundError:
+        return None
+
+
 def can_be_reached(path: str) -> bool:
     parts = path.split(".")
     value: object = None
     at = 0
     for at in range(len(parts), 0, -1):
-        try:
-            value = import_module(".".join(parts[:at]))
+        if value := module_named(".".join(parts[:at])):
             break
-        except ModuleNotFoundError:
-            continue
     for part in parts[at:]:
         if inspect.ismodule(value) and part not in dir(value):
             return False  # a name of the first release does not count

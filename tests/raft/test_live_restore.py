@@ -11,6 +11,7 @@ from typing import BinaryIO, cast
 import pytest
 
 from harness.memory_cluster import MemoryCluster, Recorder
+from harness.virtual_time import in_virtual_time
 from harness.waiting import until
 from rafthttp.raft.errors import (
     AbortedByRestoreError,
@@ -270,6 +271,7 @@ def refuse(cluster: MemoryCluster, server_id: ServerID, refuses: bool) -> None:
 
 
 @pytest.mark.parametrize("lease_reads", [False, True])
+@in_virtual_time
 async def test_a_read_waits_until_a_quorum_has_the_restored_backup(lease_reads: bool) -> None:
     """Until then the others may go on without it, and the reader would have seen what never was."""
     config = replace(fast_config("any"), fast_failover=not lease_reads)
@@ -291,6 +293,7 @@ async def test_a_read_waits_until_a_quorum_has_the_restored_backup(lease_reads: 
         assert await reading == leader.commit_index
 
 
+@in_virtual_time
 async def test_a_member_whose_backup_was_never_committed_serves_no_read_from_it() -> None:
     async with MemoryCluster(3, make_fsm=Refusing) as cluster:
         old, new = await restored_alone(cluster)

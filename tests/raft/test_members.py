@@ -12,6 +12,7 @@ from typing import NoReturn, cast
 import pytest
 
 from harness.memory_cluster import MemoryCluster, Recorder
+from harness.virtual_time import in_virtual_time
 from harness.waiting import until
 from rafthttp.raft.core.reasons import RoleCause
 from rafthttp.raft.errors import (
@@ -133,6 +134,7 @@ async def test_concurrent_changes_queue_up() -> None:
         assert [s.suffrage for s in configuration if s.id in new] == [Suffrage.NONVOTER] * 4
 
 
+@in_virtual_time
 async def test_the_leader_removes_itself() -> None:
     async with MemoryCluster() as cluster:
         leader = await cluster.leader()
@@ -144,6 +146,7 @@ async def test_the_leader_removes_itself() -> None:
         assert leader.state is not State.LEADER
 
 
+@in_virtual_time
 async def test_identify_returns_the_id_of_the_server_at_an_address() -> None:
     async with MemoryCluster() as cluster:
         one, two = cluster.ids[:2]
@@ -243,6 +246,7 @@ def named(raft: Raft) -> Leader:
     return Leader(raft.id, MemoryCluster.address(raft.id))
 
 
+@in_virtual_time
 async def test_a_failed_heartbeat_and_its_recovery_are_reported_once(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -280,6 +284,7 @@ async def test_a_failed_heartbeat_and_its_recovery_are_reported_once(
 
 
 @pytest.mark.slow
+@in_virtual_time
 async def test_a_member_that_answers_but_accepts_no_entries_is_reported_once(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -321,6 +326,7 @@ async def test_a_member_that_answers_but_accepts_no_entries_is_reported_once(
         assert "accepts log entries again" in told[1]
 
 
+@in_virtual_time
 async def test_a_candidate_reports_once_why_a_member_does_not_vote(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -370,6 +376,7 @@ async def test_entries_are_sent_to_a_changed_address_at_once() -> None:
         assert server.address == address
 
 
+@in_virtual_time
 async def test_a_demoted_voter_gets_the_log_and_counts_for_no_quorum() -> None:
     async with MemoryCluster() as cluster:
         leader = await cluster.leader()

@@ -14,6 +14,7 @@ from typing import Any, cast
 import pytest
 
 from harness.memory_cluster import MemoryCluster, Recorder
+from harness.virtual_time import in_virtual_time
 from harness.waiting import until
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import (
@@ -56,6 +57,7 @@ def recorded(cluster: MemoryCluster, server_id: ServerID) -> list[bytes]:
 # -- commands
 
 
+@in_virtual_time
 async def test_apply_reaches_every_state_machine() -> None:
     async with MemoryCluster() as cluster:
         leader = await cluster.leader()
@@ -66,6 +68,7 @@ async def test_apply_reaches_every_state_machine() -> None:
         assert len(recorded(cluster, leader.id)) == 100
 
 
+@in_virtual_time
 async def test_apply_log_carries_extensions_time_and_index() -> None:
     async with MemoryCluster() as cluster:
         leader = await cluster.leader()
@@ -78,6 +81,7 @@ async def test_apply_log_carries_extensions_time_and_index() -> None:
         assert logs[0] == logs[1] == logs[2]
 
 
+@in_virtual_time
 async def test_a_follower_refuses_and_names_the_leader() -> None:
     async with MemoryCluster() as cluster:
         leader = await cluster.leader()
@@ -95,6 +99,7 @@ class Picky(Recorder):
         return super().apply(log)
 
 
+@in_virtual_time
 async def test_an_exception_of_the_state_machine_reaches_its_client() -> None:
     async with MemoryCluster(make_fsm=Picky) as cluster:
         leader = await cluster.leader()
@@ -107,6 +112,7 @@ async def test_an_exception_of_the_state_machine_reaches_its_client() -> None:
         await cluster.converged()
 
 
+@in_virtual_time
 async def test_errors_for_exceeded_limits_are_definite() -> None:
     config = replace(fast_config("any"), entry_size_bytes_max=10, pending_applies_max=5)
     async with MemoryCluster(config=config) as cluster:
@@ -122,6 +128,7 @@ async def test_errors_for_exceeded_limits_are_definite() -> None:
         assert all(r.outcome is Outcome.DEFINITE for r in refused)
 
 
+@in_virtual_time
 async def test_a_timeout_is_unknown_once_the_command_is_proposed() -> None:
     async with MemoryCluster(config=PATIENT) as cluster:
         leader = await cluster.leader()
@@ -135,6 +142,7 @@ async def test_a_timeout_is_unknown_once_the_command_is_proposed() -> None:
             await leader.apply(b"x", timeout=0)
 
 
+@in_virtual_time
 async def test_a_timeout_that_is_not_positive_proposes_nothing() -> None:
     async with MemoryCluster() as cluster:
         leader = await cluster.leader()
@@ -175,6 +183,7 @@ async def test_a_timeout_is_definite_while_the_command_is_queued() -> None:
         assert b"late" not in recorded(cluster, leader.id)
 
 
+@in_virtual_time
 async def test_a_leader_that_lost_its_quorum_steps_down_and_pending_commands_are_unknown() -> None:
     """S35, check-quorum: an isolated leader ends its clients' doubt as what it is."""
     async with MemoryCluster() as cluster:
@@ -192,6 +201,7 @@ async def test_a_leader_that_lost_its_quorum_steps_down_and_pending_commands_are
         assert recorded(cluster, leader.id)[-1] == b"kept"
 
 
+@in_virtual_time
 async def test_a_barrier_waits_for_earlier_commands() -> None:
     async with MemoryCluster() as cluster:
         leader = await cluster.leader()
@@ -205,6 +215,7 @@ async def test_a_barrier_waits_for_earlier_commands() -> None:
 # -- reads
 
 
+@in_virtual_time
 async def test_read_index_works_on_a_leader_and_needs_forward_read_on_a_follower() -> None:
     async with MemoryCluster() as cluster:
         leader = await cluster.leader()
@@ -216,6 +227,7 @@ async def test_read_index_works_on_a_leader_and_needs_forward_read_on_a_follower
             await follower.read_index()
 
 
+@in_virtual_time
 async def test_an_isolated_leader_serves_no_read() -> None:
     """S70, S71: a read that spans the loss of leadership fails."""
     async with MemoryCluster() as cluster:
@@ -272,6 +284,7 @@ async def test_a_single_voter_elects_itself_at_once() -> None:
         assert await leader.apply(b"x") == 1
 
 
+@in_virtual_time
 async def test_a_server_without_a_configuration_starts_no_election() -> None:
     """S25: it has no vote to campaign with, and waits to be added.
 
@@ -345,6 +358,7 @@ async def test_a_broken_state_machine_stops_the_server_with_an_error() -> None:
 # -- mistakes of the application
 
 
+@in_virtual_time
 async def test_a_command_that_is_not_bytes_is_refused_alone() -> None:
     async with MemoryCluster() as cluster:
         leader = await cluster.leader()

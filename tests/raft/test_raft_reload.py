@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from harness.memory_cluster import MemoryCluster, Recorder
+from harness.virtual_time import in_virtual_time
 from harness.waiting import until
 from rafthttp.raft.config import Config, ReloadableConfig
 from rafthttp.raft.errors import CantBootstrapError, ConfigError, ShutdownError
@@ -29,6 +30,7 @@ def wrong(name: str, value: object) -> dict[str, Any]:
 # -- reload_config
 
 
+@in_virtual_time
 async def test_a_shorter_timeout_takes_effect_at_once() -> None:
     """A follower that would wait for a minute campaigns within the new timeout."""
     config = replace(SLOW, fast_failover=False)
@@ -47,6 +49,7 @@ async def test_a_shorter_timeout_takes_effect_at_once() -> None:
             await cluster.leader(among=[raft.id for raft in rest])
 
 
+@in_virtual_time
 async def test_a_leader_sends_fewer_heartbeats_with_a_longer_timeout() -> None:
     async with MemoryCluster() as cluster:
         leader = await cluster.leader()
@@ -173,6 +176,7 @@ async def test_a_server_that_is_no_voter_cannot_bootstrap() -> None:
 
 
 @pytest.mark.parametrize("shuts_down", [True, False])
+@in_virtual_time
 async def test_a_leader_that_removes_itself_shuts_down_if_configured(shuts_down: bool) -> None:
     """hashicorp/raft's ShutdownOnRemove. Clients get answers, and another server leads first."""
     config = replace(fast_config("any"), shutdown_on_remove=shuts_down)
@@ -212,6 +216,7 @@ async def test_a_removed_follower_stays_and_can_be_added_again() -> None:
         assert removed.applied_index == leader.applied_index
 
 
+@in_virtual_time
 async def test_a_demoted_leader_stays() -> None:
     """It is a member still; in Go it would shut down."""
     config = replace(fast_config("any"), shutdown_on_remove=True)
@@ -227,6 +232,7 @@ async def test_a_demoted_leader_stays() -> None:
 # -- what a server tells
 
 
+@in_virtual_time
 async def test_stats_have_the_keys_of_hashicorp_raft() -> None:
     async with MemoryCluster() as cluster:
         leader = await cluster.leader()

@@ -12,6 +12,7 @@ from dataclasses import replace
 import pytest
 
 from harness.memory_cluster import MemoryCluster
+from harness.virtual_time import in_virtual_time
 from harness.waiting import until
 from rafthttp.raft.errors import LeadershipTransferError, NotLeaderError, RaftError
 from rafthttp.raft.raft import Raft
@@ -60,6 +61,7 @@ async def read_until_refused(raft: Raft) -> None:
             await asyncio.sleep(0.005)
 
 
+@in_virtual_time
 async def test_a_lease_read_needs_no_heartbeats_until_the_lease_ends(rounds: Rounds) -> None:
     async with MemoryCluster(config=LEASES) as cluster:
         leader = await leased(cluster, rounds)
@@ -76,6 +78,7 @@ async def test_a_lease_read_needs_no_heartbeats_until_the_lease_ends(rounds: Rou
             await read_until_refused(leader)
 
 
+@in_virtual_time
 async def test_a_process_that_was_paused_has_no_lease(
     rounds: Rounds, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -90,6 +93,7 @@ async def test_a_process_that_was_paused_has_no_lease(
         assert rounds.count == before + 1
 
 
+@in_virtual_time
 async def test_a_machine_that_was_suspended_has_no_lease(
     rounds: Rounds, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -105,6 +109,7 @@ async def test_a_machine_that_was_suspended_has_no_lease(
         await leased(cluster, rounds)
 
 
+@in_virtual_time
 async def test_a_follower_keeps_its_promise_from_the_moment_it_was_given(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -119,6 +124,7 @@ async def test_a_follower_keeps_its_promise_from_the_moment_it_was_given(
             await until(lambda: server.promised_until_ns > late)
 
 
+@in_virtual_time
 async def test_a_transfer_ends_the_lease(rounds: Rounds, monkeypatch: pytest.MonkeyPatch) -> None:
     """The lease ends before TimeoutNow leaves (ADR 3), and returns if nobody campaigns by it."""
     async with MemoryCluster(config=LEASES) as cluster:
@@ -139,6 +145,7 @@ async def test_a_transfer_ends_the_lease(rounds: Rounds, monkeypatch: pytest.Mon
             await leader.confirm_read_index()
 
 
+@in_virtual_time
 async def test_a_refused_transfer_keeps_the_lease(rounds: Rounds) -> None:
     async with MemoryCluster(config=LEASES) as cluster:
         leader = await leased(cluster, rounds)
@@ -150,6 +157,7 @@ async def test_a_refused_transfer_keeps_the_lease(rounds: Rounds) -> None:
         await leased(cluster, rounds)
 
 
+@in_virtual_time
 async def test_a_restarted_cluster_elects_again() -> None:
     """The promise that a voter may have given before its restart delays nobody for long."""
     async with MemoryCluster(config=LEASES) as cluster:

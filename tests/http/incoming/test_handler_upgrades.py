@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
 
+from harness.idleness import idle_seconds_until
 from harness.servers.endpoints import (
     EchoReceiver,
     RawConnection,
@@ -270,20 +272,21 @@ async def test_silent_and_slow_clients_are_disconnected(
     monkeypatch.setattr("rafthttp.http.servers.descriptors.accepting.HEAD_SECONDS", 0.1)
     async with kind.serve(Handler()) as port, raw_connection(port) as raw:
         raw.send(beginning)
-        loop = asyncio.get_running_loop()
-        started = loop.time()
-        assert await raw.rest() == b""
-        assert loop.time() - started < 4.0  # by default it is 5 s
+        rest = asyncio.create_task(raw.rest())
+        idle_seconds = await asyncio.to_thread(idle_seconds_until, rest.done, [os.getpid()])
+        assert await rest == b""
+        assert idle_seconds < 2.0  # by default it is 5 s
 
 
+@pytest.mark.slow
 async def test_an_idle_stream_has_no_deadline(
     kind: ServerKind, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """S76: an idle stream lives on after the handshake's deadline."""
-    monkeypatch.setattr("rafthttp.http.servers.descriptors.accepting.HEAD_SECONDS", 0.1)
-    handler = Handler(timeout=0.1)
+    monkeypatch.setattr("rafthttp.http.servers.descriptors.accepting.HEAD_SECONDS", 2.0)
+    handler = Handler(timeout=2.0)
     async with kind.serve(handler) as port, echoing(handler):
-        stream = await layer_on(handler, port).dial(local(port), 0.5)
+        stream = await layer_on(handler, port).dial(local(port), 2.0)
         receiver = RecordingReceiver(stream)
         async with raw_connection(port) as raw:  # a silent one, cut at the same deadline
             assert await raw.rest() == b""

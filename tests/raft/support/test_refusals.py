@@ -16,6 +16,7 @@ from io import BytesIO
 import pytest
 
 from harness.memory_cluster import MemoryCluster, Recorder
+from harness.virtual_time import in_virtual_time
 from rafthttp.node.node import Node
 from rafthttp.raft.config import ReloadableConfig
 from rafthttp.raft.errors import (
@@ -91,6 +92,7 @@ def public_calls(cls: type) -> set[str]:
     }
 
 
+@in_virtual_time
 async def test_every_call_raises_shutdown_error_after_the_shutdown() -> None:
     assert public_calls(Raft) == CALLS.keys() | ENDING
 

@@ -13,6 +13,7 @@ from typing import BinaryIO
 import pytest
 
 from harness.memory_cluster import MemoryCluster, Recorder
+from harness.virtual_time import in_virtual_time
 from harness.waiting import until
 from rafthttp.raft.errors import CommandError, RaftError, ShutdownError
 from rafthttp.raft.fsm import FSMSnapshot
@@ -213,6 +214,7 @@ async def test_entries_that_did_not_fit_in_memory_are_applied_from_disk_in_order
     assert fsm.data == [b"%d" % number for number in range(200)]
 
 
+@in_virtual_time
 async def test_a_state_machine_that_cannot_go_on_stops_its_server_alone() -> None:
     """The others have the entry. It is applied here, once, when the server is started again."""
 
@@ -246,6 +248,7 @@ async def test_a_state_machine_that_cannot_go_on_stops_its_server_alone() -> Non
         assert fsm.data == [b"before", b"one", b"two"]
 
 
+@in_virtual_time
 async def test_a_panic_of_the_state_machine_is_the_result_of_its_command() -> None:
     """On every replica, and at every start."""
 

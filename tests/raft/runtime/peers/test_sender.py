@@ -9,6 +9,7 @@ from typing import Any, cast
 from msgspec.structs import replace
 
 from harness.memory_cluster import MemoryCluster, Recorder
+from harness.virtual_time import in_virtual_time
 from harness.waiting import until
 from rafthttp.raft.core.messages import Send
 from rafthttp.raft.raft import Raft
@@ -117,6 +118,7 @@ async def test_a_refused_part_is_reported_as_the_reply_to_the_whole_message() ->
     peer.close()
 
 
+@in_virtual_time
 async def test_a_follower_catches_up_on_large_entries_after_the_leader_was_restarted() -> None:
     """The missing entries are larger than one message may be."""
     async with MemoryCluster(3) as cluster:

@@ -9,6 +9,7 @@ import pytest
 
 from harness.gated_snapshots import apply_many, recorded
 from harness.memory_cluster import MemoryCluster, Recorder
+from harness.virtual_time import in_virtual_time
 from harness.waiting import until
 from rafthttp.raft.fsm import FSM, FSMSnapshot
 from rafthttp.raft.types import ServerID
@@ -41,6 +42,7 @@ def log_length(cluster: MemoryCluster, server_id: ServerID) -> int:
     return store.last_index() - store.first_index() + 1
 
 
+@in_virtual_time
 async def test_the_log_is_shortened_by_snapshots_of_the_leader() -> None:
     async with MemoryCluster(3, make_fsm=MaybeReader, config=CONFIG) as cluster:
         leader = await cluster.leader()
@@ -74,6 +76,7 @@ async def test_a_leader_without_snapshots_says_that_its_log_grows(
         await until(lambda: "its state machine takes no snapshots" in caplog.text)
 
 
+@in_virtual_time
 async def test_a_cluster_without_snapshots_goes_on() -> None:
     """Nobody can send one: each server accepts entries again, and asks more and more seldom."""
     async with MemoryCluster(3, make_fsm=MaybeReader, config=CONFIG) as cluster:
@@ -88,6 +91,7 @@ async def test_a_cluster_without_snapshots_goes_on() -> None:
             assert recorded(cluster, server_id) == commands
 
 
+@in_virtual_time
 async def test_an_internal_error_after_a_received_snapshot_stops_the_server() -> None:
     async with MemoryCluster(3, make_fsm=MaybeReader, config=CONFIG) as cluster:
         leader = await cluster.leader()

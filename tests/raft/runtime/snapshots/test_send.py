@@ -110,6 +110,7 @@ async def test_a_hanging_read_does_not_delay_the_shutdown(monkeypatch: pytest.Mo
     file.go.set()
 
 
+@in_virtual_time
 async def test_an_unexpected_error_of_the_store_is_logged_and_the_transfer_repeated(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -140,6 +141,7 @@ async def test_an_unexpected_error_of_the_store_is_logged_and_the_transfer_repea
     ("size", "seconds"),
     [(0, 10), (256 << 10, 10), ((512 << 10) - 1, 10), (1 << 20, 40), (256 << 20, 10240)],
 )
+@in_virtual_time
 async def test_the_timeout_grows_with_the_size(
     monkeypatch: pytest.MonkeyPatch, size: int, seconds: float
 ) -> None:

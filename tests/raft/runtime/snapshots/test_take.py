@@ -13,6 +13,7 @@ import pytest
 
 from harness.gated_snapshots import Gate, apply_many, cluster_of, gate, recorded
 from harness.memory_cluster import MemoryCluster, Recorder
+from harness.virtual_time import in_virtual_time
 from harness.waiting import until
 from rafthttp.raft.errors import (
     NothingNewToSnapshotError,
@@ -119,6 +120,7 @@ async def test_a_snapshot_on_demand_compacts_the_log() -> None:
         assert (await leader.snapshot()).index == meta.index + 1
 
 
+@in_virtual_time
 async def test_a_snapshot_is_taken_after_snapshot_threshold_entries() -> None:
     config = replace(
         fast_config("any"), snapshot_interval=0.01, snapshot_threshold=50, trailing_logs=10
@@ -173,6 +175,7 @@ class Durable(Recorder):
         super().restore(source)
 
 
+@in_virtual_time
 async def test_a_state_machine_that_stores_its_state_is_not_restored_at_the_start() -> None:
     """Entries behind the snapshot are applied, also those it has; a leader's snapshot counts."""
     config = replace(fast_config("any"), trailing_logs=0, no_snapshot_restore_on_start=True)

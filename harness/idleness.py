@@ -15,9 +15,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
+import psutil
+
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
 _SAMPLE_SECONDS: Final = 0.05
+_PROCESSOR_SECONDS_MAX: Final = 3.0
+"""A process that spins is never idle, so its work during one wait has a limit of its own."""
 
 _samplers: Final[set[int]] = set()
 """The native ids of the threads in `idle_seconds_until`, which must not count each other."""
@@ -42,14 +46,27 @@ def _activities(pid: int) -> dict[int, _Activity]:
     return found
 
 
+def _processor_seconds(pids: Collection[int]) -> dict[int, float]:
+    """Return the processor time of each running process, but for this one."""
+    seconds: dict[int, float] = {}
+    for pid in set(pids) - {os.getpid()}:
+        with suppress(psutil.NoSuchProcess):
+            times = psutil.Process(pid).cpu_times()
+            seconds[pid] = times.user + times.system
+    return seconds
+
+
 def idle_seconds_until(condition: Callable[[], bool], pids: Collection[int]) -> float:
     """Wait until a condition holds, and return for how long all these processes slept meanwhile."""
     deadline = time.monotonic() + TIMEOUT_SECONDS
     idle_samples = 0
+    used_before = _processor_seconds(pids)
     _samplers.add(threading.get_native_id())
     try:
         while not condition():
             assert time.monotonic() < deadline, f"did not happen within {TIMEOUT_SECONDS:g} s"
+            for pid, used in _processor_seconds(used_before).items():
+                assert used - used_before[pid] < _PROCESSOR_SECONDS_MAX, f"process {pid} spins"
             threads = [item for pid in pids for item in _activities(pid).items()]
             if {number for number, thread in threads if thread.is_busy} <= _samplers:
                 idle_samples += 1
@@ -61,13 +78,10 @@ def idle_seconds_until(condition: Callable[[], bool], pids: Collection[int]) -> 
 
 def idle_seconds_until_exit(*processes: subprocess.Popen[bytes]) -> float:
     """Wait until processes have ended, and return for how long they and their children slept."""
-    parents = {process.pid for process in processes}
-    pids = set(parents)
-    for directory in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError):  # the process has ended, or is another user's
-            _state, parent, *_ = (directory / "stat").read_bytes().rpartition(b")")[2].split()
-            if int(parent) in parents:
-                pids.add(int(directory.name))
+    pids = {process.pid for process in processes}
+    for process in processes:
+        with suppress(psutil.NoSuchProcess):
+            pids.update(child.pid for child in psutil.Process(process.pid).children())
     return idle_seconds_until(
         lambda: all(process.poll() is not None for process in processes), pids
     )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import gc
 import random
 from collections import Counter
 from collections.abc import Callable, Coroutine
@@ -34,3 +35,4 @@ def in_virtual_time(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[
 
 async def _run_in(process: Process, test: Coroutine[Any, Any, None]) -> None:
     await asyncio.create_task(test, context=process.context)
+    gc.collect()  # a failed task in a reference cycle reports its error only now

@@ -29,7 +29,7 @@ unexport PYTHONDONTWRITEBYTECODE
 INTEROP := build/interop/rafthttp-interop
 COMPILED := build/compiled
 OLDEST := .venv-oldest
-# `ALSO=values` adds the slow tests with this marker to the quick ones.
+# `ALSO=varying` adds the slow tests with this marker to the quick ones.
 QUICK_MARKS := (not slow$(if $(ALSO), or $(ALSO))) and not soak
 # All tests of these directories are slow (tests/conftest.py), and some import what only $(STAMP) installs.
 QUICK_TESTS := -m '$(QUICK_MARKS)' $(addprefix --ignore tests/,process proxy interop)
@@ -143,6 +143,7 @@ interop:  ## build the member in Go (hashicorp/raft), for tests of mixed cluster
 soak: $(STAMP)  ## run the long tests, then 30 minutes of each simulator (MINUTES=30) and an hour of the explorer
 	@if command -v $(GO) >/dev/null; then $(MAKE) --no-print-directory interop || true; fi
 	$(BIN)/python -m pytest -m soak --timeout 3600
+	$(BIN)/python -m pytest -m 'hypothesis and not soak' --hypothesis-seed $$(($$(date +%s) / 86400))
 	@# The first seed is the number of days since 1970, times a million: other seeds every day.
 	$(BIN)/python -m harness.simulate --minutes $(or $(MINUTES),30) --first $$(($$(date +%s) / 86400 * 1000000))
 	$(BIN)/python -m harness.simulate --servers --minutes $(or $(MINUTES),30) --first $$(($$(date +%s) / 86400 * 1000000))

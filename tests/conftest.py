@@ -35,17 +35,19 @@ import pytest
 _TASKS_END_SECONDS: Final = 5.0
 
 CLUSTERS: Final = ("tests/process/", "tests/proxy/", "tests/interop/")
-_VALUES: Final = ("tests/state/values/", "tests/state/encoding/", "tests/compat/format1/")
-_LONGEST: Final = (*CLUSTERS, "tests/docs/", "tests/harness/", "tests/release/")
-
-# The same examples in every run, however long they take.
-hypothesis.settings.register_profile(
-    "steady",
-    derandomize=True,
-    deadline=None,
-    suppress_health_check=[hypothesis.HealthCheck.too_slow],
+_VARYING: Final = (
+    "tests/state/values/",
+    "tests/state/encoding/",
+    "tests/state/replica/test_new_parts.py",
+    "tests/state/replica/test_snapshots.py",
+    "tests/compat/format1/",
+    "tests/features/jobs/test_jobs_calls.py",
+    "tests/http/outgoing/test_dial.py",
+    "tests/http/streams/test_websocket_frames",
+    "tests/raft/wire/test_stream_properties.py",
 )
-hypothesis.settings.load_profile("steady")
+"""Their slow cases can differ with Python, the libraries or the build, so CI repeats them there."""
+_LONGEST: Final = (*CLUSTERS, "tests/docs/", "tests/harness/", "tests/release/")
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -68,7 +70,7 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> None:
 def _async_timeout(item: pytest.Item) -> float | None:
     """Return half the limit of `pytest-timeout`, so that a report shows the `await` that hangs."""
     if marker := item.get_closest_marker("timeout"):
-        seconds = marker.args[0]
+        seconds = marker.args[0] if marker.args else marker.kwargs["timeout"]
     elif (seconds := item.config.getoption("timeout")) is None:
         seconds = item.config.getini("timeout")
     return float(seconds) / 2 or None
@@ -93,7 +95,15 @@ def pytest_sessionstart() -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Ignore a warning of Hypothesis on Python 3.14, which cannot see what `gc.freeze` hides."""
+    """Give Hypothesis the same examples in every run, unless `--hypothesis-seed` chooses others."""
+    hypothesis.settings.register_profile(
+        "steady",
+        derandomize=config.getoption("hypothesis_seed") is None,
+        deadline=None,
+        suppress_health_check=[hypothesis.HealthCheck.too_slow],
+    )
+    hypothesis.settings.load_profile("steady")
+    # On Python 3.14, it cannot see what `gc.freeze` hides.
     config.addinivalue_line("filterwarnings", "ignore:It looks like `register_random` was passed")
 
 
@@ -137,8 +147,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     for item in items:
         if item.nodeid.startswith(CLUSTERS):
             item.add_marker("slow")
-        if item.nodeid.startswith(_VALUES):
-            item.add_marker("values")
+        if item.nodeid.startswith(_VARYING):
+            item.add_marker("varying")
     if hasattr(config, "workerinput"):
         items.sort(key=lambda item: not item.nodeid.startswith(_LONGEST))
 

@@ -176,7 +176,7 @@ async def test_an_unknown_outcome_is_retried_and_stays_unknown() -> None:
 _PROXYS = b"upstream connect error or disconnect/reset before headers"
 
 
-@pytest.mark.parametrize("status", some_quick([500, 502, 503, 504], every=9))
+@pytest.mark.parametrize("status", some_quick([500, 502, 503, 504], every=4))
 @pytest.mark.parametrize(
     ("body", "outcome"),
     [

@@ -45,7 +45,7 @@ def response(status: int, body: bytes = b"", *headers: str) -> bytes:
     return "\r\n".join(lines).encode() + b"\r\n\r\n" + body
 
 
-@pytest.mark.parametrize("operation", some_quick(["put", "delete"], every=4))
+@pytest.mark.parametrize("operation", some_quick(["put", "delete"], every=2))
 @pytest.mark.parametrize(
     "answer",
     [

@@ -48,7 +48,7 @@ async def test_without_a_forward_function_calls_get_405(kind: ServerKind) -> Non
         assert (answer.status, answer.body) == (405, b"unknown action\n")
 
 
-@pytest.mark.parametrize("status", some_quick([405, 413, 503], every=9))
+@pytest.mark.parametrize("status", some_quick([405, 413, 503], every=3))
 async def test_a_client_with_a_large_body_reads_the_refusal(kind: ServerKind, status: int) -> None:
     """Else a call that was surely not made counts as one that may have been."""
     handler = Handler(forward=None if status == 405 else echo, forward_size_bytes_max=1000)

@@ -142,7 +142,7 @@ async def test_the_error_names_an_untrusted_certificate_or_a_server_without_tls(
 
 
 @pytest.mark.parametrize(
-    "version", some_quick([ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3], every=6)
+    "version", some_quick([ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3], every=2)
 )
 @pytest.mark.parametrize("shown", ["none", "of another authority"])
 async def test_a_refused_client_certificate_is_explained(

@@ -128,7 +128,7 @@ def test_the_table_names_every_server() -> None:
     assert list(rows()) == list(SERVERS)
 
 
-@pytest.mark.parametrize(("server", "column", "expected"), some_quick(CELLS, every=5))
+@pytest.mark.parametrize(("server", "column", "expected"), some_quick(CELLS, every=6))
 async def test_streams_and_certificates_work_as_the_page_says(
     server: str, column: str, expected: str, tls: TlsFiles, tmp_path: Path
 ) -> None:

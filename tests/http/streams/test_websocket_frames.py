@@ -189,7 +189,7 @@ def test_invalid_websocket_upgrades_are_refused(
 # -- frames
 
 
-@pytest.mark.parametrize("is_client", some_quick([True, False], every=4), ids=["client", "server"])
+@pytest.mark.parametrize("is_client", some_quick([True, False], every=2), ids=["client", "server"])
 def test_frames_carry_the_bytes_of_the_stream(is_client: bool, cut: Cut) -> None:
     here, there = Framing(is_client=is_client), Framing(is_client=not is_client)
     sent = here.send(b"one") + here.send(b"") + here.ping() + here.send(b"x" * 70_000)

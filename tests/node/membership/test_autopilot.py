@@ -445,7 +445,7 @@ class ModelRaft:
             ({"leads": False}, False),
             ({"heard_again": True}, False),
         ],
-        every=6,
+        every=4,
     ),
 )
 async def test_a_dead_server_that_answers_at_the_last_moment_is_not_removed(

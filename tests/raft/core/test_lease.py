@@ -122,9 +122,7 @@ def test_heartbeats_sent_before_a_suspend_do_not_renew_a_lease() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "batch", [0, *(pytest.param(n, marks=pytest.mark.slow) for n in range(1, 4))]
-)
+@pytest.mark.parametrize("batch", range(4))
 def test_random_histories_serve_no_stale_read(
     batch: int, lease_history: Callable[[int], HistoryLike]
 ) -> None:

@@ -107,7 +107,7 @@ _json = st.recursive(
 
 
 @pytest.mark.slow
-@settings(max_examples=150, deadline=None, derandomize=True)
+@settings(max_examples=150, deadline=None)
 @given(value=_json)
 def test_any_file_gives_members_or_a_config_error(
     tmp_path_factory: pytest.TempPathFactory, value: object

@@ -101,7 +101,7 @@ def small_reserve(monkeypatch: pytest.MonkeyPatch) -> None:
 # -- what it is for
 
 
-@pytest.mark.parametrize("stores", some_quick(["memory", "disk"], every=5))
+@pytest.mark.parametrize("stores", some_quick(["memory", "disk"], every=2))
 @pytest.mark.parametrize("snapshots", [0, 1, 2])
 async def test_one_of_three_members_is_recovered_alone(
     tmp_path: Path, stores: str, snapshots: int

@@ -153,7 +153,5 @@ class SnapshotMachine(RuleBasedStateMachine):
         shutil.rmtree(self.dir)
 
 
-SnapshotMachine.TestCase.settings = settings(
-    max_examples=60, stateful_step_count=20, deadline=None, derandomize=True
-)
+SnapshotMachine.TestCase.settings = settings(max_examples=60, stateful_step_count=20, deadline=None)
 TestSnapshots = SnapshotMachine.TestCase

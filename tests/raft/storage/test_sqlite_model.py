@@ -147,8 +147,6 @@ class LogMachine(RuleBasedStateMachine):
         shutil.rmtree(self.dir)
 
 
-LogMachine.TestCase.settings = settings(
-    max_examples=80, stateful_step_count=25, deadline=None, derandomize=True
-)
+LogMachine.TestCase.settings = settings(max_examples=80, stateful_step_count=25, deadline=None)
 TestLog = LogMachine.TestCase
 pytestmark = pytest.mark.slow

@@ -57,7 +57,7 @@ def _logged(caplog: pytest.LogCaptureFixture) -> list[logging.LogRecord]:
     return [r for r in caplog.records if r.name == "rafthttp.transport"]
 
 
-@pytest.mark.parametrize("piece_bytes", some_quick([0, 1], every=4))
+@pytest.mark.parametrize("piece_bytes", some_quick([0, 1], every=2))
 async def test_recorded_requests_of_a_go_member_are_understood(
     raw_client: Make, piece_bytes: int
 ) -> None:

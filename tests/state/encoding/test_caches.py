@@ -34,7 +34,7 @@ def memo(function):
 CACHES = [functools.cached_property, functional.cached_property, utils.cached_property, Lazy, memo]
 
 
-@pytest.mark.parametrize("is_inherited", some_quick([False, True], every=3))
+@pytest.mark.parametrize("is_inherited", some_quick([False, True], every=2))
 @pytest.mark.parametrize("cached", CACHES)
 def test_a_cached_property_is_always_current(cached, is_inherited):
     class Sums(*(() if is_inherited else (StateMachine,))):

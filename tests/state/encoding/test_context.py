@@ -70,7 +70,7 @@ def program(before=lambda: None, after=lambda: None):
     return till
 
 
-@pytest.mark.parametrize("place", some_quick(["before", "after"], every=6))
+@pytest.mark.parametrize("place", some_quick(["before", "after"], every=2))
 @pytest.mark.parametrize("setting", [round_half_up, replace_context])
 @pytest.mark.parametrize("format_number", [1, 2])
 def test_the_rounding_of_the_module_holds_on_every_thread(place, setting, format_number):

@@ -165,7 +165,7 @@ def release(default, **options):
     return Shop, Order
 
 
-@pytest.mark.parametrize("format_number", some_quick([1, 2], every=8))
+@pytest.mark.parametrize("format_number", some_quick([2, 1], every=2))
 @pytest.mark.parametrize(
     "typed", [str, str.lower, lambda text: f' "{text.replace(",", ", ")}," ', lambda t: t + " a.b"]
 )

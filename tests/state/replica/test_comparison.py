@@ -358,7 +358,7 @@ def test_after_format_1_only_changed_values_count(function, is_equal):
 
 
 @pytest.mark.parametrize(
-    "make", some_quick([dict, OrderedDict, SortedDict, lambda pairs: deque(dict(pairs))], every=8)
+    "make", some_quick([dict, OrderedDict, SortedDict, lambda pairs: deque(dict(pairs))], every=4)
 )
 @pytest.mark.parametrize("key", [int, lambda number: (number,)])
 def test_a_difference_is_found_at_both_ends_and_in_the_middle(make, key, monkeypatch):

@@ -88,7 +88,7 @@ def test_the_old_program_and_a_successor_get_nothing_of_a_new_field(version, can
     assert (whole.failure, whole.restored_checksum) == (None, whole.checksum)
 
 
-@pytest.mark.parametrize("count", some_quick([2, 20], every=10))
+@pytest.mark.parametrize("count", some_quick([2, 20], every=2))
 @pytest.mark.parametrize("library", ITEM_CLASSES)
 def test_the_old_program_and_a_successor_get_nothing_of_a_new_attribute(library, count):
     old, canary, successor = (ITEM_CLASSES[library](**x) for x in ({}, {"fee": 9}, {"fee": "no"}))

@@ -44,7 +44,7 @@ ITEMS = {
 }
 
 
-@pytest.mark.parametrize("count", some_quick([0, 5, 300], every=10))
+@pytest.mark.parametrize("count", some_quick([5, 0, 300], every=3))
 @pytest.mark.parametrize("factory", ITEMS)
 def test_reads_of_missing_keys_make_no_difference_except_for_the_inspector(factory, count):
     chance, read, plain = random.Random(count), defaultdict(factory), defaultdict(factory)
@@ -57,7 +57,7 @@ def test_reads_of_missing_keys_make_no_difference_except_for_the_inspector(facto
     assert first[2] != second[2]
 
 
-@pytest.mark.parametrize("count", some_quick([1, 300, 2 * FILLED_MAX], every=10))
+@pytest.mark.parametrize("count", some_quick([1, 300, 2 * FILLED_MAX], every=3))
 @pytest.mark.parametrize("factory", [int, Decimal, list])
 @pytest.mark.parametrize("changed", [0, 2])
 def test_another_newest_item_is_found(factory, count, changed):

@@ -11,7 +11,7 @@ from rafthttp import StateMachine, command
 
 
 @pytest.mark.parametrize(
-    "options", some_quick([{}, {"frozen": True}, {"gc": False}, {"dict": True}], every=8)
+    "options", some_quick([{}, {"frozen": True}, {"gc": False}, {"dict": True}], every=4)
 )
 @pytest.mark.parametrize("format_number", [1, 2])
 def test_keeping_a_struct_defines_no_subclass_and_calls_no_hook(options, format_number):

@@ -123,7 +123,7 @@ def assert_is_small(member, monkeypatch):
     assert max(map(len, found)) < 20_000
 
 
-@pytest.mark.parametrize("was_format_1", some_quick([False, True], every=10))
+@pytest.mark.parametrize("was_format_1", some_quick([False, True], every=2))
 @pytest.mark.parametrize("shape", KEPT | OTHERS)
 def test_a_sample_copies_nothing_large_and_has_the_newest_item(shape, was_format_1, monkeypatch):
     member, make = start(was_format_1=was_format_1).first, (KEPT | OTHERS)[shape]

@@ -86,7 +86,7 @@ DIFFERENT = [
 ]
 
 
-@pytest.mark.parametrize("format_number", some_quick([1, 2], every=8))
+@pytest.mark.parametrize("format_number", some_quick([2, 1], every=2))
 @pytest.mark.parametrize(("make", "other", "what"), DIFFERENT)
 def test_other_settings_than_those_of_the_default_are_refused(make, other, what, format_number):
     with pytest.raises(TypeError, match=rf"the field field of Game: a \w+ with another {what} "):

@@ -246,7 +246,7 @@ def test_a_value_that_a_later_limit_would_refuse_is_still_replayed_and_restored(
             (app.Pair, app.Pair),
             (app.Page, lambda inner: app.Page.model_construct(body=inner)),
         ],
-        every=10,
+        every=8,
     ),
 )
 @pytest.mark.parametrize("core", [1, Decimal(1), SECOND_HALF_PAST_TWO], ids=short)

@@ -166,7 +166,7 @@ STAND_INS = {
 }
 
 
-@pytest.mark.parametrize("count", some_quick([1, 20], every=10))
+@pytest.mark.parametrize("count", some_quick([1, 20], every=2))
 @pytest.mark.parametrize("name", STAND_INS)
 def test_a_cluster_that_began_with_format_1_stores_an_equal_value(name, count, caplog):
     annotation, make, expected = STAND_INS[name]
@@ -181,7 +181,7 @@ def test_a_cluster_that_began_with_format_1_stores_an_equal_value(name, count, c
     assert checksum(restored) == checksum(members.first)
 
 
-@pytest.mark.parametrize("count", some_quick([1, 20], every=4))
+@pytest.mark.parametrize("count", some_quick([1, 20], every=2))
 @pytest.mark.parametrize("name", STAND_INS)
 def test_a_new_cluster_names_the_field_that_a_snapshot_cannot_keep(name, count):
     machine = holder(*STAND_INS[name][:2])

@@ -149,7 +149,7 @@ def rows_in_a_ring():
     return rows, None
 
 
-@pytest.mark.parametrize("method", some_quick(["put", "extend"], every=10))
+@pytest.mark.parametrize("method", some_quick(["put", "extend"], every=2))
 @pytest.mark.parametrize(
     "make",
     [

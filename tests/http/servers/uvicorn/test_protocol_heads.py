@@ -88,7 +88,7 @@ async def test_a_request_head_that_is_too_large_is_refused(
     assert not answer or answer.split(b"\r\n")[0].split()[1] == b"400", answer
 
 
-@pytest.mark.parametrize("size", some_quick([10_000, 65536, 1 << 20], every=6))
+@pytest.mark.parametrize("size", some_quick([10_000, 65536, 1 << 20], every=3))
 async def test_bodies_of_any_size_pass(uvicorn_kind: ServerKind, size: int) -> None:
     piece = b"a" * size
     chunk = f"{size:x}\r\n".encode() + piece + b"\r\n"

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import heapq
+import itertools
 import sys
 import traceback
 from asyncio import events
@@ -70,12 +71,9 @@ PROCESS: ContextVar[Process] = ContextVar("PROCESS")
 class VirtualFuture(asyncio.Future[Any]):
     """A future whose hash does not depend on its memory address."""
 
-    _count = 0
-
-    def __init__(self, *, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, number: int, *, loop: asyncio.AbstractEventLoop) -> None:
         super().__init__(loop=loop)
-        VirtualFuture._count += 1
-        self._number = VirtualFuture._count
+        self._number = number
 
     def __hash__(self) -> int:
         return self._number
@@ -94,11 +92,8 @@ class VirtualFuture(asyncio.Future[Any]):
 class VirtualTask(asyncio.Task[Any]):
     """A task that knows its process, and whose hash does not depend on its memory address."""
 
-    _count = 0
-
-    def __init__(self, coro: Any, **kwargs: Any) -> None:
-        VirtualTask._count += 1
-        self._number = VirtualTask._count
+    def __init__(self, number: int, coro: Any, **kwargs: Any) -> None:
+        self._number = number
         context: Context | None = kwargs.get("context")
         # Only `VirtualLoop.close` makes tasks outside every process.
         world: Process = kwargs["loop"].world
@@ -131,6 +126,9 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         self._ready: deque[tuple[asyncio.Handle, Process]] = deque()
         self._timers: list[tuple[float, int, asyncio.TimerHandle, Process]] = []
         self._count = 0
+        # These hashes decide the order in a set, so they must not depend on earlier runs.
+        self._future_numbers = itertools.count(1)
+        self._task_numbers = itertools.count(1)
         self._instant_steps = 0
         self._running = False
         self._closed = False
@@ -219,7 +217,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
 
     def create_future(self) -> Any:
         """See `asyncio.AbstractEventLoop`."""
-        return VirtualFuture(loop=self)
+        return VirtualFuture(next(self._future_numbers), loop=self)
 
     def create_task(
         self,
@@ -230,7 +228,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         **_: Any,
     ) -> asyncio.Task[_T]:
         """See `asyncio.AbstractEventLoop`. The task belongs to the process in its context."""
-        return VirtualTask(coro, loop=self, name=name, context=context)
+        return VirtualTask(next(self._task_numbers), coro, loop=self, name=name, context=context)
 
     def run_in_executor(self, executor: Any, func: Any, *args: Any) -> Any:  # type: ignore[override] # no TypeVarTuple
         """Call a function after `executor_delay`, in the loop, because there are no threads."""
@@ -344,9 +342,10 @@ class VirtualLoop(asyncio.AbstractEventLoop):
             callback()
 
     def tasks_of(self, process: Process) -> list[asyncio.Task[Any]]:
-        """Return the unfinished tasks of a process."""
+        """Return the unfinished tasks of a process, the oldest first."""
+        # asyncio keeps the tasks of all loops in one set, whose order depends on earlier runs.
         tasks = [cast("VirtualTask", task) for task in asyncio.all_tasks(self)]
-        return [task for task in tasks if task.process is process]
+        return sorted((task for task in tasks if task.process is process), key=hash)
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
         """Keep an unhandled error, unless its process is dead."""

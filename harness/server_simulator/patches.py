@@ -25,7 +25,7 @@ from harness.server_simulator.memory import small_limits
 from rafthttp.http.membership import ChangeRequest
 from rafthttp.http.outgoing.connection import ClientConnection
 from rafthttp.http.security.secret_files import write_secret
-from rafthttp.http.servers.descriptors import accepting
+from rafthttp.http.servers.descriptors import accepting, listening_socket
 from rafthttp.node.membership import discovery as find_cluster
 from rafthttp.node.membership import member as membership
 from rafthttp.raft.runtime import threads
@@ -58,15 +58,15 @@ def deterministic(
     `call` names the run in the file of a failure. Inside the block these are replaced:
 
     1. The clocks of `time`.
-    2. The functions of `random`, `random.SystemRandom`, `os.urandom` (which `uuid4` uses), and
-       `secrets.token_bytes`.
+    2. The functions of `random`, `random.SystemRandom`, `os.urandom` (which `uuid4` uses),
+       `secrets.token_bytes` and `secrets.randbits`.
     3. `threads.JobThread`. The event loop itself replaces `asyncio.to_thread`.
     4. `__hash__` of the objects that the product keeps in sets.
     5. Limits of memory (`memory`), if it `has_small_limits`, and the applier's batch size, which is
        small here; and the applier's time slices and the pauses of nodes that look for their
        cluster, which are a tenth, as most timeouts are in a simulation.
     6. The connections that a web server counts in each process. Here one process has all servers,
-       and those that crashed never end their connections.
+       and those that crashed never end their connections. The servers see none of its real sockets.
     7. The members' secret, which is the same in every run; and the directory for temporary files,
        where a repair keeps its backup.
     8. The garbage collector, which is off: the moment of a collection would show in `__del__`.
@@ -92,6 +92,7 @@ def deterministic(
         patch(mock.patch.object(applier, "_BATCH_ENTRIES", _BATCH_ENTRIES))
         patch(mock.patch.object(accepting, "_clients", set[object]()))
         patch(mock.patch.object(accepting, "_waiting", dict[object, object]()))
+        patch(mock.patch.object(listening_socket, "_descriptors", list[int]))
         patch(mock.patch.object(membership, "EMPTY_SECONDS", 0.3))
         patch(mock.patch.object(find_cluster, "PAUSE_SECONDS", 0.025))
         patch(mock.patch.object(find_cluster, "ANSWER_SECONDS", 0.2))
@@ -101,6 +102,7 @@ def deterministic(
         patch(mock.patch.object(random, "SystemRandom", seeded))
         patch(mock.patch.object(os, "urandom", rng.randbytes))
         patch(mock.patch.object(secrets, "token_bytes", rng.randbytes))
+        patch(mock.patch.object(secrets, "randbits", rng.getrandbits))
         patch(mock.patch.object(threads, "JobThread", VirtualJobs))
         for kind in _KEPT_IN_SETS:
             patch(mock.patch.object(kind, "__init__", _numbered(kind.__init__, numbers)))

@@ -63,12 +63,13 @@ class Backups:
         self._node = node
         self._store = store
         self._open: dict[str, _OpenBackup] = {}
-        self._waits: set[asyncio.Timeout] = set()
+        self._waits: dict[asyncio.Timeout, None] = {}  # ordered, so that simulations repeat
 
     def end_waits(self) -> None:
         """End the requests that wait for a snapshot: a web server that stops waits for them."""
         while self._waits:
-            self._waits.pop().reschedule(0)
+            wait, _ = self._waits.popitem()
+            wait.reschedule(0)
 
     def close(self) -> None:
         """Close all open snapshots."""
@@ -138,14 +139,14 @@ class Backups:
         wait = asyncio.timeout(None)
         try:
             async with wait:
-                self._waits.add(wait)
+                self._waits[wait] = None
                 return await work
         except TimeoutError:
             if not wait.expired():
                 raise
             raise stopped from None
         finally:
-            self._waits.discard(wait)
+            self._waits.pop(wait, None)
 
     async def _begin(self, store: SnapshotStore, *, stale: bool) -> ForwardResponse:
         if not stale:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from datetime import UTC, datetime
 
 from rafthttp.raft.offline.backup_file import BackupInfo, BackupMembers, BackupServer
@@ -20,7 +21,7 @@ def describe(meta: SnapshotMeta, cluster_id: str | None) -> BackupInfo:
         configuration_index=meta.configuration_index,
         size=meta.size,
         cluster_id=cluster_id,
-        taken_at=datetime.now(UTC),
+        taken_at=datetime.fromtimestamp(time.time(), UTC),  # a simulation replaces this clock
     )
 
 

@@ -39,7 +39,7 @@ class TCPStreamLayer:
         self._address = address
         self._header = header
         self._client_context = client_context
-        self._without_header: set[_HeaderReader] = set()
+        self._without_header: dict[_HeaderReader, None] = {}  # ordered, so that simulations repeat
         self._server: asyncio.Server | None = None
         # None means that the layer is closed.
         self._accepted: asyncio.Queue[TransportStream | None] = asyncio.Queue()
@@ -146,7 +146,7 @@ class TCPStreamLayer:
             stream.abort()
         elif self._header:
             reader = _HeaderReader(stream, self._header, self._on_header)
-            self._without_header.add(reader)
+            self._without_header[reader] = None
             stream.start(reader)
         else:
             stream.keep_alive()
@@ -154,7 +154,7 @@ class TCPStreamLayer:
 
     def _on_header(self, reader: _HeaderReader, leftover: bytes | None) -> None:
         """Hand a stream over behind its header. `leftover` is None if it had another one."""
-        self._without_header.discard(reader)
+        self._without_header.pop(reader, None)
         if leftover is None or self._closed:
             reader.stream.abort()
         else:

@@ -21,7 +21,8 @@ class _HistoryHandler(logging.Handler):
         # As text: a record would keep its arguments alive, which could change the run.
         process = PROCESS.get(self._loop.world)
         failed_runs.record(self._loop.now, process.name, record.levelname, self.format(record))
-        _log.propagate = _log.level != logging.INFO  # applies to this record already
+        if _log.level != logging.INFO:  # see `recorded_logs`
+            logging.getLogger().handle(record)
 
 
 @contextmanager
@@ -36,6 +37,7 @@ def recorded_logs(loop: VirtualLoop) -> Generator[None]:
     propagates = _log.propagate
     if not _log.isEnabledFor(logging.DEBUG):
         _log.setLevel(logging.INFO)
+    _log.propagate = False
     _log.addHandler(handler)
     try:
         yield

@@ -21,8 +21,11 @@ class _HistoryHandler(logging.Handler):
         # As text: a record would keep its arguments alive, which could change the run.
         process = PROCESS.get(self._loop.world)
         failed_runs.record(self._loop.now, process.name, record.levelname, self.format(record))
-        if _log.level != logging.INFO:  # see `recorded_logs`
-            logging.getLogger().handle(record)
+
+
+def _is_shown(record: logging.LogRecord) -> bool:
+    is_from_product = record.name.partition(".")[0] == _log.name
+    return not is_from_product or _log.level != logging.INFO
 
 
 @contextmanager
@@ -34,14 +37,16 @@ def recorded_logs(loop: VirtualLoop) -> Generator[None]:
     """
     handler = _HistoryHandler(loop)
     level = _log.level
-    propagates = _log.propagate
+    root_handlers = list(logging.getLogger().handlers)
     if not _log.isEnabledFor(logging.DEBUG):
         _log.setLevel(logging.INFO)
-    _log.propagate = False
+    for root_handler in root_handlers:
+        root_handler.addFilter(_is_shown)
     _log.addHandler(handler)
     try:
         yield
     finally:
-        _log.propagate = propagates
+        for root_handler in root_handlers:
+            root_handler.removeFilter(_is_shown)
         _log.removeHandler(handler)
         _log.setLevel(level)

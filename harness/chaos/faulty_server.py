@@ -24,7 +24,7 @@ _POLL_SECONDS: Final = 0.02
 
 
 def command_with_faults(file: Path, kind: str) -> list[str]:
-    """Return what a command line starts with; `kind` is `serve` or `member`."""
+    """Return what a command line starts with; `kind` is `serve`, `patient-serve` or `member`."""
     return [sys.executable, "-P", __file__, str(file), kind]
 
 
@@ -152,7 +152,11 @@ def main() -> None:
     injected = _FaultsFile(file)
     _set_clock(injected)
     _slow_disk(injected)
-    if kind == "serve":
+    if kind == "patient-serve":
+        from harness.servers.patient import make_serve_patient
+
+        make_serve_patient()
+    if kind in ("serve", "patient-serve"):
         _block_apply(injected)
         _block_handler(injected)
         from rafthttp.cli import main as serve

@@ -30,8 +30,12 @@ from harness.chaos.servers import MixedServers, Server, ServeServers
 from harness.counterexample import smallest_counterexample
 from harness.linearizability import NotLinearizableError, check_linearizable
 from harness.relays.cutting import CuttingRelays
+from harness.waiting import wait_until
 
 CLIENTS: Final = 8
+_SUCCESSES_MIN: Final = 30
+_FAULTS_MIN: Final = 2
+"""A run goes on until it has so many successful reads, as many writes, and so many faults."""
 _KEYS: Final = 3
 _EPOCH_SECONDS: Final = 4.0
 _HEAL_SECONDS: Final = 60.0
@@ -100,7 +104,7 @@ def run(
     Args:
         directory: for data and logs.
         shape: the number of `serve` processes (`"3"`), or the letters of a `MixedCluster`.
-        seconds: how long faults are injected.
+        seconds: how long faults are injected at least.
         seed: of all random choices. The timing depends on the machine.
         register: makes each client's register, instead of the usual kind.
         only: inject only these faults.
@@ -146,7 +150,7 @@ def _run_clients(
     ]
     try:
         begin = time.monotonic()
-        _work(_Workers(clients), injector, seconds)
+        _work(_Workers(clients), injector, history, seconds)
         report.seconds = time.monotonic() - begin
         report.faults = injector.counts
         healing = time.monotonic()
@@ -165,11 +169,18 @@ def _run_clients(
     return history
 
 
-def _work(workers: _Workers, injector: FaultInjector, seconds: float) -> None:
+def _work(workers: _Workers, injector: FaultInjector, history: History, seconds: float) -> None:
+    def is_done() -> bool:
+        if workers.has_failed or injector.failure is not None:
+            return True  # `stop` raises the error
+        successes = min(history.outcomes["read ok"], history.outcomes["write ok"])
+        return successes >= _SUCCESSES_MIN and len(injector.log) >= _FAULTS_MIN
+
     workers.start()
     injector.start()
     try:
         workers.wait(seconds)
+        wait_until(is_done, "enough operations succeed between the faults")
     finally:
         try:
             injector.stop()
@@ -197,6 +208,10 @@ class _Workers:
             threading.Thread(target=self._work, args=(client, number), daemon=True)
             for number, client in enumerate(clients)
         ]
+
+    @property
+    def has_failed(self) -> bool:
+        return self._failure is not None
 
     def start(self) -> None:
         for thread in self._threads:

@@ -135,7 +135,8 @@ class ServeServers(ServeCluster):
 
     def serve_command(self, node: ServeProcess) -> list[str]:
         """See `ServeCluster`. The node runs in its network, with its faults."""
-        faults = command_with_faults(self._faults_file(node), "serve")
+        kind = "patient-serve" if self.is_patient else "serve"
+        faults = command_with_faults(self._faults_file(node), kind)
         return [*self.network.wrapper(self.nodes.index(node)), *faults]
 
     def wait_healed(self, timeout: float) -> None:

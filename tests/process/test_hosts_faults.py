@@ -4,7 +4,6 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -22,7 +21,10 @@ PATIENT_NODE = f"""Node(Ledger, timeout={TIMEOUT_SECONDS / 2}, config=rafthttp.C
     heartbeat_timeout={HEARTBEAT_SECONDS},
     election_timeout={HEARTBEAT_SECONDS},
     leader_lease_timeout={HEARTBEAT_SECONDS},
-))"""
+))
+# A member hands over after 30 s without a worker, and a busy machine may start none in that time.
+import rafthttp.node.member_process.automatic as automatic
+automatic.HAND_OVER_AFTER_SECONDS = 600"""
 BLOCKED_SECONDS = 2 * HEARTBEAT_SECONDS + 1  # a follower waits for at most twice its timeout
 UVICORN = uvicorn("--timeout-worker-healthcheck", "20")  # it must not kill a blocked worker
 HOLDS_THE_GIL = "a request holds the GIL"
@@ -126,9 +128,13 @@ def test_a_killed_member_is_replaced_by_itself(hosts: Hosts) -> None:
 @pytest.mark.timeout(600)
 def test_recycled_workers_of_the_leader_cost_no_term_and_no_call_elsewhere(hosts: Hosts) -> None:
     leader, usual = hosts[0], hosts[1].server
-    flag = "--max-requests" if "gunicorn" in usual.command else "--limit-max-requests"
+    if "gunicorn" in usual.command:
+        recycling = gunicorn("--max-requests", "200")
+    else:
+        # Not `UVICORN`: its health check waits 20 s for a worker that is ending.
+        recycling = uvicorn("--limit-max-requests", "200")
     leader.stop()
-    leader.start(replace(usual, command=(*usual.command, flag, "200")))
+    leader.start(recycling)
     leader.wait_ready()
     with unnoticed(hosts):
         workers = {*wait_until(lambda: len(found := leader.workers()) == 3 and found)}

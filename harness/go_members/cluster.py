@@ -38,7 +38,7 @@ PATIENT: Final[dict[str, Option]] = {
     "election_timeout": 2.0,
     "leader_lease_timeout": 1.5,
 }
-"""Timeouts for tests with large data, in which a busy machine must not depose the leader."""
+"""Timeouts for tests in which a busy machine must not depose the leader."""
 
 LOOPBACK: Final = "127.0.0.0/8"
 """The network that the Python members trust: members in Go do not sign their requests."""

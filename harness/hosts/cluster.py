@@ -13,13 +13,20 @@ from harness.hosts.processes import guarded
 from harness.hosts.relays import MemberRelays
 from harness.hosts.servers import TODAY, Server
 from harness.release_clusters import APPLICATIONS, administer
+from harness.servers import patient
 from harness.servers.ports import free_ports
-from harness.waiting import wait_until
+from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import form_cluster
 from rafthttp.http import Administrator, new_secret
 from rafthttp.http.security.secret_files import write_secret
 
 _ASK_SECONDS: Final = 5.0
+_NODE: Final = "node = Node(Ledger)"
+# The line `_NODE` stays as it is, because tests edit it, too.
+_PATIENT_NODE: Final = f"""import functools
+config = rafthttp.Config(**{patient.TIMEOUTS})
+Node = functools.partial(Node, timeout={TIMEOUT_SECONDS / 2}, config=config)
+{_NODE}"""
 
 _T = TypeVar("_T")
 
@@ -34,6 +41,7 @@ class Hosts:
         variables: further ones for every host.
         has_settings: whether the hosts get id, address, members, data directory and secret file.
         is_formed: whether the cluster is formed in advance, which saves some seconds.
+        is_patient: whether the nodes get timeouts with which a busy machine deposes no leader.
         starts: whether the `with` block starts all hosts, and waits until they are ready.
         relays: through which the members reach each other. Requests of the test go past them.
 
@@ -50,6 +58,7 @@ class Hosts:
         variables: Mapping[str, str] | None = None,
         has_settings: bool = True,
         is_formed: bool = True,
+        is_patient: bool = False,
         starts: bool = True,
         relays: MemberRelays | None = None,
     ) -> None:
@@ -81,6 +90,8 @@ class Hosts:
                     "RAFTHTTP_SECRET_FILE": str(self.secret_file),
                 }
             host.variables.update(variables or {})
+            if is_patient:
+                host.edit("shared.py", _NODE, _PATIENT_NODE)
         if has_settings and is_formed:
             self._form(addresses)
 

@@ -17,8 +17,9 @@ from pathlib import Path
 from typing import BinaryIO
 
 from harness.memory_cluster import Recorder
+from harness.servers import patient
 from harness.servers.table import SERVERS, TlsFiles
-from rafthttp import Node
+from rafthttp import Config, Node
 from rafthttp.http import ForwardRequest, ForwardResponse, Handler
 
 
@@ -33,7 +34,7 @@ class _Checking(Recorder):
 
 
 fsm = _Checking()
-node = Node(fsm)
+node = Node(fsm, config=Config(**patient.TIMEOUTS) if "PATIENT_NODE" in os.environ else Config())
 
 
 def handler() -> Handler:

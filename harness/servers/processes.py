@@ -18,6 +18,7 @@ from typing import Any
 import httpx
 
 from harness.idleness import idle_seconds_until_exit
+from harness.servers import patient
 from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import form_cluster
@@ -106,6 +107,7 @@ class ServeCluster:
 
     Attributes:
         secret_file: the file with the members' secret.
+        is_patient: whether nodes that start from now on get the timeouts of `patient.py`.
     """
 
     def __init__(
@@ -117,6 +119,7 @@ class ServeCluster:
     ) -> None:
         self.directory = directory
         self.options = list(options)
+        self.is_patient = False
         self.http = httpx.Client(timeout=10.0, trust_env=False, headers=headers)
         directory.mkdir(parents=True, exist_ok=True)
         self.secret_file = directory / "secret"
@@ -168,6 +171,8 @@ class ServeCluster:
     def serve_command(self, node: ServeProcess) -> list[str]:
         """Return the command line of `rafthttp serve` for a node, without options."""
         del node
+        if self.is_patient:
+            return [sys.executable, "-P", patient.__file__, "serve"]
         return command("serve")
 
     def start_all(self) -> ServeProcess:

@@ -98,7 +98,7 @@ class ServedNode:
 
 @contextmanager
 def served_nodes(
-    server: str, size: int, directory: Path, tls: TlsFiles | None = None
+    server: str, size: int, directory: Path, tls: TlsFiles | None = None, *, is_patient: bool = False
 ) -> Generator[list[ServedNode]]:
     """Run a cluster. Its list has one more address, so that even a single node accepts joins."""
     *addresses, spare = (f"127.0.0.1:{port}" for port in free_ports(size + 1))
@@ -106,6 +106,8 @@ def served_nodes(
         nodes: list[ServedNode] = []
         for environment in form_cluster(directory, addresses):
             environment["RAFTHTTP_MEMBERS"] += f",{spare}"
+            if is_patient:
+                environment["PATIENT_NODE"] = "1"
             nodes.append(node := ServedNode(server, environment, tls))
             stack.callback(node.kill)
             node.start()

@@ -125,7 +125,7 @@ def test_a_follower_receives_a_snapshot_while_clients_write(
     """It was away, and the leader has deleted the entries that it needs."""
     cluster = make_cluster(
         shape,
-        options={"snapshot_threshold": 500, "snapshot_interval": 0.2, "trailing_logs": 50},
+        options={**PATIENT, "snapshot_threshold": 500, "snapshot_interval": 0.2, "trailing_logs": 50},
     )
     leader, away = cluster.start_all(), cluster.members[2]
     with Writer(cluster, clients=2) as writer:

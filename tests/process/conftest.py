@@ -32,3 +32,12 @@ def cluster(clusters: ClusterFactory) -> ServeCluster:
     made = clusters()
     made.start_all()
     return made
+
+
+@pytest.fixture
+def patient_cluster(clusters: ClusterFactory) -> ServeCluster:
+    """The same for tests that expect a leader to stay, also on a busy machine."""
+    made = clusters()
+    made.is_patient = True
+    made.start_all()
+    return made

@@ -171,8 +171,9 @@ async def test_a_new_secret_delays_no_command(
                 group.create_task(write())
             await change_secret(cluster, caplog)
             changed.set()
-        # A busy machine can cause an election. `test_server_simulator_delays.py` allows none.
-        assert max(seconds) < 1 or "campaigns to lead" in "".join(lines)
+        # A busy machine can stop a member for so long that the others elect a leader.
+        log = "".join(lines)
+        assert max(seconds) < 1 or ("was blocked for" in log and "campaigns to lead" in log)
 
 
 async def test_commands_and_locks_go_on_through_a_new_secret_a_pause_and_a_kill(

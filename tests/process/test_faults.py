@@ -167,8 +167,9 @@ def test_the_last_node_refuses_writes_until_a_quorum_is_back(cluster: ServeClust
     assert cluster.http.get(f"{second.url}/kv/later").status_code == 404
 
 
-def test_a_removed_node_that_campaigns_does_not_disturb_the_cluster(cluster: ServeCluster) -> None:
+def test_a_removed_node_that_campaigns_does_not_disturb_the_cluster(patient_cluster: ServeCluster) -> None:
     """S53: it was removed by a request to another node, and its process knows of nothing."""
+    cluster = patient_cluster
     leader = cluster.leader()
     removed, other = (node for node in cluster.nodes if node is not leader)
     removed.send(signal.SIGSTOP)  # it does not even hear of its removal
@@ -254,8 +255,9 @@ def test_thousands_of_unsigned_upgrades_do_not_depose_the_leader(
 
 
 @pytest.mark.filterwarnings("default:THE PEAK")
-def test_a_gigabyte_of_garbage_costs_little_memory(cluster: ServeCluster) -> None:
+def test_a_gigabyte_of_garbage_costs_little_memory(patient_cluster: ServeCluster) -> None:
     """The server refuses it or reads past it, with little memory, whatever the head."""
+    cluster = patient_cluster
     leader = cluster.leader()
     victim = next(node for node in cluster.nodes if node is not leader)
     term, memory = term_of(cluster, leader), resident_bytes(pid_of(victim))

@@ -13,7 +13,7 @@ import pytest
 from harness.servers.processes import ServeCluster
 from harness.servers.served_nodes import served_nodes
 from harness.servers.table import SERVERS
-from harness.waiting import wait_until
+from harness.waiting import PROMPT_SECONDS_MAX, wait_until
 
 pytestmark = pytest.mark.process
 
@@ -21,7 +21,8 @@ CONNECTIONS = 5_000
 DESCRIPTORS = 1024
 
 
-def test_half_open_connections_leave_room_for_clients_and_members(cluster: ServeCluster) -> None:
+def test_half_open_connections_leave_room_for_clients_and_members(patient_cluster: ServeCluster) -> None:
+    cluster = patient_cluster
     leader = cluster.leader()
     assert leader.process is not None
     resource.prlimit(leader.process.pid, resource.RLIMIT_NOFILE, (DESCRIPTORS, DESCRIPTORS))
@@ -34,7 +35,7 @@ def test_half_open_connections_leave_room_for_clients_and_members(cluster: Serve
             client.connect_ex((host, int(port)))
             if number % 250 == 0:
                 for node in cluster.nodes:
-                    answer = httpx.put(f"{node.url}/kv/k{number}", content=b"x", timeout=5)
+                    answer = httpx.put(f"{node.url}/kv/k{number}", content=b"x", timeout=PROMPT_SECONDS_MAX)
                     assert answer.status_code == 204, (node.id, answer.text)
         status = wait_until(lambda: cluster.status(leader), "the leader answers")
         assert (status["state"], status["term"]) == ("leader", term)
@@ -51,7 +52,7 @@ async def test_half_open_connections_harm_no_node_on_any_web_server(
     server: str, tmp_path: Path
 ) -> None:
     """Every other one sends half a head. Each write needs a new connection."""
-    with served_nodes(server, 2, tmp_path) as nodes, ExitStack() as stack:
+    with served_nodes(server, 2, tmp_path, is_patient=True) as nodes, ExitStack() as stack:
         leader_id = (await nodes[0].call(b"x"))["leader"]
         (leader,) = (node for node in nodes if node.id == leader_id)
         before = await leader.call()

@@ -1,8 +1,4 @@
-"""Leadership is transferred by command, and by a leader that stops.
-
-A transfer has half a second. On a busy machine it may take longer and fail, which does no harm: the
-command reports that, and the test gives the command again, as an operator would.
-"""
+"""Leadership is transferred by command, and by a leader that stops."""
 
 from __future__ import annotations
 
@@ -18,29 +14,25 @@ from harness.waiting import PROMPT_SECONDS_MAX, wait_until
 
 pytestmark = pytest.mark.process
 
-TRIES = 5
 
-
-def transferred(cluster: ServeCluster, *, named: bool) -> bool:
-    """By a command at a follower; False: the old leader leads on, or another came meanwhile."""
+def assert_transfers(cluster: ServeCluster, *, named: bool) -> None:
+    """Give the command at a follower."""
     old = cluster.wait_until_whole()
     target, asked = (node for node in cluster.nodes if node is not old)
     done = cluster.administer("transfer", asked, *(("--to", target.id) if named else ()))
     new = cluster.wait_until_whole()
-    leads = re.fullmatch(r"(n\d) leads\n", done.stdout)
-    if done.returncode != 0 or leads is None:
-        assert (done.returncode, done.stdout) == (1, ""), done
-        return False
-    assert not named or leads[1] == target.id
-    return leads[1] == new.id and new is not old
+    assert (done.returncode, done.stdout) == (0, f"{new.id} leads\n"), done
+    assert new is not old
+    assert not named or new is target
 
 
-def test_the_command_line_transfers_leadership(cluster: ServeCluster) -> None:
+def test_the_command_line_transfers_leadership(patient_cluster: ServeCluster) -> None:
     """Any node may be asked; who cannot lead is refused, and the old leader leads on."""
-    assert any(transferred(cluster, named=True) for _ in range(TRIES))
-    assert any(transferred(cluster, named=False) for _ in range(TRIES))
+    cluster = patient_cluster
+    assert_transfers(cluster, named=True)
+    assert_transfers(cluster, named=False)
     refused = cluster.administer("transfer", cluster.nodes[1], "--to", "n9")
-    assert refused.returncode == 1
+    assert (refused.returncode, refused.stdout) == (1, "")
     assert "the next leader must be a voter of this cluster" in refused.stderr
 
 
@@ -55,7 +47,8 @@ def test_a_leader_stops_promptly(clusters: Callable[..., ServeCluster], hand_ove
 def test_a_leader_transfers_leadership_before_it_stops(
     clusters: Callable[..., ServeCluster], hand_over: bool
 ) -> None:
-    cluster = clusters(options=() if hand_over else ("--hand-over", "0"))
+    cluster = clusters(options=("--hand-over", "30" if hand_over else "0"))
+    cluster.is_patient = True
     cluster.start_all()
 
     def written() -> bool:
@@ -63,17 +56,13 @@ def test_a_leader_transfers_leadership_before_it_stops(
             return cluster.http.put(f"{cluster.leader().url}/kv/a", content=b"1").status_code == 204
         return False
 
-    for _ in range(TRIES):
-        wait_until(written, "a write")
-        leader = cluster.wait_until_whole()
-        before = len(leader.output())
-        leader.terminate()
-        stepped_down = re.search(
-            rf"{leader.id} stepped down in term \d+: leadership was transferred",
-            leader.output()[before:],
-        )
-        wait_until(written, "the others go on")
-        if stepped_down or not hand_over:
-            break
-        cluster.start(leader)
+    wait_until(written, "a write")
+    leader = cluster.wait_until_whole()
+    before = len(leader.output())
+    leader.terminate()
+    stepped_down = re.search(
+        rf"{leader.id} stepped down in term \d+: leadership was transferred",
+        leader.output()[before:],
+    )
+    wait_until(written, "the others go on")
     assert (stepped_down is not None) == hand_over, cluster.logs()

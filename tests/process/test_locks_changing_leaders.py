@@ -42,8 +42,11 @@ def test_a_killed_holders_lock_is_freed_while_leaders_keep_changing(tmp_path, mo
             assert holder.stdout.readline() == b"held\n"
             holder.kill()
         successors = itertools.cycle(hosts)
+        terms = []
         taken = pool.submit(take)
         while not taken.done():
             wait_until(transfer, "the next member leads")
+            terms.append(hosts.term())
             wait([taken], timeout=0.7)
         assert taken.exception() is None
+        assert terms == sorted(set(terms)), "a transfer has not changed the leader"

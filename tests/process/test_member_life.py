@@ -22,6 +22,7 @@ from harness.hosts import (
 )
 from harness.hosts.history import check
 from harness.hosts.load import Load
+from harness.idleness import idle_seconds_until
 from harness.waiting import PROMPT_SECONDS_MAX, wait_until
 
 NODE = "node = Node(Ledger)"
@@ -69,7 +70,7 @@ def shorten_limit(host, seconds):
     ],
 )
 def test_a_reload_replaces_the_member_only_if_new_code_can_be_imported(tmp_path, server):
-    with Hosts(tmp_path, server) as hosts:
+    with Hosts(tmp_path, server, is_patient=True) as hosts:
         host, term = hosts.leader(), hosts.term()
         member = host.member()
         with Load(hosts.others(host)) as load:
@@ -97,7 +98,7 @@ def test_a_reload_replaces_the_member_only_if_new_code_can_be_imported(tmp_path,
 
 
 def test_a_member_without_workers_hands_over_and_stays_with_its_server(tmp_path):
-    with Hosts(tmp_path, THREADED, starts=False) as hosts:
+    with Hosts(tmp_path, THREADED, is_patient=True, starts=False) as hosts:
         host = hosts[0]
         shorten_limit(host, 2)
         hosts.start()
@@ -130,7 +131,7 @@ def test_a_member_outlasts_its_limit_if_workers_are_only_idle(tmp_path, has_sett
 
 
 def test_sigterm_to_all_makes_the_member_hand_over_and_end_behind_its_workers(tmp_path):
-    with Hosts(tmp_path, gunicorn(workers=1)) as hosts:
+    with Hosts(tmp_path, gunicorn(workers=1), is_patient=True) as hosts:
         host, term = hosts.leader(), hosts.term()
         member = host.member()
         with Load(hosts.others(host)) as load:
@@ -140,7 +141,8 @@ def test_sigterm_to_all_makes_the_member_hand_over_and_end_behind_its_workers(tm
             assert host.member() == member
             with paused(host.master):
                 kill(*host.workers())
-                wait_until(lambda: not is_running(member), timeout=PROMPT_SECONDS_MAX)
+                idle_seconds = idle_seconds_until(lambda: not is_running(member), [member])
+                assert idle_seconds < PROMPT_SECONDS_MAX
             load.wait_for_more()
         assert hosts.term() == term + 1
         assert load.failures() == []

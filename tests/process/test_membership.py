@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from harness.hostile_clients import FaultyMember
+from harness.idleness import idle_seconds_until_exit
 from harness.servers.processes import ServeCluster, ServeProcess, run_cli
 from harness.waiting import wait_until
 
@@ -73,7 +74,8 @@ def test_the_leader_leaves_itself_and_comes_back(cluster: ServeCluster) -> None:
     left = cluster.administer("leave", leader)
     assert left.returncode == 0, left.stderr
     assert leader.process is not None
-    assert leader.process.wait(5) == 0
+    assert idle_seconds_until_exit(leader.process) < 5
+    assert leader.process.returncode == 0
     assert "Traceback" not in leader.output()
 
     successor = cluster.wait_until_whole()
@@ -87,13 +89,15 @@ def test_the_leader_leaves_itself_and_comes_back(cluster: ServeCluster) -> None:
 
 
 def test_one_that_left_and_restarts_with_its_data_stays_out_and_harms_nobody(
-    cluster: ServeCluster,
+    patient_cluster: ServeCluster,
 ) -> None:
     """S53: a removed server does not disturb."""
+    cluster = patient_cluster
     n3 = cluster["n3"]
     assert cluster.administer("leave", n3).returncode == 0
     assert n3.process is not None
-    n3.process.wait(5)
+    assert idle_seconds_until_exit(n3.process) < 5
+    cluster.wait_until_whole()  # n3 may have been the leader
     term = (cluster.status(cluster["n1"]) or {})["term"]
     cluster.start(n3)
     wait_until(lambda: cluster.status(n3), "n3 serves")

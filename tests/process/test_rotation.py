@@ -86,8 +86,9 @@ def test_no_write_fails_or_waits_while_secret_and_tokens_are_replaced(
         for secrets in ([old, new], [new, old], [new]):
             replace_lines(cluster, cluster.secret_file, secrets)
         replace_lines(cluster, tokens, ["new-token"])
-    # A busy machine can cause an election. `test_server_simulator_delays.py` allows none.
-    assert max(clients.idle_seconds) < 1 or cluster.logs().count("campaigns to lead") > campaigns
+    # A busy machine can stop a member for so long that the others elect a leader.
+    has_elected = cluster.logs().count("campaigns to lead") > campaigns
+    assert max(clients.idle_seconds) < 1 or (has_elected and "was blocked for" in cluster.logs())
     assert clients.failures == []
 
     # It has to open its connections again, and only the new secret is left.

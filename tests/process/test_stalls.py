@@ -16,15 +16,13 @@ import pytest
 from harness.chaos.faulty_server import BLOCKING_COMMAND, BLOCKING_PATH, NO_FAULTS
 from harness.chaos.servers import Server, ServeServers
 from harness.relays.cutting import CuttingRelays
+from harness.servers.patient import BLOCKED_SECONDS
 from harness.waiting import wait_until
-from rafthttp import Config, ServerID
 
 pytestmark = pytest.mark.process
 
-DEFAULTS = Config(ServerID("any"))
 DISK_SECONDS = 2.0
 OPTIONS = (f"--disk-timeout={DISK_SECONDS}",)
-PAST_SECONDS = 4 * DEFAULTS.heartbeat_timeout
 WRITES = 10
 
 
@@ -33,6 +31,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServeServers]:
     """Start one cluster for all tests. Each test leaves it complete."""
     network = CuttingRelays(3)
     servers = ServeServers(tmp_path_factory.mktemp("stalls"), network, 3, OPTIONS)
+    servers.is_patient = True
     network.watch(servers.servers)
     try:
         servers.start_all()
@@ -67,11 +66,7 @@ def block_in_handlers(cluster: ServeServers, servers: Sequence[Server]) -> list[
 
 def test_a_leader_whose_disk_hangs_steps_down(cluster: ServeServers) -> None:
     """S74: within the disk timeout, which begins with the first write that hangs."""
-    # On a busy machine, a leader may lose its quorum before the timeout.
-    assert any(steps_down_for_its_disk(cluster, f"after-{number}") for number in range(4))
-
-
-def steps_down_for_its_disk(cluster: ServeServers, key: str) -> bool:
+    key = "after"
     old = leader_of(cluster)
     others = [server for server in cluster.servers if server is not old]
     logged, begin = len(cluster[old.id].output()), time.monotonic()
@@ -86,10 +81,9 @@ def steps_down_for_its_disk(cluster: ServeServers, key: str) -> bool:
     cluster.wait_until_whole()
     url = f"http://{old.address}/kv/{key}?consistency=stale"
     wait_until(lambda: cluster.http.get(url).status_code == 200, "the old leader catches up")
-    is_disk = "a write to its disk has not ended" in cluster[old.id].output()[logged:]
+    assert "a write to its disk has not ended" in cluster[old.id].output()[logged:]
     # tests/harness/test_server_simulator_hung_disk.py measures how long it takes.
-    assert not is_disk or waited > DISK_SECONDS - 0.1
-    return is_disk
+    assert waited > DISK_SECONDS - 0.1
 
 
 def test_the_next_leader_does_what_was_pending_on_a_blocked_one(cluster: ServeServers) -> None:
@@ -101,15 +95,10 @@ def test_the_next_leader_does_what_was_pending_on_a_blocked_one(cluster: ServeSe
     4. The others elect a leader.
     5. The old leader continues.
     """
-    # Step 2 must end within half a second, which a busy machine can exceed.
-    assert any(pending_is_done(cluster, f"{number}-") for number in range(4))
-
-
-def pending_is_done(cluster: ServeServers, prefix: str) -> bool:
-    """Return False if the leader stepped down before all writes were in its log."""
+    prefix = "apply-"
     old = leader_of(cluster)
     others = [server for server in cluster.servers if server is not old]
-    old.faults = replace(old.faults, apply_block_seconds=PAST_SECONDS)
+    old.faults = replace(old.faults, apply_block_seconds=BLOCKED_SECONDS)
     put_at_last(cluster, [old], prefix + "before")
     term, before = term_of(cluster, old), last_index(cluster, old)
     keys = [f"{prefix}{number}" for number in range(WRITES)]
@@ -120,8 +109,8 @@ def pending_is_done(cluster: ServeServers, prefix: str) -> bool:
         wait_until(lambda: last_index(cluster, old) > before, "what blocks is proposed")
         cluster.network.cut([(old.number, server.number) for server in others])
         pending = [pool.submit(put, cluster, old, key, b"v") for key in keys]
-        proposed = wait_proposed(cluster, old, before + 1 + WRITES)
-        proposed = proposed and term_of(cluster, old) == term
+        wait_proposed(cluster, old, before + 1 + WRITES)
+        assert term_of(cluster, old) == term
         for server in others:
             server.faults = replace(server.faults, disk_hangs=False)
         put_at_last(cluster, others, prefix + "of-the-new")
@@ -130,11 +119,8 @@ def pending_is_done(cluster: ServeServers, prefix: str) -> bool:
         assert blocking.result(30).status_code in (204, 503, 504)
     cluster.wait_until_whole()
     put_at_last(cluster, cluster.servers, prefix + "last")
-    if not proposed:
-        return False
     assert term_of(cluster, old) > term
     assert_kept(cluster, old, answers, keys, [f"{prefix}before", f"{prefix}of-the-new"])
-    return True
 
 
 def test_a_leader_blocked_by_a_handler_is_replaced(cluster: ServeServers) -> None:
@@ -145,42 +131,32 @@ def test_a_leader_blocked_by_a_handler_is_replaced(cluster: ServeServers) -> Non
     3. The others elect a leader.
     4. The old leader continues.
     """
-    # Step 1 must end within half a second, which a busy machine can exceed.
-    assert any(pending_behind_a_handler(cluster, f"h{number}-") for number in range(4))
-
-
-def pending_behind_a_handler(cluster: ServeServers, prefix: str) -> bool:
-    """Return False if the leader stepped down before it blocked, or some writes were not logged."""
+    prefix = "handler-"
     old = leader_of(cluster)
     others = [server for server in cluster.servers if server is not old]
-    old.faults = replace(NO_FAULTS, handler_block_seconds=PAST_SECONDS)
+    old.faults = replace(NO_FAULTS, handler_block_seconds=BLOCKED_SECONDS)
     put_at_last(cluster, [old], prefix + "before")
     term, before = term_of(cluster, old), last_index(cluster, old)
     keys = [f"{prefix}{number}" for number in range(WRITES)]
     with ThreadPoolExecutor(WRITES + 1) as pool:
         cluster.network.cut([(old.number, server.number) for server in others])
         pending = [pool.submit(put, cluster, old, key, b"v") for key in keys]
-        proposed = wait_proposed(cluster, old, before + WRITES)
+        wait_proposed(cluster, old, before + WRITES)
         blocking = pool.submit(block_in_handlers, cluster, [old])
         put_at_last(cluster, others, prefix + "of-the-new")
         cluster.network.heal()
         answers = [each.result(30) for each in pending]
-        led = blocking.result(30) == ["leader"]
+        assert blocking.result(30) == ["leader"]
     cluster.wait_until_whole()
     put_at_last(cluster, cluster.servers, prefix + "last")
-    if not proposed or not led:
-        return False
     assert term_of(cluster, old) > term
     assert_kept(cluster, old, answers, keys, [f"{prefix}before", f"{prefix}of-the-new"])
-    return True
 
 
-def wait_proposed(cluster: ServeServers, leader: Server, last: int) -> bool:
-    """Return whether the log ends at `last` within a second."""
-    end = time.monotonic() + 1.0
-    while last_index(cluster, leader) < last and time.monotonic() < end:
-        pass
-    return last_index(cluster, leader) == last
+def wait_proposed(cluster: ServeServers, leader: Server, last: int) -> None:
+    """Wait until the log ends at `last`."""
+    wait_until(lambda: last_index(cluster, leader) >= last, "all writes are in the leader's log")
+    assert last_index(cluster, leader) == last
 
 
 def assert_kept(

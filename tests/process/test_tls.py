@@ -103,6 +103,7 @@ def test_a_cluster_with_mutual_tls_reloads_its_certificates(
     cluster: TLSCluster, files: Files
 ) -> None:
     """The members get the names of their files from the environment."""
+    cluster.is_patient = True
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(cluster, "options", ())
         for name, path in (("CERT", files.cert), ("KEY", files.key), ("CA", files.ca)):

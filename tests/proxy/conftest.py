@@ -34,6 +34,7 @@ def behind(tmp_path: Path) -> Iterator[ClusterFactory]:
             options: tuple[str, ...] = (),
             prefix: str = "",
             pem: Path | None = None,
+            is_patient: bool = False,
         ) -> tuple[ProxiedCluster, Proxy]:
             cluster = ProxiedCluster(
                 tmp_path / "cluster",
@@ -41,6 +42,7 @@ def behind(tmp_path: Path) -> Iterator[ClusterFactory]:
                 options=options,
                 prefix=prefix,
             )
+            cluster.is_patient = is_patient
             stack.callback(cluster.close)
             proxy = stack.enter_context(
                 running_proxy(

@@ -35,6 +35,7 @@ def test_members_behind_a_tls_proxy_connect_by_https(
         template,
         options=("--tls-at-proxy", "--tls-ca", str(tmp_path / "ca.pem"), "--carrier", carrier),
         pem=tmp_path / "proxy.pem",
+        is_patient=True,
     )
     leader = cluster.wait_until_whole()
     follower = next(node for node in cluster.nodes if node.id != leader.id)

@@ -98,6 +98,7 @@ def run(
     register: Callable[[], Register] | None = None,
     only: Sequence[type[Fault]] | None = None,
     relays: bool = False,
+    until: Callable[[History], bool] = lambda _: True,
 ) -> Report:
     """Run a cluster under faults, and check that its clients' history is linearizable.
 
@@ -109,6 +110,7 @@ def run(
         register: makes each client's register, instead of the usual kind.
         only: inject only these faults.
         relays: cut links by relays even if namespaces are available.
+        until: a further condition for the end of the run.
 
     Raises:
         NotLinearizableError: with the smallest part of the history that is not linearizable.
@@ -123,7 +125,9 @@ def run(
             cluster.start_all()
             make_register = register or (KeyValue if shape.isdigit() else LedgerRegister)
             rng = random.Random(seed)  # noqa: S311 - no secret
-            history = _run_clients(cluster, network, make_register, only, seconds, rng, report)
+            history = _run_clients(
+                cluster, network, make_register, only, seconds, until, rng, report
+            )
     _check_history(history, report)
     return report
 
@@ -134,6 +138,7 @@ def _run_clients(
     make_register: Callable[[], Register],
     only: Sequence[type[Fault]] | None,
     seconds: float,
+    until: Callable[[History], bool],
     rng: random.Random,
     report: Report,
 ) -> History:
@@ -150,7 +155,7 @@ def _run_clients(
     ]
     try:
         begin = time.monotonic()
-        _work(_Workers(clients), injector, history, seconds)
+        _work(_Workers(clients), injector, history, seconds, until)
         report.seconds = time.monotonic() - begin
         report.faults = injector.counts
         healing = time.monotonic()
@@ -169,18 +174,24 @@ def _run_clients(
     return history
 
 
-def _work(workers: _Workers, injector: FaultInjector, history: History, seconds: float) -> None:
+def _work(
+    workers: _Workers,
+    injector: FaultInjector,
+    history: History,
+    seconds: float,
+    until: Callable[[History], bool],
+) -> None:
     def is_done() -> bool:
         if workers.has_failed or injector.failure is not None:
             return True  # `stop` raises the error
         successes = min(history.outcomes["read ok"], history.outcomes["write ok"])
-        return successes >= _SUCCESSES_MIN and len(injector.log) >= _FAULTS_MIN
+        return successes >= _SUCCESSES_MIN and len(injector.log) >= _FAULTS_MIN and until(history)
 
     workers.start()
     injector.start()
     try:
         workers.wait(seconds)
-        wait_until(is_done, "enough operations succeed between the faults")
+        wait_until(is_done, "enough operations succeed between the faults, and `until` holds")
     finally:
         try:
             injector.stop()

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.chaos.clients import KeyValue
+from harness.chaos.clients import History, KeyValue
 from harness.chaos.faults import Fault, Partition, Pause
 from harness.chaos.network import missing_namespaces
 from harness.chaos.runs import run
@@ -23,6 +23,23 @@ TURN_SECONDS = 40
 
 def stale() -> KeyValue:
     return KeyValue(stale=True)
+
+
+def has_stale_read(history: History) -> bool:
+    """Return whether a read found a value that was overwritten before the read began.
+
+    The checker cannot tell during a run, because the history lacks the writes that are under way.
+    """
+    answered = [op for op in history.operations[:] if op.returned is not None]
+    writes = [op for op in answered if op.kind is Kind.WRITE]
+    written_at = {op.argument: op.returned for op in writes if op.argument is not None}
+    reads = [op for op in answered if op.kind is Kind.READ and op.result in written_at]
+    return any(
+        written_at[read.result] < write.called and write.returned < read.called
+        for read in reads
+        for write in writes
+        if write.key == read.key
+    )
 
 
 def test_three_servers_under_faults_are_linearizable(tmp_path: Path) -> None:
@@ -66,7 +83,7 @@ def test_a_mixed_cluster_behind_relays_is_linearizable(tmp_path: Path) -> None:
 def test_stale_reads_are_detected(tmp_path: Path) -> None:
     """Followers' own state is recorded as linearizable. A few operations show the error."""
     with pytest.raises(NotLinearizableError) as caught:
-        run(tmp_path, "3", 3.0, seed=4, register=stale, only=(Pause,))
+        run(tmp_path, "3", 3.0, seed=4, register=stale, only=(Pause,), until=has_stale_read)
     # Two or three; where a write of the same kind is open, or what was read is that there is
     # nothing, each write or deletion that could explain the read belongs to it.
     assert len(caught.value.operations) <= 40, caught.value

@@ -153,9 +153,11 @@ def main() -> None:
     _set_clock(injected)
     _slow_disk(injected)
     if kind == "patient-serve":
-        from harness.servers.patient import make_serve_patient
+        from harness.servers.patient import BLOCKED_SECONDS, make_serve_patient
+        from rafthttp.cli.service import process
 
         make_serve_patient()
+        process._REQUEST_SECONDS += BLOCKED_SECONDS  # so that a request outlasts a block
     if kind in ("serve", "patient-serve"):
         _block_apply(injected)
         _block_handler(injected)

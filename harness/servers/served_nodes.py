@@ -98,7 +98,12 @@ class ServedNode:
 
 @contextmanager
 def served_nodes(
-    server: str, size: int, directory: Path, tls: TlsFiles | None = None, *, is_patient: bool = False
+    server: str,
+    size: int,
+    directory: Path,
+    tls: TlsFiles | None = None,
+    *,
+    is_patient: bool = False,
 ) -> Generator[list[ServedNode]]:
     """Run a cluster. Its list has one more address, so that even a single node accepts joins."""
     *addresses, spare = (f"127.0.0.1:{port}" for port in free_ports(size + 1))

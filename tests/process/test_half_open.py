@@ -21,7 +21,9 @@ CONNECTIONS = 5_000
 DESCRIPTORS = 1024
 
 
-def test_half_open_connections_leave_room_for_clients_and_members(patient_cluster: ServeCluster) -> None:
+def test_half_open_connections_leave_room_for_clients_and_members(
+    patient_cluster: ServeCluster,
+) -> None:
     cluster = patient_cluster
     leader = cluster.leader()
     assert leader.process is not None
@@ -35,7 +37,9 @@ def test_half_open_connections_leave_room_for_clients_and_members(patient_cluste
             client.connect_ex((host, int(port)))
             if number % 250 == 0:
                 for node in cluster.nodes:
-                    answer = httpx.put(f"{node.url}/kv/k{number}", content=b"x", timeout=PROMPT_SECONDS_MAX)
+                    answer = httpx.put(
+                        f"{node.url}/kv/k{number}", content=b"x", timeout=PROMPT_SECONDS_MAX
+                    )
                     assert answer.status_code == 204, (node.id, answer.text)
         status = wait_until(lambda: cluster.status(leader), "the leader answers")
         assert (status["state"], status["term"]) == ("leader", term)

@@ -85,7 +85,9 @@ def assert_same_leader(cluster: ProxiedCluster, leader: str, term: int) -> None:
 def test_idle_timeouts_and_reloads_of_a_proxy_change_no_leader(
     behind: Behind, template: str, carrier: str
 ) -> None:
-    cluster, proxy = behind(template, idle=f"{IDLE_SECONDS}s", options=("--carrier", carrier), is_patient=True)
+    cluster, proxy = behind(
+        template, idle=f"{IDLE_SECONDS}s", options=("--carrier", carrier), is_patient=True
+    )
     leader = cluster.wait_until_whole()
     (term,) = cluster.terms()
 

@@ -70,7 +70,7 @@ def test_a_divergent_tail_is_never_committed(
     3. The Go member returns. The new leader first looks for the last entry that both logs have. If
        its messages contained its commit index, the Go member would apply its own wrong entries.
     """
-    cluster = make_cluster("gpp", python={"append_entries_max": entries_max})
+    cluster = make_cluster("gpp", options=PATIENT, python={"append_entries_max": entries_max})
     old = cluster.start_all()
     for number in range(30):
         cluster.apply(command(f"shared-{number}"))

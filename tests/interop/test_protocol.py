@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.go_members.cluster import MixedCluster, mixed_cluster
+from harness.go_members.cluster import PATIENT, MixedCluster, mixed_cluster
 from harness.go_members.member import Member, RefusedError
 from rafthttp.raft.types import ServerAddress, ServerID
 from rafthttp.raft.wire.records import (
@@ -152,7 +152,7 @@ def test_both_time_formats_mean_the_same_instants(
 
 def test_nothing_is_forwarded_to_a_leader_in_go(make_cluster: ClusterFactory) -> None:
     """It answers 405, so a command or a linearizable read has a definite outcome."""
-    cluster = make_cluster("gp")
+    cluster = make_cluster("gp", options=PATIENT)
     cluster.start_all()
     member = cluster["p1"]
     for call in ("forward", "read"):

@@ -151,7 +151,7 @@ def test_leadership_is_transferred_between_the_languages(
     make_cluster: ClusterFactory, shape: str, to: str
 ) -> None:
     """The old leader follows the new one."""
-    cluster = make_cluster(shape)
+    cluster = make_cluster(shape, options=PATIENT)
     old, new = cluster.start_all(), cluster[to]
     write(cluster, "before", 5)
     transfer(cluster, old, new)

@@ -125,7 +125,12 @@ def test_a_follower_receives_a_snapshot_while_clients_write(
     """It was away, and the leader has deleted the entries that it needs."""
     cluster = make_cluster(
         shape,
-        options={**PATIENT, "snapshot_threshold": 500, "snapshot_interval": 0.2, "trailing_logs": 50},
+        options={
+            **PATIENT,
+            "snapshot_threshold": 500,
+            "snapshot_interval": 0.2,
+            "trailing_logs": 50,
+        },
     )
     leader, away = cluster.start_all(), cluster.members[2]
     with Writer(cluster, clients=2) as writer:
@@ -150,7 +155,7 @@ def test_a_follower_receives_a_snapshot_while_clients_write(
 
 def test_a_wiped_voter_is_readmitted_with_its_id(make_cluster: ClusterFactory) -> None:
     """The leader in Go removes it at its own request, and then adds it as a new member."""
-    cluster = make_cluster("gpp", options={"trailing_logs": 0})
+    cluster = make_cluster("gpp", options={**PATIENT, "trailing_logs": 0})
     leader, wiped = cluster.start_all(), cluster.members[2]
     for number in range(20):
         cluster.apply(command(f"before-{number}"))

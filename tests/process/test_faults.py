@@ -167,7 +167,9 @@ def test_the_last_node_refuses_writes_until_a_quorum_is_back(cluster: ServeClust
     assert cluster.http.get(f"{second.url}/kv/later").status_code == 404
 
 
-def test_a_removed_node_that_campaigns_does_not_disturb_the_cluster(patient_cluster: ServeCluster) -> None:
+def test_a_removed_node_that_campaigns_does_not_disturb_the_cluster(
+    patient_cluster: ServeCluster,
+) -> None:
     """S53: it was removed by a request to another node, and its process knows of nothing."""
     cluster = patient_cluster
     leader = cluster.leader()

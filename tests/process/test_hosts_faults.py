@@ -11,21 +11,15 @@ import pytest
 from harness.hosts import Host, Hosts, gunicorn, kill, paused, single, uvicorn
 from harness.hosts.history import check
 from harness.hosts.load import Load
-from harness.waiting import TIMEOUT_SECONDS, wait_until
+from harness.servers.patient import BLOCKED_SECONDS
+from harness.waiting import wait_until
 
 pytestmark = pytest.mark.process
 
-# With the default timeouts, a busy machine alone can cost a term.
-HEARTBEAT_SECONDS = 3
-PATIENT_NODE = f"""Node(Ledger, timeout={TIMEOUT_SECONDS / 2}, config=rafthttp.Config(
-    heartbeat_timeout={HEARTBEAT_SECONDS},
-    election_timeout={HEARTBEAT_SECONDS},
-    leader_lease_timeout={HEARTBEAT_SECONDS},
-))
 # A member hands over after 30 s without a worker, and a busy machine may start none in that time.
+NODE_WITHOUT_HAND_OVER = """Node(Ledger)
 import rafthttp.node.member_process.automatic as automatic
 automatic.HAND_OVER_AFTER_SECONDS = 600"""
-BLOCKED_SECONDS = 2 * HEARTBEAT_SECONDS + 1  # a follower waits for at most twice its timeout
 UVICORN = uvicorn("--timeout-worker-healthcheck", "20")  # it must not kill a blocked worker
 HOLDS_THE_GIL = "a request holds the GIL"
 SOAK = pytest.mark.soak
@@ -33,9 +27,9 @@ SOAK = pytest.mark.soak
 
 @contextmanager
 def patient_hosts(directory, server):
-    with Hosts(directory, server, starts=False) as hosts:
+    with Hosts(directory, server, is_patient=True, starts=False) as hosts:
         for host in hosts:
-            host.edit("shared.py", "Node(Ledger)", PATIENT_NODE)
+            host.edit("shared.py", "Node(Ledger)", NODE_WITHOUT_HAND_OVER)
         hosts.start()
         yield hosts
 

@@ -53,7 +53,8 @@ def test_a_wiped_follower_elects_no_leader_that_lacks_an_acknowledged_write(
     assert any(f"server {wiped.id} has lost its state" in node.output() for node in cluster.nodes)
 
 
-def test_a_wiped_node_joins_again_without_help(cluster: ServeCluster) -> None:
+def test_a_wiped_node_joins_again_without_help(patient_cluster: ServeCluster) -> None:
+    cluster = patient_cluster
     leader = cluster.leader()
     wiped = next(node for node in cluster.nodes if node is not leader)
     assert cluster.http.put(f"{wiped.url}/kv/k", content=b"v").status_code == 204

@@ -6,7 +6,6 @@ import shlex
 import shutil
 import signal
 import subprocess
-import time
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -14,6 +13,7 @@ from pathlib import Path
 import httpx
 import pytest
 
+from harness.idleness import idle_seconds_until_exit
 from harness.servers.ports import free_ports
 from harness.servers.processes import command
 from harness.waiting import PROMPT_SECONDS_MAX, TIMEOUT_SECONDS, wait_until
@@ -102,11 +102,9 @@ def test_the_printed_commands_work_and_a_signal_stops_all_nodes(
         assert '"n3"' in answers[3]
 
         children = running.children()
-        begin = time.monotonic()
         running.process.send_signal(number)
-        code = running.process.wait(TIMEOUT_SECONDS)
-        assert time.monotonic() - begin < PROMPT_SECONDS_MAX
-        assert code == 0
+        assert idle_seconds_until_exit(running.process) < PROMPT_SECONDS_MAX
+        assert running.process.returncode == 0
         assert not [pid for pid in children if is_alive(pid)]
         assert "Traceback" not in running.text()
 

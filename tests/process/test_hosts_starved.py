@@ -1,8 +1,10 @@
 """A cluster recovers while more requests than there are workers wait for it at every host."""
 
 import time
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from pathlib import Path
 
 import pytest
 
@@ -24,11 +26,24 @@ ONE, THREE = gunicorn(workers=1), gunicorn(workers=3)
 THREADS = gunicorn("--threads", "2", workers=1)
 
 
+def processor_waits(pids):
+    """Return how many seconds each process has waited for a processor. Only Linux reports it."""
+    seconds = Counter()
+    for pid in pids:
+        with suppress(FileNotFoundError, ProcessLookupError):
+            seconds[pid] = int(Path(f"/proc/{pid}/schedstat").read_text().split()[1]) / 1e9
+    return seconds
+
+
 @contextmanager
-def promptly():
+def promptly(hosts):
+    """Limit the block's time, less the machine's delay. Saturated hosts have no idle time."""
+    pids = [pid for host in hosts for pid in host.processes()]
+    waits_before = processor_waits(pids)
     began = time.monotonic()
     yield
-    assert time.monotonic() - began < RECOVERY_SECONDS_MAX
+    delay = max((processor_waits(pids) - waits_before).values(), default=0)
+    assert time.monotonic() - began - delay < RECOVERY_SECONDS_MAX
 
 
 def is_refused(host, load):
@@ -43,7 +58,7 @@ def restart_all(hosts, load):
         host.start()
     for host in hosts:
         host.wait_for_output(STARTED, 2)
-    with promptly():
+    with promptly(hosts):
         load.wait_for_more()
 
 
@@ -53,12 +68,12 @@ def lose_quorum(hosts, load):
     first, second = hosts.others(left)
     first.crash()
     second.crash()
-    with promptly():
+    with promptly(hosts):
         wait_until(lambda: is_refused(left, load), "a call is refused")
         assert left.request("GET", "/raft/healthz").status == 200
     first.start()
     first.wait_for_output(STARTED, 2)
-    with promptly():
+    with promptly(hosts):
         since = time.monotonic()
         wait_until(
             lambda: any(one.reply.status == 200 and one.called > since for one in load.calls)

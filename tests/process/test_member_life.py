@@ -192,7 +192,7 @@ def test_nothing_is_left_after_the_server_has_ended(tmp_path, name, number):
         (directory,) = {Path(one.laddr).parent for one in connections if one.laddr}
         os.killpg(host.master, getattr(signal, number))
         wait_until(lambda: not host.is_running and list(host.processes()) in ([], [member]))
-        wait_until(lambda: not is_running(member), timeout=PROMPT_SECONDS_MAX)
+        assert idle_seconds_until(lambda: not is_running(member), [member]) < PROMPT_SECONDS_MAX
         assert not directory.exists()
 
 

@@ -56,7 +56,8 @@ def test_a_follower_leaves_and_comes_back(cluster: ServeCluster) -> None:
     left = cluster.administer("leave", n3)
     assert (left.returncode, left.stdout) == (0, "n3 has left its cluster\n"), left.stderr
     assert n3.process is not None
-    assert n3.process.wait(5) == 0
+    assert idle_seconds_until_exit(n3.process) < 5
+    assert n3.process.returncode == 0
     assert "n3 has left its cluster" in n3.output()
     assert cluster.leader().id in members(cluster, cluster["n1"]) == {"n1", "n2"}
     assert put(cluster, cluster["n1"], "meanwhile") == 204

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import socket
 import subprocess
 import time
 import warnings
@@ -325,7 +326,8 @@ def test_a_node_stops_at_once_with_every_kind_of_open_connection(cluster: ServeC
             opened(b"PUT /kv/k HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100\r\n\r\nhalf")
             opened(b"PUT /raft?op=apply HTTP/1.1\r\nHost: h\r\nContent-Length: 100\r\n\r\nhalf")
             opened(b"GET /kv?limit=10000 HTTP/1.1\r\nHost: localhost\r\n\r\n" * 200)
-            query = "id=n9&address=10.255.255.1:9"
+            silent = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+            query = f"id=n9&address=127.0.0.1:{silent.getsockname()[1]}"
             proof = member.proof(node.address, "POST", query)
             opened(f"POST /raft?{query} HTTP/1.1\r\nHost: h\r\n".encode() + proof + b"\r\n")
             for _ in range(3):

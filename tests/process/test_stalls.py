@@ -154,9 +154,8 @@ def test_a_leader_blocked_by_a_handler_is_replaced(cluster: ServeServers) -> Non
 
 
 def wait_proposed(cluster: ServeServers, leader: Server, last: int) -> None:
-    """Wait until the log ends at `last`."""
+    """Wait until the log reaches `last`. The leader may add entries of its own."""
     wait_until(lambda: last_index(cluster, leader) >= last, "all writes are in the leader's log")
-    assert last_index(cluster, leader) == last
 
 
 def assert_kept(

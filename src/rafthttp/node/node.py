@@ -42,7 +42,6 @@ from rafthttp.node.member_process.in_thread import MemberThread
 from rafthttp.node.membership.autopilot import AutopilotConfig
 from rafthttp.node.membership.health import ClusterHealth
 from rafthttp.node.monitoring.overview import Overview
-from rafthttp.node.operations.table import has_usable_copy
 from rafthttp.node.parts import HAND_OVER_SECONDS
 from rafthttp.node.process import NodeProcess
 from rafthttp.node.runner import Runner
@@ -885,8 +884,8 @@ class Node(Generic[M]):
 
     @refusable
     async def _use(self, call: FeatureCall) -> bytes:
-        feature, runner = self._features(call.kind.subject).by_request[call.kind], self._runner
-        is_stale = call.is_stale and (runner.running is None or has_usable_copy(runner.parts))
+        feature = self._features(call.kind.subject).by_request[call.kind]
+        is_stale = call.is_stale and self._for_call().allows_stale_read()
         answer = feature.answer_stale(call.operation) if is_stale else None
         if answer:
             return answer

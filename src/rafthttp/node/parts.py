@@ -31,7 +31,8 @@ from rafthttp.node.monitoring.status_page import status_page
 from rafthttp.node.serving import Standing
 from rafthttp.node.settings import NO_ADDRESS
 from rafthttp.raft.config import Config
-from rafthttp.raft.raft import Raft, is_only_voter, leases_of
+from rafthttp.raft.errors import ShutdownError
+from rafthttp.raft.raft import Raft, is_only_voter, leases_of, reads_of
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import Leader, ServerAddress, ServerID
 from rafthttp.state.log_clock import LogClock
@@ -150,6 +151,12 @@ class NodeParts:
             needs_port=not is_reached and (membership.is_restoring or not is_only_voter(self.raft)),
             withheld=None if self.copy is None else self.copy.guard.withheld(),
         )
+
+    def allows_stale_read(self) -> bool:
+        """See `Serving.allows_stale_read`."""
+        if not self.membership.takes_part() and (obstacle := self.membership.obstacle):
+            raise ShutdownError(obstacle)
+        return reads_of(self.raft).allows_stale_read()
 
     def health(self) -> ClusterHealth | None:
         """Return the health of every member, or None if this member does not lead."""

@@ -64,6 +64,13 @@ class Serving(Protocol):
     def standing(self) -> Standing:
         """Return how the member stands to its cluster."""
 
+    def allows_stale_read(self) -> bool:
+        """Return whether this process's copy may answer a stale read. If not, it needs a quorum.
+
+        Raises:
+            ShutdownError: the copy no longer follows the cluster.
+        """
+
     def health(self) -> ClusterHealth | None:
         """Return the health of every member, or None if the member does not lead."""
 

@@ -42,7 +42,10 @@ class AppliedReader:
         return not (self._applier.waits or self._applier.ended)
 
     def watch(self, on_progress: Callable[[], None] | None) -> None:
-        """Call one function whenever `index` or `replacements` grows. It must not raise."""
+        """Call one function whenever `index` or `replacements` grows. It must not raise.
+
+        It is also called when the copy is withheld, and when that ends.
+        """
         self._applier.on_progress = on_progress
 
     def cached(self, first: Index, size_bytes_max: int) -> list[bytes]:

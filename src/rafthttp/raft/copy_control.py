@@ -40,6 +40,8 @@ class CopyControl:
             self._applier.doubt()
             driver.pending.refuse_queued(ShutdownError(reason))
             driver.pending.abort(0, LeadershipLostError(reason))
+        if self._applier.on_progress is not None:
+            self._applier.on_progress()
 
     @property
     def is_held(self) -> bool:

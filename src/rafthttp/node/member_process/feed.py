@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from rafthttp.node.forwarding.format import ANSWER_SIZE_BYTES_MAX, Failure
 from rafthttp.node.member_process.calls import answer_call
 from rafthttp.node.member_process.feed_cursor import Cursor
-from rafthttp.node.member_process.status import status_of
+from rafthttp.node.member_process.status import answers_stale_reads, status_of
 from rafthttp.node.served import ServedNode
 from rafthttp.node.workers.link_format import Answer, Begin, Channel, ToMember, ToWorker
 from rafthttp.node.workers.messages import Hello, Welcome
@@ -171,6 +171,8 @@ class _Feed:
         self._answers: list[Answer] = []
         self._status: bytes | None = None
         """What is not sent yet. A worker that does not read gets only the newest, later."""
+        self._answers_stale_reads = False
+        """What the last status has said of the member."""
         self._is_checksum_due = False
         self._is_flush_due = False
 
@@ -201,6 +203,7 @@ class _Feed:
         self._is_flush_due = False
         if self.digest is None:
             return
+        self._renew_outdated_status()
         message = ToWorker(answers=self._answers)
         self._answers = []
         self._cursor.fill(message)
@@ -214,6 +217,13 @@ class _Feed:
                 message.results = history.results
         if message.answers or message != _NOTHING:
             self.channel.send(message)
+
+    def _renew_outdated_status(self) -> None:
+        """Let the worker know at once when the member begins or ceases to answer stale reads."""
+        parts = self._node._runner.running
+        if parts is not None and answers_stale_reads(parts) != self._answers_stale_reads:
+            self._answers_stale_reads = not self._answers_stale_reads
+            self._status = status_of(self._node)
 
     def _failure(self) -> str | None:
         """Return why no request can succeed, if this process stays and no other takes its place."""

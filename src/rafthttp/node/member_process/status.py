@@ -8,6 +8,7 @@ import time
 from rafthttp.node.parts import NodeParts
 from rafthttp.node.served import ServedNode
 from rafthttp.node.workers.questions import MemberStatus, encode
+from rafthttp.raft.errors import ShutdownError
 
 
 def status_of(node: ServedNode) -> bytes:
@@ -25,4 +26,13 @@ def member_status(parts: NodeParts) -> MemberStatus:
         parts.leader,
         parts.standing(),
         parts.health(),
+        parts.raft.applied_index if answers_stale_reads(parts) else None,
     )
+
+
+def answers_stale_reads(parts: NodeParts) -> bool:
+    """Return whether a member would answer a stale read from its copy now."""
+    try:
+        return parts.allows_stale_read()
+    except ShutdownError:  # a worker then asks the member, and gets the reason
+        return False

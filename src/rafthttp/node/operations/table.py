@@ -68,7 +68,7 @@ def operation_table(
     }
     if typed is not None and features is not None:
         table[CALL] = ClientEndpoint(
-            node, typed.fsm, typed.calls, features, partial(has_usable_copy, parts)
+            node, typed.fsm, typed.calls, features, lambda: parts().allows_stale_read()
         ).answer
         table[STATE] = partial(answer_state_request, typed.fsm, agreement)
     unknown = partial(answer_member, refuse_unknown, parts)
@@ -77,14 +77,6 @@ def operation_table(
         return table.get(request.op, unknown)(request)
 
     return answer
-
-
-def has_usable_copy(parts: Callable[[], NodeParts]) -> bool:
-    """See the argument of `ClientEndpoint`."""
-    running = parts()
-    if not running.membership.takes_part() and (obstacle := running.membership.obstacle):
-        raise ShutdownError(obstacle)
-    return reads_of(running.raft).allows_stale_read()
 
 
 async def answer_member(

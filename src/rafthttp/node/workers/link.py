@@ -105,6 +105,10 @@ class Link:
         """Why the copy must not be used, and what to do; None if it may."""
         return self._copy.failure
 
+    def has_applied(self, index: Index) -> bool:
+        """Return whether the copy has the entry at this index, and still follows the cluster."""
+        return self._copy.index >= index and self._why_ended() is None
+
     async def open(self) -> None:
         """Attach, and wait until the copy has caught up with the member's, or has a `failure`.
 

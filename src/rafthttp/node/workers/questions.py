@@ -37,6 +37,8 @@ class MemberStatus(msgspec.Struct, frozen=True):
     Attributes:
         pid: the member's process id.
         clock: when it made this status, by the host's `time.monotonic`.
+        stale_read_index: the last entry that the member has applied, or None if it would not answer
+            a stale read. A member of release 0.6 does not send it.
     """
 
     pid: int
@@ -46,6 +48,7 @@ class MemberStatus(msgspec.Struct, frozen=True):
     leader: Leader | None
     standing: Standing
     health: ClusterHealth | None
+    stale_read_index: int | None = 0
 
 
 class Question(msgspec.Struct, frozen=True):

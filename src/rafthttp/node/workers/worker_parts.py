@@ -35,7 +35,7 @@ from rafthttp.node.workers.place import Place
 from rafthttp.node.workers.questions import MemberStatus, Question, Reply, decode, encode
 from rafthttp.raft.errors import Outcome, RaftError
 from rafthttp.raft.support.supervisor import Supervisor
-from rafthttp.raft.types import Leader
+from rafthttp.raft.types import Index, Leader
 
 _REPORT_SECONDS: Final = 1.0
 """Between two reports, and the timeout of one."""
@@ -83,6 +83,8 @@ class WorkerParts:
         self.features = Features(node, typed.cluster, self.name, answered=answered, connect=connect)
         self._typed = typed
         typed.withheld = lambda: self.status.standing.withheld
+        self._stale_read_index: Index | None = None
+        """From which entry on the member has answered stale reads; None while it answers none."""
         self._note(self.status)
         self._counting = threading.Lock()
         self._reported = Counter[str]()
@@ -114,6 +116,11 @@ class WorkerParts:
     def standing(self) -> Standing:
         """Return how the member stood to its cluster, a second ago at most."""
         return self.status.standing
+
+    def allows_stale_read(self) -> bool:
+        """Return whether the member answers stale reads, and this copy has caught up with that."""
+        index = self._stale_read_index
+        return index is not None and self._link.has_applied(index)
 
     def health(self) -> ClusterHealth | None:
         """Return the health of every member, or None if this host's member does not lead."""
@@ -173,6 +180,9 @@ class WorkerParts:
 
     def _note(self, status: MemberStatus | None) -> None:
         if status is not None and status.clock >= self.status.clock:
+            is_new_member = status.pid != self.status.pid
+            if is_new_member or self._stale_read_index is None or status.stale_read_index is None:
+                self._stale_read_index = status.stale_read_index
             self.status = status
             if status.standing.withheld is not None:
                 self._typed.end_reads()

@@ -55,6 +55,7 @@ def test_the_command_names_what_to_install_when_the_service_is_not_installed(mis
     )
 
 
+@pytest.mark.slow
 def test_a_secret_is_made_without_the_packages_of_the_service() -> None:
     missing = package_names(PROJECT["optional-dependencies"]["server"])
     done = run(

@@ -84,6 +84,7 @@ def test_importing_one_deep_module_does_not_load_its_siblings() -> None:
     assert added == {"rafthttp", "rafthttp.public_names", "rafthttp.raft", "rafthttp.raft.types"}
 
 
+@pytest.mark.slow
 def test_the_consensus_server_loads_no_http() -> None:
     loaded = loaded_modules("from rafthttp.raft import Raft")
     assert "rafthttp.raft.raft" in loaded

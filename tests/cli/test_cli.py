@@ -238,6 +238,7 @@ def test_put_get_delete(capsysbinary: pytest.CaptureFixture[bytes], node: ServeP
     assert capsysbinary.readouterr() == (b"", b"rafthttp: there is no key 'a/b c'\n")
 
 
+@pytest.mark.slow
 def test_put_from_a_file_and_from_stdin(
     capsysbinary: pytest.CaptureFixture[bytes],
     monkeypatch: pytest.MonkeyPatch,

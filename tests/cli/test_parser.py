@@ -14,6 +14,7 @@ def read(name, *arguments):
     return parser_of(name).read(arguments)
 
 
+@pytest.mark.slow
 def test_values_arrive_unchanged_wherever_the_options_stand():
     rng = random.Random(1)
     texts = ["", "-", "--", "-x", "--file", "--help", "a=b", "--a=b", "-5", " ", "%s", "@f", "'q'"]

@@ -89,6 +89,8 @@ async def test_a_lock_is_released_once_the_key_is_accepted_again(monkeypatch):
             assert len(refused) == 2
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_wrong_key_is_named_if_the_member_of_this_host_is_down(tmp_path):
     listener, path = loopback_listener(), tmp_path / "secret"
     write_secret(path, new_secret())

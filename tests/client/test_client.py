@@ -154,6 +154,8 @@ async def test_a_wrong_key_is_named_with_the_remedy(tmp_path: Path) -> None:
     assert raised.value.outcome is Outcome.DEFINITE
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_an_https_url_needs_a_certificate_that_the_client_trusts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -179,6 +181,8 @@ async def test_an_https_url_needs_a_certificate_that_the_client_trusts(
                 assert await client.call(Counter.add) == 1
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_command_whose_answer_is_lost_is_applied_once_through_another_member(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -46,6 +46,8 @@ async def behind_relay(kind, *, has_second=False, timeout=60):
         yield node, relay, caller
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_callers_number_their_commands_in_one_session_on_both_paths(kind, monkeypatch):
     monkeypatch.setattr(streams, "CONNECTIONS_MAX", 3)
     async with behind_relay(kind) as (node, _, caller):

@@ -51,6 +51,8 @@ async def behind_proxy(change=lambda head: head):
             await proxy.close()
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "TLS"])
 @pytest.mark.parametrize(
     ("name", "kind"),

@@ -107,6 +107,8 @@ async def test_a_group_send_is_one_entry_and_all_channels_get_one_order():
         assert rest == [first] * 19
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_joining_and_leaving_do_not_overtake_a_message():
     async with layers() as (_, layer, _):
         channel = await layer.new_channel()
@@ -217,6 +219,8 @@ async def test_a_gap_and_a_foreign_broadcast_are_logged_and_the_layer_goes_on(ca
         assert "cannot read" in caplog.text
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("plain", [None, "jobs"])
 async def test_a_receive_that_is_cancelled_at_any_moment_loses_nothing(plain):
     async with layers() as (_, layer, other):
@@ -249,6 +253,8 @@ async def test_a_message_that_a_cancelled_receive_has_removed_waits_for_the_next
         assert await unread(layer, "jobs") == [1]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_each_message_of_a_plain_channel_reaches_one_of_its_workers():
     async def application(scope, receive, send):
         while True:
@@ -298,6 +304,8 @@ async def test_flush_empties_all_processes_and_spares_other_prefixes():
         await apart.close()
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_messages_keep_their_values_up_to_a_megabyte_of_json():
     async with layers() as (_, layer, _):
         sent = {"type": "é", "all": [b"\0", -(2**63), None, True, {"html": mark_safe("<b>")}]}

@@ -48,6 +48,7 @@ def test_the_page_has_exactly_the_options_of_limits():
     assert sorted([*LIMITS, *CONNECTION]) == known(refusal)
 
 
+@pytest.mark.slow
 async def test_adapters_without_options_have_the_defaults_of_the_page(monkeypatch):
     clients, create = {}, AsyncClient.__init__
 

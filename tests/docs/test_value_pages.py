@@ -222,6 +222,7 @@ def test_a_release_may_not_make_this_change(new, message):
         Members(holder(Coupon)).first.restarted(holder(new))
 
 
+@pytest.mark.slow
 async def test_a_retired_field_no_longer_needs_its_class(tmp_path):
     names = {"StateMachine": StateMachine, "command": command, "Any": Any}
     before = (await run_python(block(RELEASE, "def drop_coupons"), **names, Coupon=Coupon)).Shop

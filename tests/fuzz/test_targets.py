@@ -25,7 +25,6 @@ from fuzz.targets.rpc import (
     check_requests_memory,
 )
 from fuzz.targets.target import HEAD_SIZE_BYTES
-from harness.sizes import some_quick
 from harness.waiting import PROMPT_SECONDS_MAX
 
 TESTDATA: Final = Path(__file__).parent / "testdata"
@@ -83,7 +82,8 @@ def test_inputs_that_once_caused_an_error(path: Path, endpoint: Endpoint) -> Non
     check(TARGETS[path.parent.name], path.read_bytes(), endpoint)
 
 
-@pytest.mark.parametrize("name", some_quick(TARGETS, every=10))
+@pytest.mark.slow
+@pytest.mark.parametrize("name", TARGETS)
 def test_valid_inputs(name: str, endpoint: Endpoint) -> None:
     for data in TARGETS[name].seeds():
         check(TARGETS[name], data, endpoint)

@@ -86,6 +86,7 @@ def test_a_failure_of_the_core_is_saved_with_its_faults_and_messages(monkeypatch
         assert part in text
 
 
+@pytest.mark.slow
 def test_a_failure_of_servers_is_saved_with_their_logs(monkeypatch, capsys, caplog):
     after_the_election(monkeypatch, broken)
     assert main(["--servers", *ONE_SEED]) == 1
@@ -96,6 +97,7 @@ def test_a_failure_of_servers_is_saved_with_their_logs(monkeypatch, capsys, capl
     assert caplog.records == []
 
 
+@pytest.mark.slow
 def test_a_hang_is_saved_with_its_stack_and_the_next_seed_runs(monkeypatch, capsys):
     monkeypatch.setattr("harness.simulate._SHRUNK_MAX", 3)
     monkeypatch.setattr("harness.simulate._SEED_SECONDS_MAX", 10_000)

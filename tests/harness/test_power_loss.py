@@ -16,6 +16,7 @@ _WRITES = st.builds(
 _SIZES = st.sampled_from([512, 4096])
 
 
+@pytest.mark.slow
 @given(_WRITES, _SIZES)
 def test_a_write_is_cut_where_sectors_of_the_file_begin(write: Write, size: int) -> None:
     pieces = sectors(write, size)
@@ -29,6 +30,7 @@ def test_a_write_is_cut_where_sectors_of_the_file_begin(write: Write, size: int)
     assert len({piece.offset // size for piece in pieces}) == len(pieces)
 
 
+@pytest.mark.slow
 @given(st.lists(_WRITES, max_size=6), st.sampled_from(KINDS), st.integers())
 def test_only_written_data_survives_a_power_loss(later: list[Write], kind: str, seed: int) -> None:
     left = surviving(later, kind, random.Random(seed))

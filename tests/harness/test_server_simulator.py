@@ -131,6 +131,7 @@ def test_a_seed_gives_the_same_history_in_every_process() -> None:
     assert len(set(next(iter(printed)).split())) == 3
 
 
+@pytest.mark.slow
 def test_a_member_catches_up_soon_after_the_faults_have_ended() -> None:
     """In this history, the leader must dial an unreachable member at every heartbeat."""
     simulate_servers(603065)

@@ -71,6 +71,7 @@ def test_waiting_for_nothing_is_an_error() -> None:
     loop.close()
 
 
+@pytest.mark.slow
 def test_callbacks_that_schedule_each_other_forever_are_an_error() -> None:
     loop = virtual_loop()
 

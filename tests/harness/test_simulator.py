@@ -52,6 +52,7 @@ def test_many_seeds_keep_every_property(batch: int) -> None:
     assert not simulate_seeds(range(first, first + 500)).failures
 
 
+@pytest.mark.slow
 def test_a_broken_snapshot_is_survived() -> None:
     """S41, S44: compacted to the tip, and every other snapshot breaks on its way."""
     faults = Faults(

@@ -358,6 +358,8 @@ async def test_the_error_suggests_a_refused_client_certificate(on_loop: ServerKi
         await watched.until_closed()
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_server_with_an_untrusted_certificate_is_refused(on_loop: ServerKind) -> None:
     pki = Pki()
     async with Listener(Handler(), "127.0.0.1", 0, ssl=pki.server) as listener:

@@ -129,6 +129,8 @@ async def test_a_join_from_a_wrong_address_is_refused_and_changes_nothing(free_p
         await n1.raft.apply(b"still alone, and able to", timeout=5.0)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_join_survives_the_end_of_the_leader(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

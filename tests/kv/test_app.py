@@ -253,6 +253,7 @@ async def test_without_a_quorum_reads_are_503_writes_504_and_stale_reads_go_on(
             assert (await other.get("/healthz")).status_code == 503
 
 
+@pytest.mark.slow
 async def test_the_status_describes_the_node_and_its_cluster(services: Any, http: Any) -> None:
     async with services(2) as (n1, n2), http(n2) as client:
         assert (await client.get("/kv")).status_code == 200  # everything committed is here
@@ -318,6 +319,7 @@ async def test_other_networks_may_only_use_health(
         assert (await client.get("/healthz")).status_code == 200
 
 
+@pytest.mark.slow
 async def test_pages_of_other_sites_cannot_change_keys(services: Any, http: Any) -> None:
     async with services() as (member,):
         async with http(member, headers={"Origin": "https://evil.example"}) as client:

@@ -46,6 +46,7 @@ def response(status: int, body: bytes = b"", *headers: str) -> bytes:
     return "\r\n".join(lines).encode() + b"\r\n\r\n" + body
 
 
+@pytest.mark.slow
 async def test_unusual_keys_and_values_are_returned_unchanged(services: Any) -> None:
     keys = [".", "..", "a/./b", "../x", "ä/ %\n?#&+", "/", "//", "🦀", "k" * 4096]
     async with (
@@ -105,6 +106,7 @@ async def test_the_client_updates_its_list_of_members(
         assert set(client.urls) == {member.url for member in members}
 
 
+@pytest.mark.slow
 async def test_a_node_that_never_answers_is_not_used_first_again(services: Any) -> None:
     """A frozen process, say. The client's time is over before that of one request."""
 

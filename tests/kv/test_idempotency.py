@@ -65,6 +65,7 @@ def test_two_headers_in_one_request_are_refused() -> None:
         parse(['"a"', '"a"'])
 
 
+@pytest.mark.slow
 async def test_a_repeat_does_not_undo_what_was_written_in_between(services: Any, http: Any) -> None:
     async with services() as (member,), http(member) as client:
         first = {HEADER: '"first"'}
@@ -122,6 +123,7 @@ async def test_the_client_opens_another_session_when_its_own_has_expired(service
         assert await client.get("a") == b"3"
 
 
+@pytest.mark.slow
 async def test_a_number_used_again_for_another_write_is_refused(services: Any, http: Any) -> None:
     async with services() as (member,), http(member) as client:
         session = (await client.post("/sessions")).json()["session"]

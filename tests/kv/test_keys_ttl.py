@@ -44,6 +44,7 @@ async def expire_together(node, keys):
     await node.call(KeyValues.expire, keys, node.state.clock_ns + HOUR_NS)
 
 
+@pytest.mark.slow
 async def test_a_ttl_is_read_as_people_type_it_and_bad_ones_are_refused(services, http):
     async with services() as (member,), http(member) as client, KVClient(member.url) as typed:
         for text, seconds in {"30": 30, "90.5": 90.5, "30s": 30, "2h": 7200, "1m+30s": 90}.items():
@@ -103,6 +104,7 @@ async def test_an_expired_key_is_missing_before_it_is_removed(services, http):
         assert (await client.get("/kv/a")).status_code == 200
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("no_removal")
 async def test_a_page_passes_over_a_bounded_number_of_expired_keys(services, http, monkeypatch):
     monkeypatch.setattr(reads, "_SKIPPED_MAX", 3)
@@ -115,6 +117,7 @@ async def test_a_page_passes_over_a_bounded_number_of_expired_keys(services, htt
         assert found == [(["a", "c"], "c"), ([], "j"), (["z"], None)]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("short_slots")
 async def test_an_idle_cluster_removes_a_key_and_a_watch_reports_it(services):
     async with services(2) as members, KVClient(members[1].url) as client:
@@ -182,6 +185,7 @@ class Cut(KVClient):
         return httpx.Response(200, headers=kind, content=text.encode(), request=request)
 
 
+@pytest.mark.slow
 async def test_a_watch_that_is_cut_among_expired_keys_loses_none(services):
     keys = ["k1", "other", "k2", 'k3",\n\n', "k4"]
     wanted = [key for key in keys if key != "other"]

@@ -61,6 +61,7 @@ def test_invalid_keys_are_refused(key: str, says: str) -> None:
         check_key(key)
 
 
+@pytest.mark.slow
 @given(keys=st.sets(TEXT, max_size=30), prefix=st.text(max_size=2), limit=st.integers(1, 5))
 def test_pages_put_together_are_the_whole_list(keys: set[str], prefix: str, limit: int) -> None:
     state = KeyValues()

@@ -7,7 +7,6 @@ from contextlib import suppress
 import pytest
 
 from harness.kv_entries import activated
-from harness.sizes import some_quick
 from rafthttp import Log
 from rafthttp.kv.model import BadRequestError, Condition, ConditionFailedError
 from rafthttp.kv.state import KeyValues
@@ -31,7 +30,8 @@ def restored(fsm):
     return other
 
 
-@pytest.mark.parametrize("seed", some_quick(range(5), every=5))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(5))
 def test_keys_expire_as_in_a_dictionary_with_a_clock(seed, monkeypatch):
     """The time of the entries also goes back, and removals are applied late."""
     monkeypatch.setattr("rafthttp.state.expiring._GROUP_KEYS_MAX", 1 + seed)

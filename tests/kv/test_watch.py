@@ -37,6 +37,7 @@ async def test_the_stream_is_as_the_documentation_shows(services: Any, http: Any
         assert (await client.get("/kv?watch", headers={"Last-Event-ID": "x"})).status_code == 400
 
 
+@pytest.mark.slow
 async def test_a_watch_resumes_on_another_node(services: Any) -> None:
     values = {"a\n\n\u2028": b"\xff\n\n", "empty": b"", "large": bytes(65 << 10)}
     async with services(3) as (_, _, n3), KVClient([n3.url]) as client:
@@ -136,6 +137,7 @@ async def test_the_command_misses_nothing_when_its_node_is_killed(tmp_path: Path
         assert "Traceback" not in cluster.logs(), "the open stream held up a stop"
 
 
+@pytest.mark.slow
 async def test_watches_leave_half_of_the_connections_to_others(
     services: Any, http: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -192,6 +194,7 @@ async def test_watches_that_begin_among_writes_get_each_later_write_once(
             assert seen == written[written.index(seen[0]) :]
 
 
+@pytest.mark.slow
 async def test_a_head_request_ends_and_frees_its_connection(services: Any, http: Any) -> None:
     async with services() as (member,), http(member) as client:
         response = await client.head("/kv?watch")
@@ -261,6 +264,7 @@ async def test_an_expiry_in_any_order_reaches_exactly_the_watches_of_its_keys(se
             ]
 
 
+@pytest.mark.slow
 async def test_a_watch_looks_at_few_keys_of_an_expiry_and_copies_none(services, monkeypatch):
     work = Counter()
 

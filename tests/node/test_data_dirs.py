@@ -68,6 +68,7 @@ async def test_an_absolute_path_is_always_accepted(start_in, tmp_path, caplog):
     assert "relative" not in caplog.text
 
 
+@pytest.mark.slow
 async def test_data_that_were_moved_or_deleted_refuse_nothing(start_in, tmp_path):
     await start_in("one")
     shutil.copytree(tmp_path / "one/data", tmp_path / "two/data")

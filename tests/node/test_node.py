@@ -144,6 +144,7 @@ async def test_a_read_on_any_member_includes_all_acknowledged_writes() -> None:
             assert reader.raft.applied_index >= index
 
 
+@pytest.mark.slow
 async def test_an_exception_of_the_state_machine_reaches_the_caller() -> None:
     async with cluster() as nodes:
         with pytest.raises(KeyError, match="asked to"):
@@ -189,6 +190,7 @@ def count_forwards(leader: Node) -> list[ForwardRequest]:
     return seen
 
 
+@pytest.mark.slow
 async def test_concurrent_commands_share_a_request_and_so_do_reads() -> None:
     async with cluster() as nodes:
         seen = count_forwards(nodes[0])
@@ -266,6 +268,7 @@ async def test_a_command_that_the_leader_refused_unread_is_sent_again() -> None:
         assert fsm(nodes[0]).commands.count(msgpack.packb("once")) == 1
 
 
+@pytest.mark.slow
 async def test_a_failed_read_is_repeated() -> None:
     async with cluster() as nodes:
         handler = nodes[0].handler
@@ -312,6 +315,7 @@ async def test_a_command_that_is_too_large_is_refused() -> None:
             await node.apply(b"x" * 10)
 
 
+@pytest.mark.slow
 async def test_every_member_can_leave_but_the_last_voter() -> None:
     async with cluster() as nodes:
         await nodes[2].leave()

@@ -166,6 +166,7 @@ async def test_a_change_of_members_that_times_out_after_its_proposal_is_unknown(
         assert caught.value.outcome is Outcome.UNKNOWN
 
 
+@pytest.mark.slow
 async def test_a_timeout_is_definite_while_the_command_is_queued() -> None:
     """A turn proposes 4 MiB at most; what waits for the next is in no log yet."""
     async with MemoryCluster(config=PATIENT) as cluster:

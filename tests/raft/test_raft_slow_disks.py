@@ -167,6 +167,7 @@ async def test_a_leader_with_a_slow_disk_commits_and_uses_bounded_memory() -> No
         await cluster.converged()
 
 
+@pytest.mark.slow
 async def test_hanging_disks_of_all_followers_stop_neither_the_leader_nor_reads() -> None:
     async with MemoryCluster(
         make_store=lambda i: FaultyStore(MemoryStore()), config=PATIENT

@@ -30,6 +30,7 @@ class Shop(StateMachine):
         return "r" * size
 
 
+@pytest.mark.slow
 async def test_a_refusal_is_kept_as_long_as_its_key_and_a_dropped_result_says_success(
     tmp_path, monkeypatch
 ):

@@ -36,6 +36,7 @@ def booked(index: int, seat: str) -> Change:
     return Change(index, "book", {"seat": seat, "user": "ann"})
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("both_modes")
 async def test_an_iterator_resumes_on_another_member(tmp_path: Path) -> None:
     async with TypedNodes(tmp_path, Seats) as nodes:

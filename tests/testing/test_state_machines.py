@@ -208,6 +208,7 @@ def test_other_objects_than_state_machines_are_refused() -> None:
         simulate(dict, commands)  # type: ignore[arg-type] # the mistake
 
 
+@pytest.mark.slow
 def test_the_example_of_the_page_runs() -> None:
     """docs/how-to/extending/test-your-state-machine.md: its first program, as it stands there."""
     program, *_ = blocks(PAGE, "python")

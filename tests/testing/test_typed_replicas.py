@@ -12,7 +12,6 @@ from typing import Any, ClassVar
 
 import pytest
 
-from harness.sizes import some_quick
 from rafthttp import StateMachine, command, query
 from rafthttp.testing import simulate
 
@@ -94,21 +93,19 @@ def test_a_correct_state_machine_passes_with_times_exceptions_and_shared_constan
     simulate(Seats, calls, seeds=3, commands=60)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "message"),
-    some_quick(
-        [
-            (
-                Seats.clock,
-                r"field note differs on two replicas, since command \d+, Seats.clock\('B7'\)",
-            ),
-            (Seats.dice, r"result of command \d+, Seats.dice\('B7'\), is 0\.\d+ on one replica"),
-            (Seats.keep_a_set, r"keep_a_set\('B7'\): .* no snapshot can keep, in the field note"),
-            (Seats.return_a_set, r"return_a_set\('B7'\): .*set"),
-            (Seats.visited, r"visited\('B7'\): the query Seats.visited\(\) has changed the state"),
-        ],
-        every=4,
-    ),
+    [
+        (
+            Seats.clock,
+            r"field note differs on two replicas, since command \d+, Seats.clock\('B7'\)",
+        ),
+        (Seats.dice, r"result of command \d+, Seats.dice\('B7'\), is 0\.\d+ on one replica"),
+        (Seats.keep_a_set, r"keep_a_set\('B7'\): .* no snapshot can keep, in the field note"),
+        (Seats.return_a_set, r"return_a_set\('B7'\): .*set"),
+        (Seats.visited, r"visited\('B7'\): the query Seats.visited\(\) has changed the state"),
+    ],
 )
 def test_the_error_names_the_call(method, message):
     with pytest.raises(AssertionError, match=message):

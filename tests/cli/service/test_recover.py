@@ -260,6 +260,7 @@ def test_a_recovery_that_is_killed_can_be_repeated(
     assert data_of(data_dir) == {"a": b"3", "b": b"2"}
 
 
+@pytest.mark.slow
 def test_the_program_in_the_documentation_runs(
     data_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

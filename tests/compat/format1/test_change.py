@@ -54,6 +54,7 @@ async def test_the_first_call_after_an_upgrade_is_exact_and_a_snapshot_follows(t
     assert caplog.text.count("the cluster has changed to format 2") == 1
 
 
+@pytest.mark.slow
 async def test_a_member_warns_once_that_it_cannot_go_back(tmp_path, caplog, monkeypatch):
     async def run(*, is_upgrade=False):
         caplog.clear()

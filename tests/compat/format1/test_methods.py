@@ -67,6 +67,7 @@ class Queue(StateMachine):
         self.added.append((job, slot, size))
 
 
+@pytest.mark.slow
 def test_an_entry_that_is_no_longer_valid_is_applied():
     job = {
         "Name": "long",
@@ -154,6 +155,7 @@ def test_a_value_that_format_1_changes_is_logged_and_is_exact_after_the_change(c
         assert copy.state.accounts[0].token.get_secret_value() == "key"
 
 
+@pytest.mark.slow
 def test_what_only_format_2_knows_waits_for_it():
     members = Members(Bank, MoreBank, format_number=1)
     members.members.reverse()
@@ -175,6 +177,7 @@ def test_what_only_format_2_knows_waits_for_it():
     assert members.first.restarted().state.recent == deque([1 << 70])  # the activation reset it
 
 
+@pytest.mark.slow
 def test_a_defaultdict_gets_its_factory_at_the_change_so_that_a_replay_does_the_same():
     members = Members(Bank, format_number=1)
     members.members.append(members.first.restarted())
@@ -185,6 +188,7 @@ def test_a_defaultdict_gets_its_factory_at_the_change_so_that_a_replay_does_the_
     assert members.replayed().state.hits == {"ann": 1}
 
 
+@pytest.mark.slow
 def test_an_entry_of_format_2_is_refused_after_an_old_backup_was_restored():
     members = Members(Bank, format_number=1)
     backup = members.first.snapshot()

@@ -130,6 +130,8 @@ def test_foreign_bytes_become_a_dead_letter(app, member):
     assert "no message of kombu" in dead_letters(member)[0].error
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_full_queue_and_a_huge_task_are_refused(app, member):
     with pytest.raises(EncodeError, match="8,388,608"):
         app.send_task("huge", ["x" * 2**23], argsrepr="")

@@ -6,13 +6,13 @@ import pytest
 
 from harness.cache_copies import Copies, contents
 from harness.cache_model import CacheModel, outcome_of, random_call, size_of
-from harness.sizes import some_quick
 from rafthttp import EntryTooLargeError, OverloadedError
 from rafthttp.features.cache import state
 from rafthttp.state.expiring import REMOVALS_MAX
 
 
-@pytest.mark.parametrize("seed", some_quick(range(8), every=8))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(8))
 def test_it_does_what_a_dictionary_with_a_clock_does(seed):
     rng, copies = random.Random(seed), Copies()
     # With a limit, each deadline is inside a slot that ends at the next time of the clock.
@@ -53,6 +53,7 @@ def test_a_key_expires_exactly_at_its_deadline_and_stays_away():
         copies.members = [one.restarted() for one in copies.members]
 
 
+@pytest.mark.slow
 def test_a_flood_evicts_the_oldest_of_its_own_namespace_only():
     copies = Copies()
     pages = copies.cache.namespace("pages", size_max=300 * 304)

@@ -5,7 +5,6 @@ import math
 import pytest
 
 from harness.servers.typed_nodes import Empty
-from harness.sizes import some_quick
 from harness.typed_members import Members
 from rafthttp import Log, VersionError
 from rafthttp.features.jobs.job import Job
@@ -57,6 +56,7 @@ class Cluster:
         self.call(ClusterState.end_attempt, "job", self.fence, due, ending, **options)
 
 
+@pytest.mark.slow
 def test_attempts_are_recorded_only_when_all_members_know_them() -> None:
     cluster = Cluster()
     assert not cluster.call(ClusterState.has_attempts)
@@ -70,8 +70,9 @@ def test_attempts_are_recorded_only_when_all_members_know_them() -> None:
         assert (copy.fsm.cluster.plans, copy.fsm.cluster.attempts) == (state.plans, state.attempts)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("due", [0, 2000])
-@pytest.mark.parametrize("ends", some_quick(["before", "after", "never"], every=3))
+@pytest.mark.parametrize("ends", ["before", "after", "never"])
 def test_a_run_of_the_earlier_release_begins_again_only_if_it_did_not_end(due, ends) -> None:
     cluster = Cluster()
     if due:
@@ -116,6 +117,7 @@ def test_a_schedule_counts_from_its_declaration_unless_the_earlier_release_had_i
     assert changed > same == new
 
 
+@pytest.mark.slow
 def test_the_next_attempt_waits_for_the_rest_of_the_pause() -> None:
     cluster = Cluster()
     cluster.upgrade()

@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from harness.sizes import small_and_full, some_quick
+from harness.sizes import small_and_full
 from rafthttp.features.locks import leases
 from rafthttp.features.locks.leases import Lease, Leases, Silences
 from rafthttp.features.locks.state import Locks
@@ -293,7 +293,8 @@ PLANTED: dict[str, tuple[int, Faults, dict[str, Any]]] = {
 """With a seed that finds the bug soon: about one in forty does."""
 
 
-@pytest.mark.parametrize("bug", some_quick(PLANTED, every=3))
+@pytest.mark.slow
+@pytest.mark.parametrize("bug", PLANTED)
 def test_the_random_schedules_find_a_planted_bug(bug: str) -> None:
     seed, faults, rules = PLANTED[bug]
     assert find_failure(range(seed, seed + 40), faults, **rules) is not None

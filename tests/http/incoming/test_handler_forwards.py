@@ -9,7 +9,6 @@ from contextlib import asynccontextmanager
 import pytest
 
 from harness.servers.endpoints import ServerKind, raw_connection
-from harness.sizes import some_quick
 from harness.waiting import until
 from rafthttp.http.incoming import budgets as bodies
 from rafthttp.http.incoming.handler import ForwardRequest, Handler
@@ -48,7 +47,9 @@ async def test_without_a_forward_function_calls_get_405(kind: ServerKind) -> Non
         assert (answer.status, answer.body) == (405, b"unknown action\n")
 
 
-@pytest.mark.parametrize("status", some_quick([405, 413, 503], every=3))
+@pytest.mark.slow
+@pytest.mark.varying
+@pytest.mark.parametrize("status", [405, 413, 503])
 async def test_a_client_with_a_large_body_reads_the_refusal(kind: ServerKind, status: int) -> None:
     """Else a call that was surely not made counts as one that may have been."""
     handler = Handler(forward=None if status == 405 else echo, forward_size_bytes_max=1000)

@@ -45,6 +45,8 @@ async def test_bytes_that_arrived_before_start_are_delivered_first(on_loop: Serv
     await receiver.until_ended()
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_reading_pauses_until_the_stream_is_started(on_loop: ServerKind) -> None:
     one, two = await connected_pair()
     size = stream_module.BACKLOG_SIZE_BYTES_MAX * 64
@@ -152,6 +154,8 @@ async def test_the_peer_is_the_socket_address(on_loop: ServerKind) -> None:
     await until(lambda: one._lost and two._lost)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_large_write_goes_out_in_pieces_as_the_connection_takes_them(
     on_loop: ServerKind,
 ) -> None:

@@ -11,7 +11,6 @@ from hypothesis import strategies as st
 from websockets.frames import Frame, Opcode
 from websockets.protocol import CLIENT, SERVER, Protocol
 
-from harness.sizes import some_quick
 from rafthttp.http.headers import Headers
 from rafthttp.http.messages import Request
 from rafthttp.http.streams.handshake import ClientHandshake
@@ -189,7 +188,8 @@ def test_invalid_websocket_upgrades_are_refused(
 # -- frames
 
 
-@pytest.mark.parametrize("is_client", some_quick([True, False], every=2), ids=["client", "server"])
+@pytest.mark.slow
+@pytest.mark.parametrize("is_client", [True, False], ids=["client", "server"])
 def test_frames_carry_the_bytes_of_the_stream(is_client: bool, cut: Cut) -> None:
     here, there = Framing(is_client=is_client), Framing(is_client=not is_client)
     sent = here.send(b"one") + here.send(b"") + here.ping() + here.send(b"x" * 70_000)

@@ -37,6 +37,7 @@ RESULTS = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.binary(max_size=50), st.integers(1, 1 << 31))))
 def test_each_command_keeps_its_own_timeout(commands: list[tuple[bytes, int]]) -> None:
     body = messages.encode_commands(

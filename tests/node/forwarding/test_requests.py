@@ -266,6 +266,7 @@ async def test_64_clients_get_every_answer_while_leaders_fail() -> None:
         assert Counter(await applied(members[2:])) == Counter(names)
 
 
+@pytest.mark.slow
 async def test_a_request_id_is_known_on_every_node() -> None:
     async with cluster() as members:
         nodes = [member.node for member in members]

@@ -121,6 +121,7 @@ async def test_a_node_waits_for_the_others_and_says_for_whom(hosts: Callable[[in
             await until(lambda: is_whole([n1, n2]), "a cluster of two")
 
 
+@pytest.mark.slow
 async def test_a_cluster_grows_by_nodes_with_a_longer_list(hosts: Callable[[int], Hosts]) -> None:
     three = hosts(3)
     async with three.node(1, members=2) as n1, three.node(2, members=2) as n2:
@@ -218,6 +219,7 @@ def uses(node: Node, secrets: list[str]) -> bool:
     )
 
 
+@pytest.mark.slow
 async def test_the_secret_changes_while_the_cluster_works(
     hosts: Callable[[int], Hosts], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -40,6 +40,7 @@ async def cluster_ids(directory: Path, listeners: list[socket.socket]) -> list[s
         return [node.cluster_id for node in nodes]
 
 
+@pytest.mark.slow
 async def test_nodes_with_written_data_are_one_cluster_without_asking_each_other(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -88,6 +88,7 @@ async def test_a_node_has_left_even_if_it_cannot_note_that(tmp_path: Path) -> No
     assert notes.has_left(configuration(5, "n1", "n2"))
 
 
+@pytest.mark.slow
 async def test_a_node_that_left_stays_out_until_its_data_are_deleted(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -153,6 +153,7 @@ async def test_the_keys_of_administrators_change_with_the_secret(
             assert await administrator.leave(nodes[1].address, 10) == nodes[1].id
 
 
+@pytest.mark.slow
 async def test_the_leader_refuses_a_removal_that_would_cost_the_quorum(tmp_path: Path) -> None:
     async with a_cluster(tmp_path) as (leader, follower, dead):
         await dead.stop()

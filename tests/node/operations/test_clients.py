@@ -89,6 +89,7 @@ async def ask(node, name, given=None, *, machine=Counter, **options):
     return results.decode_result(definition.methods[name], definition.whole_table, answer)
 
 
+@pytest.mark.slow
 async def test_a_stale_query_is_answered_at_once_also_without_a_quorum(tmp_path) -> None:
     async with TypedNodes(tmp_path, Counter, 2) as nodes:
         follower = nodes.running[1 - nodes.leader]
@@ -286,6 +287,7 @@ async def test_an_answer_is_translated_only_for_a_client_with_other_classes() ->
         assert same.answer(method, method.table, answer) is answer
 
 
+@pytest.mark.slow
 async def test_an_answer_or_a_command_that_is_too_large_is_named(monkeypatch) -> None:
     monkeypatch.setattr(clients, "_ANSWER_SIZE_BYTES_MAX", 100)
     async with lone_node() as node:

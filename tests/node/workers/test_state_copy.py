@@ -12,7 +12,6 @@ from typing import Any, ClassVar
 import pytest
 
 from harness.linked_copies import LinkedCopy, LinkedHost
-from harness.sizes import some_quick
 from harness.waiting import until
 from rafthttp import Config, Node, Outcome, Server, ShutdownError, StateMachine, command
 from rafthttp.node.member_process import feed
@@ -108,6 +107,7 @@ async def test_a_copy_that_catches_up_lets_other_tasks_run(batch: int, monkeypat
             assert copy.state.count - before <= 6
 
 
+@pytest.mark.slow
 async def test_a_copy_is_kept_when_its_member_is_replaced(tmp_path: Path) -> None:
     async with LinkedHost() as host:
         await host.start(Node(Notes, data_dir=tmp_path))
@@ -121,7 +121,8 @@ async def test_a_copy_is_kept_when_its_member_is_replaced(tmp_path: Path) -> Non
         await host.assert_equal(copy)
 
 
-@pytest.mark.parametrize("count", some_quick([0, 2, 9], every=3))
+@pytest.mark.slow
+@pytest.mark.parametrize("count", [0, 2, 9])
 async def test_a_copy_takes_the_state_of_a_member_with_another_log(count: int) -> None:
     async with LinkedHost() as host:
         old = await host.start(Node(Notes))
@@ -163,6 +164,7 @@ async def test_a_copy_takes_a_backup_that_was_restored_while_its_member_was_down
         await host.assert_equal(copy)
 
 
+@pytest.mark.slow
 async def test_a_copy_that_differs_is_loaded_again(monkeypatch, caplog) -> None:
     async with LinkedHost() as host:
         monkeypatch.setattr(feed, "_STATUS_SECONDS", 0.01)

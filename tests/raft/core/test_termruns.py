@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import random
 
+import pytest
+
 from rafthttp.raft.core import termruns
 from rafthttp.raft.core.termruns import SizeWindow, TermRuns
 
 
+@pytest.mark.slow
 def test_runs_of_terms_agree_with_a_list_of_terms() -> None:
     for seed in range(200):
         rng = random.Random(seed)
@@ -75,6 +78,7 @@ def test_a_request_is_limited_in_size_and_number_but_never_empty() -> None:
     assert sizes.clip(5, 5, 1, 99, 7) == 5, "the sizes begin anew where the log was truncated"
 
 
+@pytest.mark.slow
 def test_only_the_newest_sizes_are_kept() -> None:
     kept = termruns.SIZES_KEPT
     sizes = SizeWindow(0)

@@ -147,6 +147,7 @@ async def one_of_three(tmp_path: Path, stores: str, snapshots: int) -> None:
         await stop_all(cluster, directory)
 
 
+@pytest.mark.slow
 async def test_two_of_five_members_with_different_logs_are_recovered(tmp_path: Path) -> None:
     """What was never committed counts, too: the longest log leads, the other gets all of it."""
     await two_of_five(tmp_path)

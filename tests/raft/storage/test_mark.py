@@ -351,6 +351,7 @@ def test_a_flipped_bit_in_the_write_ahead_log_is_noticed(
     store.close()
 
 
+@pytest.mark.slow
 def test_without_the_mark_the_same_flips_go_unnoticed(tmp_path: Path) -> None:
     """This checks the test above."""
     store, expected = history(tmp_path / "data", checkpointed=False)

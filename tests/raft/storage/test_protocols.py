@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
+import pytest
+
 from harness.faulty_store import FaultyStore
 from rafthttp.raft.storage.memory import MemorySnapshotStore, MemoryStore
 from rafthttp.raft.storage.protocols import LogStore
@@ -49,6 +51,7 @@ class TestSqliteStore(LogStoreTests):
         return open_sqlite(directory)
 
 
+@pytest.mark.slow
 class TestSqliteStoreOpenedAfterEachWrite(LogStoreTests):
     def open_store(self, directory: Path) -> ReopeningStore:
         return ReopeningStore(lambda: open_sqlite(directory))
@@ -62,6 +65,7 @@ class TestMemoryStore(LogStoreTests):
         return self.memory  # a closed `MemoryStore` keeps its contents
 
 
+@pytest.mark.slow
 class TestFaultyStoreWithoutFaults(TestMemoryStore):
     def open_store(self, directory: Path) -> LogStore:
         return FaultyStore(self.memory)

@@ -112,6 +112,7 @@ def filled(disk: Path) -> SqliteStore:
     return store
 
 
+@pytest.mark.slow
 def test_after_a_full_disk_the_store_works_again_once_there_is_space(disk: Path) -> None:
     """S7: everything acknowledged is there after opening the store again."""
     store = filled(disk)
@@ -241,6 +242,7 @@ def test_a_closed_store_opens_on_a_full_disk(disk: Path) -> None:
     store.close()
 
 
+@pytest.mark.slow
 def test_a_checkpoint_on_a_full_disk_is_postponed(disk: Path) -> None:
     """The write-ahead log still has everything, and may have space for a vote."""
     store = SqliteStore.open(disk / "data", N1)

@@ -16,6 +16,7 @@ from rafthttp.raft.storage import rows
 from rafthttp.raft.types import LogBatch
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(0, 3 * rows.ROW_SIZE_BYTES_MAX // 4), min_size=1, max_size=12))
 def test_a_batch_becomes_as_few_rows_as_possible(sizes: list[int]) -> None:
     records = [bytes(size) for size in sizes]
@@ -42,6 +43,7 @@ def test_rows_are_bounded_by_size_and_number_of_entries() -> None:
         assert [row.entries for row in packed] == counts
 
 
+@pytest.mark.slow
 @given(st.dictionaries(st.binary(max_size=9), st.binary(max_size=300)))
 def test_a_dictionary_can_be_packed_and_unpacked(pairs: dict[bytes, bytes]) -> None:
     assert rows.unpack_pairs(rows.pack_pairs(pairs)) == pairs
@@ -68,6 +70,7 @@ def test_sizes_that_do_not_match_the_records_are_refused() -> None:
         rows.unpack(single._replace(sizes=b"\3\0\0\0", data_crc=fitting))
 
 
+@pytest.mark.slow
 @given(st.data())
 def test_changes_of_the_term_are_found_by_binary_search(data: st.DataObject) -> None:
     """With about log2(n) look-ups for each change."""

@@ -181,6 +181,7 @@ def test_a_state_may_be_written_in_pieces_of_any_size(tmp_path: Path) -> None:
     assert state_of(store, sink.id) == b"viewarray" + bytes(400_000)
 
 
+@pytest.mark.slow
 def test_writing_and_reading_a_snapshot_needs_little_memory(tmp_path: Path) -> None:
     store = snapshots(tmp_path)
     piece = os.urandom(1 << 20)
@@ -383,6 +384,7 @@ def test_every_flipped_bit_is_noticed(tmp_path: Path) -> None:
     assert state_of(FileSnapshotStore(store._directory), path.name) == b"some state"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [META_FILE, STATE_FILE])
 def test_every_truncation_is_noticed(tmp_path: Path, name: str) -> None:
     store = snapshots(tmp_path)

@@ -57,6 +57,7 @@ def outcome_of(fields):
     return None
 
 
+@pytest.mark.slow
 @given(st.sampled_from(sorted(FIELDS)), JSON)
 @example("format", 2)
 @example("index", -1)
@@ -76,6 +77,7 @@ def test_wrong_fields_with_a_correct_checksum_are_refused(name: str, value: obje
     assert outcome_of({**FIELDS, name: value}) is expected
 
 
+@pytest.mark.slow
 @given(JSON)
 def test_wrong_servers_with_a_correct_checksum_are_refused(server: object) -> None:
     assume(not isinstance(server, dict) or set(server) != set(SERVER))

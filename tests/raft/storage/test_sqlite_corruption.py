@@ -221,6 +221,7 @@ def test_no_flipped_bit_in_the_database_leads_to_wrong_data(made: Path, tmp_path
     assert "shorter" not in outcomes, outcomes
 
 
+@pytest.mark.slow
 def test_a_truncated_or_zeroed_database_does_not_lead_to_wrong_data(
     made: Path, tmp_path: Path
 ) -> None:

@@ -49,6 +49,8 @@ def test_entries_of_a_go_node_are_encoded_and_decoded(load_golden: Callable[[str
         assert [decode_log(record) for record in records] == logs
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @given(
     st.builds(
         Log,
@@ -66,6 +68,8 @@ def test_an_encoded_entry_is_decoded_again(log: Log) -> None:
     assert msgpack.unpackb(record, raw=True)[b"Index"] == log.index
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @given(_INDEXES, st.integers(0, 2**40), st.lists(st.binary(max_size=80), max_size=40))
 def test_a_batch_equals_its_entries_encoded_one_by_one(
     first: int, term: int, datas: list[bytes]

@@ -11,7 +11,6 @@ from collections.abc import Callable
 import msgpack
 import pytest
 
-from harness.sizes import some_quick
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ConfigError, FrameTooLargeError, ProtocolError
 from rafthttp.raft.types import LogType, ServerAddress, ServerID
@@ -154,7 +153,9 @@ def test_a_megabyte_of_empty_values_takes_little_time(octets: bytes) -> None:
     assert time.process_time() - began < 0.5
 
 
-@pytest.mark.parametrize("octets", some_quick(_NOTHING, every=4))
+@pytest.mark.slow
+@pytest.mark.varying
+@pytest.mark.parametrize("octets", _NOTHING)
 def test_a_megabyte_of_empty_values_takes_little_memory(octets: bytes) -> None:
     tracemalloc.start()
     before = tracemalloc.get_traced_memory()[0]
@@ -164,6 +165,8 @@ def test_a_megabyte_of_empty_values_takes_little_memory(octets: bytes) -> None:
     assert peak < 4 << 20
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_missing_fields_of_entries_count_against_the_limit() -> None:
     """An entry of 8 bytes takes 17 times its memory once its fields are filled in."""
 
@@ -197,6 +200,8 @@ def test_64_entries_of_1_mib_are_accepted() -> None:
     assert request.entries.records == records
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_closed_decoder_releases_its_memory() -> None:
     """It does so at once, without waiting for the garbage collector."""
     records = encode_logs(1, 3, [bytes(1000)] * 4000)
@@ -250,7 +255,9 @@ def _of_unknown(count: int) -> bytes:
     return b"\x01" + packed
 
 
-@pytest.mark.parametrize("make", some_quick([_of_entries, _of_one_entry, _of_unknown], every=3))
+@pytest.mark.slow
+@pytest.mark.varying
+@pytest.mark.parametrize("make", [_of_entries, _of_one_entry, _of_unknown])
 def test_decoding_byte_by_byte_takes_linear_time(make: Callable[[int], bytes]) -> None:
     """Eight times the bytes take eight times the work, not sixty-four."""
     small, large = make(100), make(800)

@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness.entries import entries_of
+from harness.sizes import small_and_full
 from rafthttp.raft.errors import ProtocolError
 from rafthttp.raft.types import Log, LogType, ServerAddress, ServerID
 from rafthttp.raft.wire.entries import decode_records, encode_log
@@ -104,7 +105,7 @@ def _response(rpc: int, fields: dict[str, Any]) -> Response:
     return records[rpc]()
 
 
-@pytest.mark.parametrize("times", [1, 3])
+@pytest.mark.parametrize("times", small_and_full(1, 3))
 @pytest.mark.parametrize("piece_bytes", [0, 1, 7])
 def test_requests_of_a_go_node_are_decoded_and_encoded(
     golden: Any, read_requests: ReadRequests, piece_bytes: int, times: int
@@ -131,7 +132,7 @@ def test_requests_of_a_go_node_are_decoded_and_encoded(
         assert body_size == requests[0].size > 0
 
 
-@pytest.mark.parametrize("times", [1, 3])
+@pytest.mark.parametrize("times", small_and_full(1, 3))
 @pytest.mark.parametrize("piece_bytes", [0, 1, 7])
 def test_responses_of_a_go_node_are_decoded_and_encoded(
     golden: Any, read_answers: ReadAnswers, piece_bytes: int, times: int
@@ -150,6 +151,8 @@ def test_responses_of_a_go_node_are_decoded_and_encoded(
             assert encode_response(response, error) == golden.response
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_all_types_of_requests_share_one_stream(
     goldens: list[Any], read_requests: ReadRequests, read_answers: ReadAnswers
 ) -> None:

@@ -120,6 +120,7 @@ def test_an_old_release_stops_when_a_new_one_is_active(start: Callable[..., Memb
         members.replayed(MoreSeats).restarted(Seats)
 
 
+@pytest.mark.slow
 def test_snapshots_of_both_releases_can_be_restored_by_both_before_the_activation(
     start: Callable[..., Members],
 ) -> None:

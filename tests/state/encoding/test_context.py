@@ -133,6 +133,7 @@ async def test_a_task_that_changes_the_shared_decimal_context_changes_no_command
             assert await node.call(till.meddle) == ["nobody", "28", "False"]
 
 
+@pytest.mark.slow
 def test_validators_of_format_1_run_in_the_context_of_commands():
     class Order(BaseModel):
         tenant: str

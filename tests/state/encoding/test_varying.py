@@ -8,7 +8,6 @@ from datetime import datetime
 import msgspec
 import pytest
 
-from harness.sizes import some_quick
 from harness.typed_members import Members
 from harness.waiting import until
 from rafthttp import Node, ReplicaFailedError, StateMachine, command
@@ -119,6 +118,7 @@ async def order(module, directory, *, takes_snapshot=False):
         return [one.at for one in node.state.orders]
 
 
+@pytest.mark.slow
 async def test_only_a_node_that_keeps_its_data_refuses_and_the_correction_starts(load, tmp_path):
     wrong = load(MODEL % "datetime.now()")
     with pytest.raises(ReplicaFailedError, match=r"default of Order\.at is datetime\.now\(\)"):
@@ -165,7 +165,8 @@ def release(default, **options):
     return Shop, Order
 
 
-@pytest.mark.parametrize("format_number", some_quick([2, 1], every=2))
+@pytest.mark.slow
+@pytest.mark.parametrize("format_number", [2, 1])
 @pytest.mark.parametrize(
     "typed", [str, str.lower, lambda text: f' "{text.replace(",", ", ")}," ', lambda t: t + " a.b"]
 )

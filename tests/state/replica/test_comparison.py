@@ -76,7 +76,8 @@ def tree(rng, leaves, depth=3):
     )
 
 
-@pytest.mark.parametrize("seed", some_quick(range(30), every=10))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(30))
 def test_a_difference_is_found_wherever_it_is(seed):
     members, leaves = Members(Store, Store), []
     for member in members.members:
@@ -128,6 +129,7 @@ def test_deletions_meanwhile_hide_no_item():
     assert not sweep(members, delete)[0]
 
 
+@pytest.mark.slow
 def test_a_constant_of_the_program_is_no_difference_after_a_restore():
     members = Members(Store)
     members.call(Store.add_guest)
@@ -213,7 +215,8 @@ def readers(monkeypatch):
     return made
 
 
-@pytest.mark.parametrize("make", some_quick(SHAPES, every=10))
+@pytest.mark.slow
+@pytest.mark.parametrize("make", SHAPES)
 def test_each_entry_is_bounded_and_the_work_grows_as_the_state_does(make, readers, monkeypatch):
     monkeypatch.setattr(comparison, "WORK_MAX", 4000)
 
@@ -264,7 +267,8 @@ def reachable(root):
     return waiting
 
 
-@pytest.mark.parametrize("seed", some_quick(range(20), every=10))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(20))
 def test_graphs_are_equal_whatever_they_share_and_differ_by_one_scalar(seed):
     rng, members = random.Random(seed), Members(Store)
     members.call(Store.add_guest)
@@ -357,9 +361,8 @@ def test_after_format_1_only_changed_values_count(function, is_equal):
     assert sweep(members)[0] is is_equal
 
 
-@pytest.mark.parametrize(
-    "make", some_quick([dict, OrderedDict, SortedDict, lambda pairs: deque(dict(pairs))], every=4)
-)
+@pytest.mark.slow
+@pytest.mark.parametrize("make", [dict, OrderedDict, SortedDict, lambda pairs: deque(dict(pairs))])
 @pytest.mark.parametrize("key", [int, lambda number: (number,)])
 def test_a_difference_is_found_at_both_ends_and_in_the_middle(make, key, monkeypatch):
     monkeypatch.setattr(comparison, "_WINDOW_MIN", 16)

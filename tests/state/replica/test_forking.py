@@ -13,7 +13,6 @@ from typing import Any
 
 import pytest
 
-from harness.sizes import some_quick
 from harness.waiting import until
 from rafthttp import Node, StateMachine, command
 from rafthttp.node.copies.snapshot_times import SnapshotTimes
@@ -140,6 +139,8 @@ async def test_a_large_table_of_sessions_alone_is_a_large_state(tmp_path, childr
         assert len(children) == 1
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_field_that_cannot_be_kept_is_named_as_without_a_fork(
     tmp_path, children, monkeypatch, caplog
 ):
@@ -156,16 +157,15 @@ async def test_a_field_that_cannot_be_kept_is_named_as_without_a_fork(
         assert "Commands wait" not in caplog.text
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize(
     ("fault", "text"),
-    some_quick(
-        [
-            (lambda: os.kill(os.getpid(), signal.SIGKILL), "was killed"),
-            (lambda: threading.Event().wait(), "did nothing"),
-            (lambda: len(None), "failed with TypeError"),
-        ],
-        every=3,
-    ),
+    [
+        (lambda: os.kill(os.getpid(), signal.SIGKILL), "was killed"),
+        (lambda: threading.Event().wait(), "did nothing"),
+        (lambda: len(None), "failed with TypeError"),
+    ],
 )
 async def test_this_process_repeats_the_snapshot_of_a_failed_child(
     tmp_path, children, monkeypatch, caplog, fault, text
@@ -186,6 +186,8 @@ async def test_this_process_repeats_the_snapshot_of_a_failed_child(
         assert await bookings_after_restart(node, tmp_path) == COUNT + 1
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_another_system_captures_in_this_process(tmp_path, monkeypatch, caplog):
     async with large_node(tmp_path) as node:
         monkeypatch.setattr(child_process, "_PLATFORM", "darwin")
@@ -194,6 +196,8 @@ async def test_another_system_captures_in_this_process(tmp_path, monkeypatch, ca
         assert await bookings_after_restart(node, tmp_path) == COUNT
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_child_without_enough_memory_leaves_the_snapshot_to_this_process(
     tmp_path, monkeypatch, caplog
 ):

@@ -52,6 +52,7 @@ def test_a_difference_shows_also_where_commands_return_nothing(format_number: in
     assert first.history.checksum_at(3) != second.history.checksum_at(3)
 
 
+@pytest.mark.slow
 def test_a_whole_number_in_a_float_is_no_difference_in_format_1() -> None:
     first, second = member(1), member(1)
     call(first, 2, Prices.reset, "a")

@@ -73,9 +73,8 @@ class Corrected(First):
     voucher: str = "none"
 
 
-@pytest.mark.parametrize(
-    ("version", "canary"), some_quick([(1, Canary), (5, Canary), (6, Counting)], every=3)
-)
+@pytest.mark.slow
+@pytest.mark.parametrize(("version", "canary"), [(1, Canary), (5, Canary), (6, Counting)])
 def test_the_old_program_and_a_successor_get_nothing_of_a_new_field(version, canary):
     members = cluster(version, First, canary)
     members.call(First.order, "a")
@@ -101,6 +100,7 @@ def test_the_old_program_and_a_successor_get_nothing_of_a_new_attribute(library,
         assert_same(member.restarted(shop(kind)).state.items, expected)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [1, 5])
 def test_no_snapshot_drops_a_value_that_an_activation_of_an_earlier_version_would_keep(version):
     members = cluster(version, First, Counting)

@@ -39,6 +39,7 @@ async def double(machine, directory, *, takes_snapshot=False):
     return price
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("takes_snapshot", [False, True])
 async def test_another_type_is_refused_and_the_old_release_starts_again(tmp_path, takes_snapshot):
     await double(release(int), tmp_path, takes_snapshot=takes_snapshot)

@@ -152,6 +152,7 @@ def test_values_that_cannot_be_read_are_left_out(monkeypatch):
     assert taken(member) == before
 
 
+@pytest.mark.slow
 def test_many_fields_share_the_work_and_take_turns(monkeypatch):
     members = start(Wide)
     members.members.append(other := members.first.restarted())

@@ -7,7 +7,6 @@ from typing import get_args
 import pytest
 
 from harness.cache_copies import Copies
-from harness.sizes import some_quick
 from rafthttp import Log
 from rafthttp.features.cache import operations, state
 from rafthttp.features.cache.local.entries import Effect, effect_of, is_share
@@ -80,7 +79,8 @@ def random_request(rng):
     return rng.choice([*common * 5, requests.clear()])
 
 
-@pytest.mark.parametrize("seed", some_quick(range(4), every=4))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(4))
 def test_what_no_effect_or_eviction_names_stays_as_it_is(seed, monkeypatch):
     rng, copies, kept, evictions = random.Random(seed), Copies(), {}, []
     copies._call(ClusterState.share_cache, SPACES)

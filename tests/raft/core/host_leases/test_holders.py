@@ -110,6 +110,7 @@ def test_a_dead_or_frozen_holder_stalls_writes_once(
     assert [leader.write_ms(rows, time_ns) for _ in range(3)] == [110, 1, 1]
 
 
+@pytest.mark.slow
 def test_a_holder_that_renews_while_its_disk_hangs_stalls_writes_once() -> None:
     stalls_ms = []
     for phase_ms in range(33):

@@ -48,6 +48,7 @@ class Echo(Recorder):
         return int(log.data)
 
 
+@pytest.mark.slow
 async def test_clients_of_a_deposed_leader_get_the_results_of_their_own_commands() -> None:
     """1. Many commands are committed and wait for a slow state machine. 2. The leadership is
     transferred, so that the new leader's first entry comes behind them. 3. All are answered.

@@ -125,6 +125,7 @@ class Watched(SqliteStore):
         super().maintain()
 
 
+@pytest.mark.slow
 async def test_a_store_is_maintained_when_no_write_waits(tmp_path: Path) -> None:
     """Maintenance comes after the acknowledgement, and never between two queued writes."""
     Watched.calls = []

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, cast
 
+import pytest
 from msgspec.structs import replace
 
 from harness.memory_cluster import MemoryCluster, Recorder
@@ -118,6 +119,7 @@ async def test_a_refused_part_is_reported_as_the_reply_to_the_whole_message() ->
     peer.close()
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_follower_catches_up_on_large_entries_after_the_leader_was_restarted() -> None:
     """The missing entries are larger than one message may be."""

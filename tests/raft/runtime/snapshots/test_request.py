@@ -42,6 +42,7 @@ def log_length(cluster: MemoryCluster, server_id: ServerID) -> int:
     return store.last_index() - store.first_index() + 1
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_the_log_is_shortened_by_snapshots_of_the_leader() -> None:
     async with MemoryCluster(3, make_fsm=MaybeReader, config=CONFIG) as cluster:

@@ -378,6 +378,7 @@ class Unhurried(Recorder):
         time.sleep(0.02)  # what an application does; no test waits for it
 
 
+@pytest.mark.slow
 async def test_a_snapshot_waits_for_the_newest_committed_configuration() -> None:
     """S46: while a restarted server replays, it knows only that one; not the one of its state."""
     async with cluster_of(1, make_fsm=Unhurried) as cluster:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from harness.gated_snapshots import Gate, apply_many, cluster_of, gate, recorded
 from harness.waiting import until
 from rafthttp.raft.types import ServerID, State
@@ -113,6 +115,7 @@ async def test_an_unreachable_nonvoter_gets_the_snapshot_once_it_runs() -> None:
         assert recorded(cluster, N4) == commands
 
 
+@pytest.mark.slow
 async def test_heartbeats_and_elections_go_on_while_a_state_machine_restores() -> None:
     """A follower that restores answers its leader, and votes for the next one."""
     async with cluster_of(3, make_fsm=Gate) as cluster:

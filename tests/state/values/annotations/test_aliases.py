@@ -9,7 +9,6 @@ import pytest
 from pydantic import NonNegativeInt
 from typing_extensions import TypeAliasType
 
-from harness.sizes import some_quick
 from harness.typed_members import Members
 from rafthttp import StateMachine, command
 
@@ -33,24 +32,22 @@ def machine(annotation):
     return type("Box", (StateMachine,), {"__annotations__": {"it": annotation}})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "plain",
-    some_quick(
-        [
-            dict[str, int],
-            list[str],
-            tuple[int, ...],
-            deque[int],
-            OrderedDict[str, int],
-            defaultdict[str, list[int]],
-            Registry[str, int],
-            Optional[list[int]],  # noqa: UP045 - the old spelling
-            Decimal,
-            str,
-            bool,
-        ],
-        every=10,
-    ),
+    [
+        dict[str, int],
+        list[str],
+        tuple[int, ...],
+        deque[int],
+        OrderedDict[str, int],
+        defaultdict[str, list[int]],
+        Registry[str, int],
+        Optional[list[int]],  # noqa: UP045 - the old spelling
+        Decimal,
+        str,
+        bool,
+    ],
 )
 def test_a_wrapped_type_begins_like_the_plain_one(plain):
     rng, expected = random.Random(1), repr(machine(plain)().it)

@@ -120,7 +120,8 @@ GROWN = [
 ]
 
 
-@pytest.mark.parametrize(("old", "new", "value", "grown", "unknown"), some_quick(GROWN, every=10))
+@pytest.mark.slow
+@pytest.mark.parametrize(("old", "new", "value", "grown", "unknown"), GROWN)
 def test_a_type_grows_once_all_members_know_it(old, new, value, grown, unknown):
     Old, New = release(old), release(new)  # noqa: N806
     members = Members(Old, New)
@@ -210,6 +211,7 @@ def test_spelling_limits_and_factories_are_no_part_of_a_schema(one, other):
     assert Member(release(one)).fsm.digest == Member(release(other)).fsm.digest
 
 
+@pytest.mark.slow
 def test_a_class_can_take_the_name_that_another_had_before():
     Old = release(Mail)  # noqa: N806
     members = Members(Old)

@@ -25,6 +25,7 @@ from rafthttp.state.encoding.schema import (
     with_descriptions,
 )
 from rafthttp.state.machine import StateMachine
+from rafthttp.state.replica.refusals import application_refusal, library_refusal
 from rafthttp.state.replica.rules import ACTIVATE, ExactRules, Rules
 from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES
 from rafthttp.state.sessions.envelope import MAGIC as ENVELOPE_MAGIC
@@ -32,8 +33,6 @@ from rafthttp.state.values.conversion import ENCODER
 from rafthttp.state.values.samples import sample
 
 ACTIVATION_HEAD: Final = head_of(ACTIVATE)
-
-CANNOT_GO_ON: Final = "this program cannot go on with the state of its cluster"
 
 Runnable: TypeAlias = tuple[Rules, Method, Callable[..., Any], Callable[[bytes], Any]]
 """A command with its rules, its bound function, and what reads its arguments."""
@@ -65,7 +64,7 @@ class ActiveRules:
         self.is_format_2 = FORMAT_2 in active
         self.is_format_1 = bool(active) and not self.is_format_2
         self.of: dict[str, Rules] = {one._prefix: Rules(one) for one in machines}
-        found: str | None = None
+        self.refusal: str | None = None
         if self.is_format_2:
             try:
                 descriptions = descriptions_in(active)
@@ -74,16 +73,16 @@ class ActiveRules:
                     for one in machines
                 }
             except (msgspec.ValidationError, LookupError):
-                found = "it is of another program, or of a later release of raft-http"
+                self.refusal = library_refusal(
+                    "it is of another program, or of a later release of raft-http"
+                )
         else:
             for machine in machines:
                 if machine._prefix in active:
                     self.of[machine._prefix] = format1().OldRules(machine, active[machine._prefix])
         if was_format_1(active):
             format1()  # for its old clients and backups, before an upgrade replaces the files
-        for rules in self.of.values():
-            found = found or rules.why_unfit
-        self.refusal = None if found is None else f"{CANNOT_GO_ON}: {found}"
+        self.refusal = self.refusal or self._why_unfit()
         self.is_too_old = any(rules.why_too_old is not None for rules in self.of.values())
         version = 1 if self.is_format_1 else self.of[ClusterState._prefix].version
         self.earlier_version = version if version < ClusterState.version else 0
@@ -98,6 +97,15 @@ class ActiveRules:
         if self.is_format_2 and self.refusal is None:
             for rules in self.of.values():
                 self._add_commands(rules)
+
+    def _why_unfit(self) -> str | None:
+        """Return the refusal. The library comes first, because it reads the application's state."""
+        if (cause := self.of[ClusterState._prefix].why_unfit) is not None:
+            return library_refusal(cause)
+        for rules in self.of.values():
+            if rules.why_unfit is not None:
+                return application_refusal(rules.why_unfit)
+        return None
 
     def _add_commands(self, rules: Rules) -> None:
         has_validators = any(one.custom for one in rules.table.records.values())
@@ -125,7 +133,7 @@ class ActiveRules:
         if self.is_too_old and self.refusal is None:
             for rules in self.of.values():
                 if rules.why_too_old is not None and name in rules.commands:
-                    return f"{CANNOT_GO_ON}: {rules.why_too_old}"
+                    return application_refusal(rules.why_too_old)
         return self.refusal
 
     def check_writable(self, entry: bytes) -> None:

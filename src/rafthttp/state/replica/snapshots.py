@@ -14,6 +14,7 @@ import copy
 import itertools
 import struct
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 from operator import itemgetter
 from typing import Any, BinaryIO, Final, NamedTuple
@@ -21,10 +22,12 @@ from typing import Any, BinaryIO, Final, NamedTuple
 from rafthttp.raft.errors import ReplicaFailedError
 from rafthttp.raft.support.object_graphs import free
 from rafthttp.state.encoding.format1 import format1
+from rafthttp.state.encoding.schema import Schemas
 from rafthttp.state.machine import StateMachine
-from rafthttp.state.replica.active_rules import CANNOT_GO_ON, ActiveRules
+from rafthttp.state.replica.active_rules import ActiveRules
 from rafthttp.state.replica.capture import capture, field_error
 from rafthttp.state.replica.history import History
+from rafthttp.state.replica.refusals import CANNOT_GO_ON, library_refusal
 from rafthttp.state.replica.rules import ExactRules, Rules
 from rafthttp.state.sessions.snapshot import read_parts, read_up_to
 from rafthttp.state.values.fields import FieldReader, FieldWriter
@@ -124,8 +127,10 @@ def read_snapshot(source: BinaryIO, machines: Sequence[StateMachine]) -> Snapsho
         ValueError: the snapshot is incomplete or damaged.
     """
     magic = read_up_to(source, len(_MAGIC))
+    if magic[:-1] == _CHECKED_MAGIC[:-1] and magic > _CHECKED_MAGIC:
+        raise ReplicaFailedError(library_refusal(f"the snapshot has the later format {magic[-1]}"))
     if magic not in (_CHECKED_MAGIC, _MAGIC, _OLD_MAGIC):
-        raise ValueError("the snapshot is not of a StateMachine, or of a newer release")
+        raise ValueError("the snapshot is not of a StateMachine")
     history = History.read(source)
     if magic != _OLD_MAGIC:  # if it is cut off here, so are the pieces
         history.time_ns = int.from_bytes(read_up_to(source, _TIME_SIZE_BYTES), signed=True)
@@ -135,21 +140,33 @@ def read_snapshot(source: BinaryIO, machines: Sequence[StateMachine]) -> Snapsho
     known = [Rules(machine) for machine in machines]
     for number, group in itertools.groupby(_read_pieces(source), itemgetter(0)):
         pieces = map(itemgetter(1, 2), group)
+        is_library = number == len(machines) - 1
         try:
             if magic != _OLD_MAGIC:
                 _read_fields(known[number], pieces, values[number], magic == _CHECKED_MAGIC)
             else:
                 format1().OldFields(machines[number]._definition).decode(pieces, values[number])
         except (LookupError, TypeError, AttributeError) as error:
+            if is_library and magic == _CHECKED_MAGIC:
+                # A later release may have changed that field, which its schemas then show.
+                schemas = (piece for piece in pieces if piece[0] == "schemas")
+                with suppress(TypeError):
+                    _read_fields(known[number], schemas, values[number], is_checked=True)
+                _fitting_rules(machines, values[number]["schemas"])
             raise ValueError(f"the snapshot cannot be read: {error}") from error
-        if number == len(machines) - 1:
-            rules = ActiveRules(machines, values[number]["schemas"])
-            if rules.refusal is not None:
-                raise ReplicaFailedError(rules.refusal)
-            known = list(rules.of.values())
+        if is_library:
+            known = _fitting_rules(machines, values[number]["schemas"])
     if source.read(1):
         raise ValueError("the snapshot has data behind its end")
     return SnapshotContents(history, values)
+
+
+def _fitting_rules(machines: Sequence[StateMachine], schemas: Schemas) -> list[Rules]:
+    """Return the rules of each state machine, or raise `ReplicaFailedError` if one does not fit."""
+    rules = ActiveRules(machines, schemas)
+    if rules.refusal is not None:
+        raise ReplicaFailedError(rules.refusal)
+    return list(rules.of.values())
 
 
 def _read_fields(

@@ -25,7 +25,7 @@ from rafthttp.state.replica.active_rules import ACTIVATION_HEAD, ActiveRules
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.rules import Rules
 from rafthttp.state.sessions import envelope
-from rafthttp.state.values.annotations.acceptance import ACCEPT_DEFAULTS, is_accepted, setting
+from rafthttp.state.values.annotations.acceptance import is_accepted, setting
 
 _READ_BYTES: Final = 4 << 20
 
@@ -162,5 +162,4 @@ def _check_new_defaults(rules: Rules) -> None:
 
 
 def _refusal(cause: str) -> str:
-    start = "Or start" if ACCEPT_DEFAULTS in cause else "Start"
-    return f"{cause}. {start} a release that has it as before; the data are unchanged"
+    return f"{cause}; the data are unchanged"

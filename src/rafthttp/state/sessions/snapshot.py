@@ -14,7 +14,7 @@ from contextlib import suppress
 from itertools import chain
 from typing import Any, BinaryIO, Final
 
-from rafthttp.raft.errors import SessionFormatError
+from rafthttp.raft.errors import ReplicaFailedError, SessionFormatError
 from rafthttp.raft.fsm import FSMSnapshot
 from rafthttp.state.sessions.answers import ANSWER_SIZE_BYTES_MAX, REFUSAL, SUCCESS
 from rafthttp.state.sessions.envelope import MAGIC, VERSION
@@ -32,6 +32,10 @@ _ANSWER: Final = struct.Struct(">BI")
 _CHECKSUM: Final = struct.Struct(">I")
 _PREFIX_SIZE_BYTES: Final = len(MAGIC) + 2
 _BUFFER_SIZE_BYTES: Final = 64 << 10
+
+
+class _LaterTableError(SessionFormatError, ReplicaFailedError):
+    """A later release wrote the table. It is not damaged, so no older snapshot is tried."""
 
 
 class TableSnapshot:
@@ -100,9 +104,10 @@ def split(source: BinaryIO) -> tuple[SessionTable, BinaryIO]:
     if not begin.startswith(MAGIC) or len(begin) < _PREFIX_SIZE_BYTES:
         return SessionTable(), _rejoined(begin, source)
     if begin[-2] not in (VERSION, _WITH_OUTCOMES) or begin[-1] != _MARK:
-        raise SessionFormatError(
-            f"the table of sessions has version {begin[-2]}; this release only reads 1 and 2"
-        )
+        text = f"the table of sessions has version {begin[-2]}; this release only reads 1 and 2"
+        if begin[-2] > _WITH_OUTCOMES and begin[-1] == _MARK:
+            raise _LaterTableError(f"{text}. Upgrade raft-http on this member")
+        raise SessionFormatError(text)
     buffered = _rejoined(begin, source)
     reader = _TableReader(buffered)
     try:

@@ -304,23 +304,19 @@ def restore_newest(
 
     Raises:
         StorageError: there are snapshots, but none can be restored.
-        SnapshotRefusedError: the state machine raised `ReplicaFailedError` for one of them, and
-            accepts no older one that the log continues.
+        SnapshotRefusedError: the state machine raised `ReplicaFailedError` for one of them. It is
+            not damaged, so no older one is tried: the log would lead to the same state.
     """
     if store is None:
         return None
     failures: list[str] = []
-    refusal: ReplicaFailedError | None = None
     listed = store.list()
     for meta in listed:
-        if refusal is not None and meta.index + 1 < first_index:
-            break
         try:
             if restore is not None:
                 restore(store, meta)
         except ReplicaFailedError as error:
-            _log.warning("The state machine refuses snapshot %s: %s", meta.id, error)
-            refusal = refusal or error
+            raise SnapshotRefusedError(f"{error}; the data are unchanged") from None
         except Exception as error:  # noqa: BLE001 - raised by the application
             _log.error(
                 "Snapshot %s cannot be restored: %s. Trying an older one.",
@@ -331,10 +327,6 @@ def restore_newest(
             failures.append(f"{meta.id}: {error}")
         else:
             return meta
-    if refusal is not None:
-        raise SnapshotRefusedError(
-            f"{refusal}. Start a release that has it as before; the data are unchanged"
-        ) from None
     if failures:
         advice = (
             "If they are damaged and other servers have the state, remove this server from the"

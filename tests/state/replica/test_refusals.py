@@ -1,0 +1,137 @@
+"""A program that is too old always gets the same refusal, which names the way forward."""
+
+import io
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+import pytest
+
+from harness.waiting import until
+from rafthttp import Config, Node, ReplicaFailedError, StateMachine, command
+from rafthttp.node.copies.snapshot_times import SnapshotTimes
+from rafthttp.raft.types import Log, LogType
+from rafthttp.state.builtin.state import ClusterState
+from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.sessions.envelope import MAGIC
+from rafthttp.state.sessions.fsm import SessionFSM
+
+CANNOT = "this program cannot go on with the state of its cluster"
+UPGRADE = (
+    f"{CANNOT}: version {ClusterState.version + 1} of ClusterState is active, and it has"
+    f" {ClusterState.version}. Upgrade raft-http on this member"
+)
+GO_FORWARD = (
+    f"{CANNOT}: Shop.note is missing. Start the active release, or a new one that has it as before"
+)
+
+
+class Shop(StateMachine):
+    orders: list[str]
+
+    @command
+    def order(self, name: str) -> None:
+        self.orders.append(name)
+
+
+class LaterShop(Shop):
+    note: str = ""
+
+
+@dataclass
+class Instant:
+    seconds: int = 0
+
+
+@contextmanager
+def library(version):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(ClusterState, "version", version)
+        yield
+
+
+def activated(fsm):
+    fsm.apply(Log(1, 1, LogType.COMMAND, fsm.activation()))
+    return fsm
+
+
+def snapshot_of(fsm):
+    sink = io.BytesIO()
+    fsm.snapshot().persist(sink)
+    return sink.getvalue()
+
+
+def refusal_of(snapshot):
+    with pytest.raises(ReplicaFailedError) as raised:
+        TypedFSM(Shop).restore(io.BytesIO(snapshot))
+    return str(raised.value)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("trailing_logs", [0, 1000])
+@pytest.mark.parametrize("has_snapshot", [False, True])
+@pytest.mark.parametrize(
+    ("machine", "later_versions", "expected"),
+    [(LaterShop, 0, GO_FORWARD), (Shop, 1, UPGRADE), (LaterShop, 1, UPGRADE)],
+    ids=["application", "library", "both"],
+)
+async def test_a_start_gets_the_same_refusal_and_tries_no_older_snapshot(
+    tmp_path, monkeypatch, machine, later_versions, expected, has_snapshot, trailing_logs
+):
+    options = {"data_dir": tmp_path, "config": Config(trailing_logs=trailing_logs)}
+    later_version = ClusterState.version + later_versions
+    async with Node(Shop, **options) as node:
+        await node.call(Shop.order, "first")
+    if not has_snapshot:
+        monkeypatch.setattr(SnapshotTimes, "take_at_shutdown", lambda *_: None)
+    with library(later_version):
+        async with Node(machine, **options) as node:
+            await until(lambda: not node._typed.fsm.rules.differ, "the release is active")
+            await node.call(Shop.order, "second")
+
+    restores = []
+    restore = TypedFSM.restore
+
+    def counted_restore(fsm, source):
+        restores.append(source)
+        restore(fsm, source)
+
+    monkeypatch.setattr(TypedFSM, "restore", counted_restore)
+    with pytest.raises(ReplicaFailedError) as raised:
+        await Node(Shop, **options).start()
+    assert str(raised.value) == f"{expected}; the data are unchanged"
+    assert len(restores) == 1
+    with library(later_version):
+        async with Node(machine, **options) as node:
+            assert (await node.read()).orders == ["first", "second"]
+
+
+def test_a_program_that_runs_gets_the_same_refusal():
+    later = activated(TypedFSM(LaterShop))
+    fsm = TypedFSM(Shop)
+    fsm.apply(Log(1, 1, LogType.COMMAND, TypedFSM(LaterShop).activation()))
+    with pytest.raises(ReplicaFailedError, match=GO_FORWARD):
+        fsm.apply(Log(2, 1, LogType.COMMAND, later.encode(Shop.order, ["first"], {})[1]))
+    assert refusal_of(snapshot_of(later)) == GO_FORWARD
+
+
+@pytest.mark.interpreted
+@pytest.mark.parametrize("field", ["clock_ns", "shared_namespaces"])
+def test_a_field_that_a_later_library_has_changed_is_not_reported_as_damage(field, monkeypatch):
+    namespace = {"__annotations__": {field: Instant | None}, field: None}
+    later_state = type("ClusterState", (ClusterState,), namespace, prefix="raft.")
+    with library(ClusterState.version + 1), monkeypatch.context() as patch:
+        patch.setattr("rafthttp.state.replica.fsm.ClusterState", later_state)
+        later = activated(TypedFSM(Shop))
+        vars(later.cluster)[field] = Instant(5)
+        snapshot = snapshot_of(later)
+    assert refusal_of(snapshot) == UPGRADE
+
+
+def test_a_later_format_is_not_reported_as_damage():
+    snapshot = snapshot_of(activated(TypedFSM(Shop))).replace(b"RHSTA\x03", b"RHSTA\x04")
+    assert refusal_of(snapshot).endswith("the later format 4. Upgrade raft-http on this member")
+
+
+def test_a_later_table_of_sessions_is_not_reported_as_damage():
+    with pytest.raises(ReplicaFailedError, match="Upgrade raft-http on this member"):
+        SessionFSM(TypedFSM(Shop)).restore(io.BytesIO(MAGIC + b"\x03\xff"))

@@ -34,6 +34,10 @@ COMMANDS: Final = {
     "backup": Command("commands.backup", "Write one consistent state of a cluster to a file."),
     "restore": Command("commands.restore", "Begin a new cluster from a backup, on one server."),
     "inspect": Command("commands.inspect", "Check a backup, or the data of a stopped server."),
+    "release hold": Command(
+        "commands.release", "Keep the active release, so that you can go back."
+    ),
+    "release activate": Command("commands.release", "Make the new release final; end the hold."),
     "queue list": Command("commands.queue", "Show the figures of each queue."),
     "queue show": Command("commands.queue", "Show the messages or the dead letters of a queue."),
     "queue revive": Command("commands.queue", "Put dead letters back into their queue."),
@@ -51,6 +55,7 @@ COMMANDS: Final = {
 
 _GROUPS: Final = {
     "": "Raft over the HTTP port your application already serves.",
+    "release": "Hold the active release during a deployment, and activate the new one.",
     "queue": "List queues and messages, revive dead letters, purge, and set limits.",
     "kv": "Read and write keys.",
 }

@@ -16,6 +16,7 @@ from rafthttp.http.outgoing.connection import ClientResponse
 from rafthttp.http.outgoing.dial import Dial
 from rafthttp.http.outgoing.requests import MemberClient
 from rafthttp.http.security.identity import Identity
+from rafthttp.http.security.roles import Role
 from rafthttp.http.streams.handshake import printable
 from rafthttp.http.validation import parse_address, parse_path
 from rafthttp.raft.errors import ForwardError, MembershipError, Outcome, PeerUnreachableError
@@ -28,7 +29,10 @@ PIECE_BYTES: Final = 1 << 20
 """The largest answer, and so one piece of a backup. A member signs it in a few milliseconds."""
 
 _ASKED_MAX: Final = 3
-"""Members asked to let another one lead: the leader may change twice in the meantime."""
+"""Members asked on the way to the leader, which may change twice in the meantime."""
+
+_REFUSAL_LENGTH_MAX: Final = 2000
+"""Of a member's text, which may list members or fields before its advice."""
 
 
 class Administrator:
@@ -83,16 +87,7 @@ class Administrator:
             PeerUnreachableError: The request was not sent.
             ForwardError: Unknown outcome: the leader may still change.
         """
-        timeout = seconds_of(timeout, "timeout")
-        asked = parse_address(member)
-        clock = asyncio.get_running_loop().time
-        deadline = clock() + timeout
-        response = await self._change(asked, "transfer", to or "", timeout)
-        for _ in range(_ASKED_MAX - 1):
-            if response.status != HTTPStatus.PERMANENT_REDIRECT:
-                break
-            asked = parse_address(urlsplit(response.headers.get("Location") or "").netloc)
-            response = await self._change(asked, "transfer", to or "", deadline - clock())
+        response, asked = await self._change_at_leader(member, "transfer", to or "", timeout)
         return printable(_body(response, asked))
 
     async def remove(self, member: str, server_id: str, timeout: Duration) -> None:
@@ -148,6 +143,46 @@ class Administrator:
             raise MembershipError(text, status=response.status)
         return msgspec.json.decode(_body(response, member), type=tuple[str, str])
 
+    async def hold_release(self, member: str, timeout: Duration) -> list[str]:
+        """Keep the active release in force until `activate_release`.
+
+        Args:
+            member: Any member. It needs no quorum.
+            timeout: Seconds for everything.
+
+        Returns:
+            Sentences that say which members have the hold. One such member is enough.
+
+        Raises:
+            MembershipError: The member refused.
+            PeerUnreachableError: The request was not sent.
+            ForwardError: Unknown outcome: the release may be held.
+        """
+        response = await self._change(parse_address(member), "release.hold", "", timeout)
+        return _release_lines(response, member)
+
+    async def activate_release(
+        self, member: str, timeout: Duration, *, force: bool = False
+    ) -> list[str]:
+        """Activate the release that all members run, and end the hold.
+
+        Args:
+            member: Any member. It knows the leader.
+            timeout: Seconds for everything.
+            force: Discard what commands have written into new fields, in place of a refusal.
+
+        Returns:
+            Sentences that say what was done.
+
+        Raises:
+            MembershipError: The leader refused. Nothing was activated, and the hold stays.
+            PeerUnreachableError: The request was not sent.
+            ForwardError: Unknown outcome, of the activation or of the hold's end. Call this again.
+        """
+        body = "force" if force else ""
+        response, asked = await self._change_at_leader(member, "release.activate", body, timeout)
+        return _release_lines(response, asked)
+
     async def backup(
         self,
         member: str,
@@ -187,6 +222,22 @@ class Administrator:
     async def _ask(self, member: str, op: str, body: str, timeout: Duration) -> bytes:
         return _body(await self._call(parse_address(member), op, body, timeout), member)
 
+    async def _change_at_leader(
+        self, member: str, op: str, body: str, timeout: Duration
+    ) -> tuple[ClientResponse, ServerAddress]:
+        """Follow the redirects to the leader. Return the last response, and who gave it."""
+        timeout = seconds_of(timeout, "timeout")
+        asked = parse_address(member)
+        clock = asyncio.get_running_loop().time
+        deadline = clock() + timeout
+        response = await self._change(asked, op, body, timeout)
+        for _ in range(_ASKED_MAX - 1):
+            if response.status != HTTPStatus.PERMANENT_REDIRECT:
+                break
+            asked = parse_address(urlsplit(response.headers.get("Location") or "").netloc)
+            response = await self._change(asked, op, body, deadline - clock())
+        return response, asked
+
     async def _change(
         self, member: ServerAddress, op: str, body: str, timeout: Duration
     ) -> ClientResponse:
@@ -197,7 +248,8 @@ class Administrator:
                 raise
             raise ForwardError(str(error), outcome=Outcome.UNKNOWN) from error
         if response.status == HTTPStatus.GATEWAY_TIMEOUT:
-            raise ForwardError(printable(response.body), outcome=Outcome.UNKNOWN)
+            text = printable(response.body, _REFUSAL_LENGTH_MAX)
+            raise ForwardError(text, outcome=Outcome.UNKNOWN)
         return response
 
     async def _call(
@@ -215,8 +267,19 @@ class Administrator:
         )
 
 
+def _release_lines(response: ClientResponse, member: str) -> list[str]:
+    # An earlier release does not know the operation, and so allows it to no administrator's key.
+    is_forbidden = f"the key of {Role.ADMIN}s does not allow".encode() in response.body
+    if response.status == HTTPStatus.BAD_REQUEST or is_forbidden:
+        text = f"{member} runs an earlier release of raft-http, without holds"
+        raise MembershipError(text, status=response.status)
+    return msgspec.json.decode(_body(response, member), type=list[str])
+
+
 def _body(response: ClientResponse, member: str) -> bytes:
     if response.status != HTTPStatus.OK:
-        text = f"{member} answered {response.status}: {printable(response.body)}"
+        text = (
+            f"{member} answered {response.status}: {printable(response.body, _REFUSAL_LENGTH_MAX)}"
+        )
         raise MembershipError(text, status=response.status)
     return response.body

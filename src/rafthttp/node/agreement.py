@@ -2,7 +2,7 @@
 
 It asks each member what its program knows (`TypedFSM.digest`). When all know the same, and it is
 not what is active, it writes an entry from which on all members use it. The commands of a new
-leader wait for that first round (`TypedFSM.awaits_round`).
+leader wait for that first round (`TypedFSM.awaits_round`). A `Hold` puts the entry off.
 
 It also collects the checksums of the same log entry for the `Judge`. After a member has taken a
 snapshot, or when the judge needs it, it lets the checksums cover the whole state
@@ -28,6 +28,7 @@ from rafthttp.http.layer import Layer
 from rafthttp.node.copies.guard import CopyGuard
 from rafthttp.node.copies.judge import Judge, Sweep
 from rafthttp.node.copies.reports import ANSWER_SECONDS, STATE, Question, StateReport
+from rafthttp.node.releases.hold import Hold, without_hold
 from rafthttp.raft.errors import EntryTooLargeError, ForwardError, RaftError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.support.supervisor import Supervisor
@@ -100,6 +101,12 @@ class Agreement:
         fsm: this process's copies of the state machines.
         guard: knows the condition of this member's copy.
         features: learn what each round has shown of the members' programs.
+        hold: of this member.
+
+    Attributes:
+        hold: see above.
+        deciding: is taken from the questions to the members until the activation, by a round or for
+            an operator. So no round passes on a hold that has ended since its questions.
     """
 
     def __init__(
@@ -110,7 +117,10 @@ class Agreement:
         fsm: TypedFSM[Any],
         guard: CopyGuard,
         features: Features,
+        hold: Hold,
     ) -> None:
+        self.hold = hold
+        self.deciding = asyncio.Lock()
         self._raft = raft
         self._layer = layer
         self._address_of = address_of
@@ -131,6 +141,8 @@ class Agreement:
         """When to warn that this program is not active."""
         self._term, self._leads_since = 0, -math.inf
         """The last term in which this member has led, and the time of its first round."""
+        self._was_unused = False
+        """Whether this program still waited for its first use in the last round."""
         self._sampled: Index = 0
         """`TypedFSM.changed_index` when this member last wrote an entry for a sample."""
 
@@ -144,6 +156,7 @@ class Agreement:
         tasks.keep("changes to format 2", self._follow_upgrades, is_needed=False)
         tasks.keep("compares the whole state", self._sweep_when_due, is_needed=False)
         tasks.keep("compares programs and copies", self._ask_again_and_again, is_needed=False)
+        tasks.keep("looks for filled new fields", self.hold.filled.watch, is_needed=False)
 
     def repeat_check(self) -> None:
         """Check again that format 2 can keep the state, if the last check is outdated."""
@@ -159,10 +172,10 @@ class Agreement:
 
     @property
     def _offered(self) -> bytes:
-        """The digest of this member. A leader of any release activates nothing with `MIXED`."""
+        """The digest of this member. A leader of any release activates nothing with a suffix."""
         fsm = self._fsm
         digest: bytes = self._format.digest if fsm.rules.is_format_1 else fsm.digest
-        return fsm.digest + MIXED if fsm.has_unlike_copies() else digest
+        return (fsm.digest + MIXED if fsm.has_unlike_copies() else digest) + self.hold.suffix()
 
     @cached_property
     def _format(self) -> Any:
@@ -209,10 +222,11 @@ class Agreement:
                 self._judge, self._warn_at = Judge(self._raft, self._fsm, self._ask), None
                 self._index = self._judged = self._fsm.history.index
             rules = self._fsm.rules
-            is_urgent = rules.differ or rules.is_format_1 or bool(self._guard.condition)
+            may_activate = (rules.differ or rules.is_format_1) and not self.hold.suffix()
+            is_urgent = may_activate or bool(self._guard.condition)
             pause = min(_SHORT_PAUSE_SECONDS, _PAUSE_SECONDS) if is_urgent else _PAUSE_SECONDS
             is_new = time.monotonic() < self._leads_since + _EAGER_SECONDS
-            is_eager = not rules.active or (rules.differ and is_new)
+            is_eager = not rules.active or (may_activate and rules.differ and is_new)
             await self._pause(_FIRST_PAUSE_SECONDS if is_eager else pause)
 
     async def _pause(self, seconds: float) -> None:
@@ -233,11 +247,11 @@ class Agreement:
             await raft.read_index(timeout=ANSWER_SECONDS)  # the log may have later rules
         index = fsm.history.recent(self._index)
         question = Question(index, min(max(self._judged, fsm.history.floor), index))
-        members = [one for one in raft.get_configuration().configuration if one.id != raft.id]
-        reports = await asyncio.gather(*(self._ask(member.id, question) for member in members))
-        if not await self._activate(reports, term) and self._waits_for_outdated_checks(reports):
-            self.repeat_check()
-            await asyncio.gather(*(self._request(member, CHECK) for member in members))
+        async with self.deciding:
+            members, reports = await self._ask_others(question)
+            if not await self._activate(reports, term) and self._waits_for_outdated_checks(reports):
+                await self._repeat_checks(members)
+            await self.hold.spread(self._digests(members, reports))
         self._warn_if_inactive(members, reports)
         answered = {one.id: report for one, report in zip(members, reports, strict=True) if report}
         answered[raft.id] = self._own_report(question)
@@ -260,23 +274,66 @@ class Agreement:
         for feature in self._features.by_name.values():
             await feature.lead(programs)
 
+    async def _ask_others(
+        self, question: Question
+    ) -> tuple[list[Server], list[StateReport | None]]:
+        raft = self._raft
+        members = [one for one in raft.get_configuration().configuration if one.id != raft.id]
+        return members, await asyncio.gather(*(self._ask(one.id, question) for one in members))
+
+    async def _repeat_checks(self, members: Sequence[Server]) -> None:
+        self.repeat_check()
+        await asyncio.gather(*(self._request(member, CHECK) for member in members))
+
     async def _activate(self, reports: Sequence[StateReport | None], term: int) -> bool:
         """Write an activation if one is due, and return whether it was. Commands may then go on."""
         fsm = self._fsm
-        activation = None if self._guard.condition else self._activation(reports)
+        if self._was_unused:  # the workers may only begin to attach now
+            self._leads_since = time.monotonic()
+        self._was_unused = fsm.waits_for_use
+        activation = self._activation(reports, despite_hold=not fsm.rules.active)
         if activation is None:
             others = self._other_digests(reports)
             is_near = others in ({fsm.digest + MIXED}, {fsm.digest + UNCHECKED})
             if not is_near or time.monotonic() >= self._leads_since + _HOLD_SECONDS:
-                fsm.asked_term = term
+                self._let_commands_go(term)
             return False
-        try:
-            await self._raft.apply(plain(activation), timeout=ANSWER_SECONDS)
-        except EntryTooLargeError:
-            fsm.asked_term = term
-            raise
-        fsm.asked_term = term
+        await self.write(activation, term)
         return True
+
+    async def activation_despite_hold(self) -> tuple[bytes | None, list[str]]:
+        """Ask the members. Return the entry that is due but for a hold, or the obstacles."""
+        deadline = time.monotonic() + _HOLD_SECONDS
+        while True:
+            members, reports = await self._ask_others(Question(0))
+            if activation := self._activation(reports, despite_hold=True):
+                return activation, []
+            obstacles = self._obstacles(members, reports)
+            if self._fsm.rules.differ and not obstacles:
+                obstacles = ["the leader cannot use its copy, or checks for format 2 are under way"]
+            if not obstacles or time.monotonic() >= deadline:
+                return None, obstacles
+            await self._repeat_checks(members)
+            await asyncio.sleep(_SHORT_PAUSE_SECONDS)
+
+    async def write(self, activation: bytes, term: int, seconds: float = ANSWER_SECONDS) -> None:
+        """Replicate an activation, and let the commands go on that have waited for it."""
+        try:
+            await self._raft.apply(plain(activation), timeout=seconds)
+        except EntryTooLargeError:
+            self._let_commands_go(term)
+            raise
+        self._let_commands_go(term)
+
+    def hold_commands_back(self) -> None:
+        """Let new commands wait for an activation, or else for the next round."""
+        self._fsm.asked_term = 0
+
+    def _let_commands_go(self, term: int) -> None:
+        were_waiting = self._fsm.awaits_round(term)
+        self._fsm.asked_term = term
+        if were_waiting:
+            self._fsm.cluster_waiters.wake()
 
     async def _sample(self) -> None:
         """Let the checksums cover the last commands. A sample is only taken at an entry."""
@@ -290,12 +347,18 @@ class Agreement:
             await self._raft.apply(plain(entry), timeout=ANSWER_SECONDS)
             self._sampled, self._index = changed, fsm.history.index
 
-    def _activation(self, reports: Sequence[StateReport | None]) -> bytes | None:
+    def _activation(
+        self, reports: Sequence[StateReport | None], *, despite_hold: bool
+    ) -> bytes | None:
         """Return the entry that makes this program active, if all members run it."""
         rules, digest = self._fsm.rules, self._fsm.digest
         if not rules.differ or rules.refusal is not None or (rules.active and None in reports):
             return None
+        if self._guard.condition:
+            return None
         digests = {self._offered, *(one.digest for one in reports if one is not None)}
+        if despite_hold:
+            digests = set(map(without_hold, digests))
         if digests == {digest}:
             return rules.activation()
         checked = {digest, digest + OUTDATED, digest + UNFIT}
@@ -311,11 +374,39 @@ class Agreement:
         digests = {self._offered, *(one.digest if one else None for one in reports)}
         return digests - {self._fsm.digest}
 
+    def _digests(
+        self, members: Sequence[Server], reports: Sequence[StateReport | None]
+    ) -> dict[ServerID, bytes | None]:
+        """Return what each member offers, also this one. None stands for a silent member."""
+        offered: dict[ServerID, bytes | None] = {self._raft.id: self._offered}
+        for member, report in zip(members, reports, strict=True):
+            offered[member.id] = report.digest if report else None
+        return offered
+
+    def _obstacles(
+        self, members: Sequence[Server], reports: Sequence[StateReport | None]
+    ) -> list[str]:
+        """Name the members that keep this program from becoming active, apart from a hold."""
+        digest = self._fsm.digest
+        known = {
+            None: "does not answer",
+            digest + MIXED: "has a worker that runs another program (restart its web server)",
+            digest + UNCHECKED: "has not yet checked its state for format 2",
+            digest + UNFIT: "has a state that format 2 cannot keep (its log names the field)",
+        }
+        causes = []
+        for server_id, offered in self._digests(members, reports).items():
+            program = None if offered is None else without_hold(offered)
+            if program not in (digest, digest + OUTDATED):
+                causes.append(f"{server_id} {known.get(program, 'runs another program')}")
+        return causes
+
     def _warn_if_inactive(
         self, members: Sequence[Server], reports: Sequence[StateReport | None]
     ) -> None:
         """Name the members that have kept this program from becoming active for long."""
-        rules, digest, now = self._fsm.rules, self._fsm.digest, time.monotonic()
+        rules = self._fsm.rules
+        now = time.monotonic()
         if not rules.differ or rules.refusal is not None:
             self._warn_at = None
             return
@@ -323,21 +414,7 @@ class Agreement:
             self._warn_at = now + (_INACTIVE_SECONDS if rules.active else _FIRST_INACTIVE_SECONDS)
         if now < self._warn_at:
             return
-        known = {
-            None: "does not answer",
-            digest + MIXED: "has a worker that runs another program (restart its web server)",
-            digest + UNCHECKED: "has not yet checked its state for format 2",
-            digest + UNFIT: "has a state that format 2 cannot keep (its log names the field)",
-        }
-        offered: dict[ServerID, bytes | None] = {self._raft.id: self._offered}
-        for member, report in zip(members, reports, strict=True):
-            offered[member.id] = report.digest if report else None
-        causes = [
-            f"{server_id} {known.get(one, 'runs another program')}"
-            for server_id, one in offered.items()
-            if one not in (digest, digest + OUTDATED)
-        ]
-        if causes:
+        if causes := self._obstacles(members, reports):
             self._warn_at = now + _INACTIVE_REMINDER_SECONDS
             _log.warning(
                 "%s: the program of this leader is not active yet, because %s. Until it is, %s."

@@ -35,6 +35,7 @@ from rafthttp.node.monitoring.readiness import why_not_healthy
 from rafthttp.node.operations.backups import Backups
 from rafthttp.node.operations.table import operation_table
 from rafthttp.node.parts import NodeOfParts, NodeParts
+from rafthttp.node.releases.hold import Hold
 from rafthttp.node.settings import NO_ADDRESS, NodeSettings, open_identity
 from rafthttp.node.stores import SNAPSHOTS, Stores, as_only_process, open_stores
 from rafthttp.raft.config import Config
@@ -317,6 +318,13 @@ class Assembly:
     ) -> NodeParts:
         """Create the parts that need a running server."""
         config, typed = self._node.config, self._typed
+        agreement = None
+        if typed is not None and copy is not None and self._features is not None:
+            hold = Hold(raft, layer, transport.address_of, typed.fsm, self._owner.settings.data_dir)
+            typed.calls.ask_for_release = hold.ask_for_release
+            agreement = Agreement(
+                raft, layer, transport.address_of, typed.fsm, copy.guard, self._features, hold
+            )
         return NodeParts(
             loop=asyncio.get_running_loop(),
             raft=raft,
@@ -345,6 +353,7 @@ class Assembly:
                     handler.conflict,
                     self._owner.settings.data_dir,
                     lambda: typed is not None and typed.fsm.rules.is_format_1,
+                    None if agreement is None else agreement.hold,
                 ),
                 tasks,
                 self._features,
@@ -352,11 +361,7 @@ class Assembly:
             end_streams=self._end_responses,
             tasks=tasks,
             features=self._features,
-            agreement=None
-            if typed is None or copy is None or self._features is None
-            else Agreement(
-                raft, layer, transport.address_of, typed.fsm, copy.guard, self._features
-            ),
+            agreement=agreement,
             copy=copy,
             clock=None if typed is None else typed.clock,
             hands_over=self._owner.hands_over,

@@ -11,8 +11,10 @@ from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.calls import Calls
 from rafthttp.state.encoding.methods import MAGIC
 from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.replica.rules import OR_HELD
 from rafthttp.state.sessions.attempts import urgently
 from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES
+from rafthttp.state.sessions.envelope import MAGIC as ENVELOPE_MAGIC
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")
@@ -20,6 +22,13 @@ _R = TypeVar("_R")
 _QUIET: Final = "|".join(sorted(ClusterState.all_quiet_commands())).encode()
 _URGENT: Final = re.compile(re.escape(MAGIC) + rb"\x92.(?!%b)raft\." % _QUIET, re.DOTALL)
 """The beginning of a command of the library, except of the many that users' calls make."""
+_OF_APPLICATION: Final = re.compile(re.escape(MAGIC) + rb"\x92.(?!raft\.)", re.DOTALL)
+
+
+def is_of_application(entry: bytes) -> bool:
+    """Return whether an entry, with any envelope, calls a command that is not the library's."""
+    start = ENVELOPE_SIZE_BYTES if entry.startswith(ENVELOPE_MAGIC) else 0
+    return _OF_APPLICATION.match(entry, start) is not None
 
 
 def is_urgent(envelope: bytes) -> bool:
@@ -67,10 +76,12 @@ class ClusterClient:
             await self.calls.wait_active(seconds)
         await self.read_index(timeout=seconds)
         if not self.has_version(version):
+            await self.calls.activate_if_alone(seconds)
+        if not self.has_version(version):
             raise VersionError(
                 f"this call of {subject} is new, and not all members know it yet. Nothing was done."
                 " It can be used soon after the last member was started with this release of"
-                " raft-http"
+                f" raft-http{OR_HELD}"
             )
 
     async def call_within(

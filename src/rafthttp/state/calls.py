@@ -41,6 +41,10 @@ class Calls:
         replicate: see `Replicate`.
         read_index: see `ReadIndex`.
         timeout: seconds for a call without a timeout of its own.
+
+    Attributes:
+        ask_for_release: tells this host's member that a call needs its program to be active. It
+            waits at most the given seconds while a sole member activates it.
     """
 
     def __init__(
@@ -55,6 +59,7 @@ class Calls:
         self.read_index = read_index
         self._timeout = timeout
         self._may_wait = True
+        self.ask_for_release: Callable[[float], Awaitable[None]] | None = None
 
     async def call(
         self,
@@ -123,6 +128,9 @@ class Calls:
             return fsm.encode(function, args, kwargs, self._may_wait)
         deadline = asyncio.get_running_loop().time() + seconds / 2
         await self.read_index(timeout=seconds)
+        with suppress(VersionError):  # this copy may only have been behind
+            return fsm.encode(function, args, kwargs, self._may_wait)
+        await self.activate_if_alone(seconds)
         if fsm.rules.is_too_old and fsm.rules.refusal is None:  # as after a restore
             with suppress(TimeoutError):
                 async with asyncio.timeout_at(deadline):
@@ -133,6 +141,16 @@ class Calls:
                     await fsm.cluster_waiters.until(lambda: fsm.rules.is_format_2)
             self._may_wait = fsm.rules.is_format_2
         return fsm.encode(function, args, kwargs)
+
+    async def activate_if_alone(self, seconds: float) -> None:
+        """Have a sole member activate its program, because a call needs it. A hold comes first.
+
+        Raises:
+            RaftError: definite.
+        """
+        if self._fsm.rules.differ and self.ask_for_release is not None:
+            await self.ask_for_release(seconds / 2)
+            await self.read_index(timeout=seconds)
 
     async def wait_active(self, seconds: float) -> None:
         """Wait until the leader of a new cluster has written which commands its members know.

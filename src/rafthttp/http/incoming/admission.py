@@ -1,7 +1,7 @@
 """Which signed requests `Handler` answers, and for whom.
 
-Members may do everything. Administrators may remove members, change the leader, back up and
-repair.
+Members may do everything. Administrators may remove members, change the leader, back up, repair,
+and hold or activate a release.
 Clients may only send an application's calls, as requests or on a call stream of their own. Each
 role signs with a key of its own. A member of another cluster is refused even with the same secret,
 and `Conflict` reports it.
@@ -25,7 +25,18 @@ log: Final = logging.getLogger("rafthttp.http")
 
 OPERATIONS: Final[Mapping[Role, frozenset[str]]] = {
     Role.ADMIN: frozenset(
-        {"call", "leave", "transfer", "overview", "snapshot", "backup", "backup.read", "repair"}
+        {
+            "call",
+            "leave",
+            "transfer",
+            "overview",
+            "snapshot",
+            "backup",
+            "backup.read",
+            "repair",
+            "release.hold",
+            "release.activate",
+        }
     ),
     Role.CLIENT: frozenset({"call"}),
 }

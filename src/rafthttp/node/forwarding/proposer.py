@@ -5,7 +5,8 @@ copy is written to every disk. Copies of large commands would keep a busy cluste
 up (ADR 5). A repetition is still written under a new leader that has not yet applied the first
 entry, or if the first attempt never reached the log.
 
-A new leader whose program is not active holds commands back until it has tried to activate it.
+A new leader whose program is not active holds commands back until it has tried to activate it. So
+does a sole member that has waited for the first command of its application.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from rafthttp.node.forwarding.admission import SMALL_SIZE_BYTES, Admission
 from rafthttp.raft.errors import Outcome, TimedOutError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.types import State
-from rafthttp.state.builtin_client import is_urgent
+from rafthttp.state.builtin_client import is_of_application, is_urgent
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions import answers
 from rafthttp.state.sessions.envelope import is_numbered, request_head
@@ -81,6 +82,8 @@ class Proposer:
         """Do the same as `Raft.apply`."""
         typed = self.typed
         if typed is not None and (typed.rules.differ or self._released is not None):
+            if typed.waits_for_use and is_of_application(data):
+                typed.note_use()
             if self._released is None and _must_wait(raft, typed):
                 self._released = asyncio.Event()
                 typed.cluster_waiters.wake()  # `Agreement` then asks at once

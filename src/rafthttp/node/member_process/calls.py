@@ -67,6 +67,11 @@ async def _metrics(parts: NodeParts, _: Question) -> object:
     return plain_metrics(parts)
 
 
+async def _ask_for_release(parts: NodeParts, asked: Question) -> None:
+    assert parts.agreement is not None, "a node with an FSM has no member process"
+    await parts.agreement.hold.ask_for_release(asked.seconds or 0.0)
+
+
 _ANSWERS: Final[dict[str, Callable[[NodeParts, Question], Awaitable[object]]]] = {
     questions.OVERVIEW: lambda parts, _: parts.overview(),
     questions.STATUS_PAGE: lambda parts, _: parts.status_page(),
@@ -75,5 +80,6 @@ _ANSWERS: Final[dict[str, Callable[[NodeParts, Question], Awaitable[object]]]] =
     questions.TRANSFER: lambda parts, asked: parts.transfer_leadership(asked.to, asked.seconds),
     questions.REPORT: lambda _, __: asyncio.sleep(0),
     questions.METRICS: _metrics,
+    questions.RELEASE: _ask_for_release,
     OUTAGE: lambda parts, asked: parts.monitor.outage(asked.reports.get(OUTAGE)),
 }

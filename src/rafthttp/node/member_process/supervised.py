@@ -73,6 +73,9 @@ class SupervisedMember(Member):
         )
         order = replace(order, origin=node._host.origin, hello=hello)
         super().__init__(node, order, self._supervision.began)
+        assert node._typed is not None, "a node with an FSM has no member process"
+        self._fsm = node._typed.fsm
+        self._fsm.waits_for_use = self._supervision.has_command  # which may fail before any use
         self._control = control
         control.setblocking(False)
         self._port = None if self._supervision.listen is None else OwnPort(node, self._supervision)
@@ -251,6 +254,10 @@ class SupervisedMember(Member):
         if refusal is None and hello.born > self._supervision.began:
             self._warn_of_other_code(hello)
         return Welcome(os.getpid(), is_outdated=False, refusal=refusal)
+
+    def _on_worker(self, hello: Hello, *, is_attached: bool) -> None:
+        super()._on_worker(hello, is_attached=is_attached)
+        self._fsm.note_use()
 
     def _warn_of_other_code(self, hello: Hello) -> None:
         if hello.file not in self._other_files:

@@ -197,9 +197,22 @@ def make_overview(
         if any(report.is_format_1 for report in reports.values()):
             detail += " The state is still stored in format 1."
         words = _headline(servers), detail
+    headline, detail = words
+    if remarks := _release_remarks(reports):
+        detail = " ".join([f"{detail.removesuffix('.')}.", *remarks])
     changes = _changes(terms, None if leader is None else term, unix_now - now)
     return Overview(
-        asked, unix_now, cluster_id, healthy, *words, leader, term, spare, servers, changes
+        asked,
+        unix_now,
+        cluster_id,
+        healthy,
+        headline,
+        detail,
+        leader,
+        term,
+        spare,
+        servers,
+        changes,
     )
 
 
@@ -214,6 +227,25 @@ def with_summaries(overview: Overview, summaries: Mapping[str, tuple[Any, str | 
     further = {name: summary for name, (summary, _) in summaries.items()}
     typed = {name: further.pop(name) for name in summaries if name in Overview.__struct_fields__}
     return replace(overview, **typed, stale_warning=warning, features=to_builtins(further) or UNSET)
+
+
+def _release_remarks(reports: Mapping[str, Report]) -> list[str]:
+    """Return sentences about a hold, and about the release that waits."""
+    releases = [(name, one.release) for name, one in sorted(reports.items()) if one.release]
+    holders = ", ".join(name for name, release in releases if release.is_held)
+    waiting = ", ".join(name for name, release in releases if release.is_waiting)
+    filled = ", ".join(sorted({name for _, release in releases for name in release.filled}))
+    remarks = []
+    if holders:
+        end = "`rafthttp release activate`"
+        remarks.append(f"The active release is held on {holders}, until {end}.")
+        if waiting:
+            remarks.append(f"A new release waits on {waiting}.")
+    elif any(release.is_unused for _, release in releases):
+        remarks.append("The new release becomes active when it is first used.")
+    if filled:
+        remarks.append(f"Commands have filled {filled}, which the activation will reset.")
+    return remarks
 
 
 def _leader(reports: Mapping[str, Report]) -> tuple[int, str | None]:

@@ -14,6 +14,7 @@ from msgspec import Struct, convert
 
 from rafthttp.http.incoming.admission import Conflict
 from rafthttp.node.membership.health import ClusterHealth
+from rafthttp.node.releases.hold import Hold, ReleaseReport
 from rafthttp.raft.raft import Raft, copy_control
 from rafthttp.raft.runtime.reporting.metrics import BOUNDS
 from rafthttp.raft.types import State
@@ -46,6 +47,7 @@ class Report(Struct, frozen=True):
         store_logs: the time of a flush to its disk; None without recent writes.
         is_format_1: whether its `StateMachine` is still stored in format 1.
         withheld: why it does not use its copy of the state, and what to do.
+        release: its hold, and whether its program waits; None with an `FSM`, and up to release 0.6.
     """
 
     id: str
@@ -68,6 +70,7 @@ class Report(Struct, frozen=True):
     store_logs: Times | None = None
     is_format_1: bool = False
     withheld: str | None = None
+    release: ReleaseReport | None = None
 
 
 class _Sample(NamedTuple):
@@ -92,10 +95,12 @@ class Reporter:
         conflict: Conflict,
         data_dir: Path | None,
         is_format_1: Callable[[], bool],
+        hold: Hold | None,
     ) -> None:
         self.health = health
         self.version = installed_version()
         self._raft = raft
+        self._hold = hold
         self._conflict = conflict
         self._data_dir = data_dir
         self._is_format_1 = is_format_1
@@ -127,6 +132,7 @@ class Reporter:
             "store_logs": times(flushes),
             "is_format_1": self._is_format_1(),
             "withheld": copy_control(raft).withheld,
+            "release": None if self._hold is None else self._hold.report(),
         }
         return convert(fields, Report)
 

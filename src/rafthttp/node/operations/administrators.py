@@ -29,16 +29,19 @@ async def answer(
         _log.info("%s: asked to %s by %s", node.id, request.op, request.client or "a member")
     try:
         return await operation(node, request.body.decode("utf-8", "replace"))
-    except NotLeaderError as error:
-        if error.leader is None:
-            return ForwardResponse(503, str(error).encode())
+    except RaftHttpError as error:
+        return response_for(error, node)
+
+
+def response_for(error: RaftHttpError, node: NodeOfParts) -> ForwardResponse:
+    """Return a response that names the leader, or says whether the outcome is unknown."""
+    if isinstance(error, NotLeaderError) and error.leader is not None:
         location = f"http://{error.leader.address}{node.path}"
         return ForwardResponse(308, str(error).encode(), (("Location", location),))
-    except RaftHttpError as error:
-        is_unknown = isinstance(error, RaftError) and error.outcome is Outcome.UNKNOWN
-        if isinstance(error, MembershipError) and error.address is not None:  # a member was asked
-            is_unknown = error.status is None or not 400 <= error.status < 500
-        return ForwardResponse(504 if is_unknown else 503, str(error).encode())
+    is_unknown = isinstance(error, RaftError) and error.outcome is Outcome.UNKNOWN
+    if isinstance(error, MembershipError) and error.address is not None:  # a member was asked
+        is_unknown = error.status is None or not 400 <= error.status < 500
+    return ForwardResponse(504 if is_unknown else 503, str(error).encode())
 
 
 async def overview(node: NodeOfParts, body: str) -> ForwardResponse:

@@ -24,11 +24,12 @@ from rafthttp.node.forwarding import format as messages
 from rafthttp.node.forwarding.format import APPLY, LEASE, READ_INDEX
 from rafthttp.node.given_state import TypedState
 from rafthttp.node.monitoring.poll import REPORT
-from rafthttp.node.operations import administrators
+from rafthttp.node.operations import administrators, releases
 from rafthttp.node.operations.backups import Backups
 from rafthttp.node.operations.client_format import CALL
 from rafthttp.node.operations.clients import ClientEndpoint
 from rafthttp.node.parts import NodeOfParts, NodeParts
+from rafthttp.node.releases.hold import HOLD
 from rafthttp.raft.errors import RaftError, ShutdownError
 from rafthttp.raft.raft import leases_of, reads_of
 
@@ -51,6 +52,7 @@ def operation_table(
         features: likewise.
         agreement: returns None while the node starts or stops.
     """
+    answer_release = partial(answer_member, partial(releases.answer, node), parts)
     table: dict[str, ForwardHandler] = {
         APPLY: partial(answer_member, apply, parts),
         READ_INDEX: partial(answer_member, read_index, parts),
@@ -65,6 +67,9 @@ def operation_table(
         "backup.read": backups.answer,
         "repair": partial(answer_member, partial(repair, backups), parts),
         COPY: partial(answer_member, partial(repair, backups), parts),
+        releases.RELEASE_HOLD: answer_release,
+        releases.RELEASE_ACTIVATE: answer_release,
+        HOLD: answer_release,
     }
     if typed is not None and features is not None:
         table[CALL] = ClientEndpoint(

@@ -27,6 +27,7 @@ LEAVE: Final = "leave"
 TRANSFER: Final = "transfer"
 REPORT: Final = "report"
 METRICS: Final = "metrics"
+RELEASE: Final = "release"
 
 _T = TypeVar("_T")
 
@@ -55,7 +56,7 @@ class Question(msgspec.Struct, frozen=True):
     """The arguments of all questions. The member first adds what the worker reports.
 
     Attributes:
-        seconds: the timeout of `LEAVE` or `TRANSFER`.
+        seconds: the timeout of `LEAVE`, `TRANSFER` or `RELEASE`.
         to: the next leader, for `TRANSFER`.
         must_be_ready: for `PROBE`.
         commands: how many commands the worker has called since its last report.

@@ -83,6 +83,7 @@ class WorkerParts:
         self.features = Features(node, typed.cluster, self.name, answered=answered, connect=connect)
         self._typed = typed
         typed.withheld = lambda: self.status.standing.withheld
+        typed.calls.ask_for_release = self._ask_for_release
         self._stale_read_index: Index | None = None
         """From which entry on the member has answered stale reads; None while it answers none."""
         self._note(self.status)
@@ -193,6 +194,10 @@ class WorkerParts:
         answer = decode(body, Reply)
         self._note(answer.status)
         return answer.result()
+
+    async def _ask_for_release(self, seconds: float) -> None:
+        with suppress(RaftError):  # as from a member of release 0.6; the call then gets its refusal
+            await self._ask(questions.RELEASE, Question(seconds), seconds)
 
     async def _keep_reporting(self) -> None:
         while True:

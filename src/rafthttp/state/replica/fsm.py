@@ -62,6 +62,7 @@ class TypedFSM(FSM, Generic[_S]):
         replay: checks the commands that a start applies again.
         earlier_version: the first `ActiveRules.earlier_version` that a restart would meet, or 0.
         has_unlike_copies: returns whether a worker of this member may run another program.
+        waits_for_use: whether a sole member keeps its active release until `note_use`.
         inspector: checks each command and query, in tests.
 
     Raises:
@@ -96,6 +97,7 @@ class TypedFSM(FSM, Generic[_S]):
         self.replay: ReplayCheck | None = None
         self.earlier_version = 0
         self.has_unlike_copies: Callable[[], bool] = lambda: False
+        self.waits_for_use = False
         self._encoder = answers.Encoder()
         self.inspector: Inspector | None = None
         if inspection.reporter is not None:
@@ -166,6 +168,13 @@ class TypedFSM(FSM, Generic[_S]):
         The activation would reset what the command puts into a new field.
         """
         return self.rules.differ and self.asked_term != term
+
+    def note_use(self) -> None:
+        """End `waits_for_use`. Commands then wait until the member has tried an activation."""
+        if self.waits_for_use:
+            self.waits_for_use = False
+            self.asked_term = 0
+            self.cluster_waiters.wake()
 
     def method(self, function: Callable[..., Any]) -> Method:
         """Return the command or query that `function` stands for.

@@ -12,11 +12,16 @@ from typing import Any, Final
 from rafthttp.state.encoding.format1 import format1
 from rafthttp.state.encoding.schema import Schema
 from rafthttp.state.replica.rules import ExactRules, Rules
-from rafthttp.state.values.resets import with_defaults
+from rafthttp.state.values.resets import NewAttributes, filled_attributes, with_defaults
 from rafthttp.state.values.table import Table
 from rafthttp.state.values.writer import dump
 
 _log: Final = logging.getLogger("rafthttp.node")
+
+KEEP_WRITES: Final = (
+    "To lose no write, raise `version`, and let a command fill what is new only where"
+    " self.entry.version is at least that"
+)
 
 
 def reset_new_parts(before: Rules, schema: Schema | None) -> None:
@@ -30,23 +35,10 @@ def reset_new_parts(before: Rules, schema: Schema | None) -> None:
         return
     machine, table = before.machine, before.table
     definition, values = machine._definition, vars(machine)
-    if isinstance(before, ExactRules):
-        active, parts = list(before.fields), table.new_parts
-    else:
-        active = list(schema.fields["object"])
-        parts = format1().OldFields(definition).new_parts(schema.fields)
-    discarded = []
+    active, new = _active_and_new(before, schema)
+    discarded = [f"the value of {name}" for name in _filled_fields(before, active)]
     for name in sorted(definition.fields.keys() - set(active)):
-        default = definition.initial_value(name)
-        if not _is_same(definition.table, values.get(name, default), default):
-            discarded.append(f"the value of {definition.name}.{name}")
-        values[name] = default
-    # Enums and typed dictionaries also grow, but have no defaults.
-    new = {
-        kind: names
-        for kind, added in parts.items()
-        if (names := added.intersection(table.defaults.get(kind, ())))
-    }
+        values[name] = definition.initial_value(name)
     if new:
         active = [name for name in active if name in values]
         present = [values[name] for name in active]
@@ -58,10 +50,53 @@ def reset_new_parts(before: Rules, schema: Schema | None) -> None:
     if discarded:
         _log.warning(
             "a release has taken effect, and what is new in it begins with its default. This"
-            " discards %s. To lose no write, raise `version`, and let a command fill what is new"
-            " only where self.entry.version is at least that",
+            " discards %s. %s",
             " and ".join(discarded),
+            KEEP_WRITES,
         )
+
+
+def filled_new_parts(rules: Rules, schema: Schema | None) -> list[str]:
+    """Return the names of the fields and attributes whose values `reset_new_parts` would change."""
+    if schema is None:
+        return []
+    active, new = _active_and_new(rules, schema)
+    names = _filled_fields(rules, active)
+    if new:
+        values = vars(rules.machine)
+        present = [values[name] for name in active if name in values]
+        filled = filled_attributes(rules.table, new, present)
+        names += sorted(f"{kind.__name__}.{name}" for kind, name in filled)
+    return names
+
+
+def _active_and_new(rules: Rules, schema: Schema) -> tuple[list[str], NewAttributes]:
+    """Return the active fields, and the new attributes of the classes in them."""
+    table = rules.table
+    if isinstance(rules, ExactRules):
+        active = list(rules.fields)
+        parts = table.new_parts
+    else:
+        active = list(schema.fields["object"])
+        parts = format1().OldFields(rules.machine._definition).new_parts(schema.fields)
+    # Enums and typed dictionaries also grow, but have no defaults.
+    new = {
+        kind: names
+        for kind, added in parts.items()
+        if (names := added.intersection(table.defaults.get(kind, ())))
+    }
+    return active, new
+
+
+def _filled_fields(rules: Rules, active: list[str]) -> list[str]:
+    definition = rules.machine._definition
+    values = vars(rules.machine)
+    filled = []
+    for name in sorted(definition.fields.keys() - set(active)):
+        default = definition.initial_value(name)
+        if not _is_same(definition.table, values.get(name, default), default):
+            filled.append(f"{definition.name}.{name}")
+    return filled
 
 
 def _is_same(table: Table, value: Any, default: Any) -> bool:

@@ -33,8 +33,11 @@ from rafthttp.state.values.table import NotActiveError, Table
 ACTIVATE: Final = "raft.activate"
 """The only command that is always active."""
 
+OR_HELD: Final = ", or during a hold, after `rafthttp release activate`"
+
 UNTIL: Final = (
     "Nothing was done. It can be used soon after the last member was started with this release"
+    + OR_HELD
 )
 
 
@@ -163,7 +166,7 @@ class Rules:
         if self.why_too_old is not None:
             raise VersionError(
                 f"{self.why_too_old}. Nothing was done. Commands can be called soon after the last"
-                " member was started with this release"
+                f" member was started with this release{OR_HELD}"
             )
 
     def _why_too_old(self) -> str | None:

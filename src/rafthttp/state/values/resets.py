@@ -46,6 +46,14 @@ def with_defaults(table: Table, new: NewAttributes, values: list[Any]) -> list[A
         return _Replacer(table, new, found).run(values) if found else values
 
 
+def filled_attributes(table: Table, new: NewAttributes, values: list[Any]) -> set[tuple[type, str]]:
+    """Return those of the attributes that `with_defaults` would give another value somewhere."""
+    with without_collections():
+        search = _AttributeSearch(table, new)
+        search.run(values)
+        return search.filled
+
+
 def _references_max(values: list[Any]) -> int:
     return max(map(getrefcount, values))
 
@@ -165,6 +173,31 @@ class _Search:
             ):
                 found.add(id(one))
         return not found.issuperset(map(id, objects))
+
+
+class _AttributeSearch(_Search):
+    """Finds the attributes that lose a value. `_Search` also finds objects that only may differ."""
+
+    def __init__(self, table: Table, new: NewAttributes) -> None:
+        super().__init__(table, new)
+        self.filled: set[tuple[type, str]] = set()
+
+    def _filled(self, kind: Any, record: Record | None, name: str, objects: list[Any]) -> list[Any]:
+        if (kind, name) not in self.filled:
+            candidates = super()._filled(kind, record, name, objects)
+            if any(self._loses_value(kind, record, name, one) for one in candidates):
+                self.filled.add((kind, name))
+        return []
+
+    def _loses_value(self, kind: Any, record: Record | None, name: str, holder: Any) -> bool:
+        given = record.given if record is not None and record.allows_extra else None
+        if given is not None and name in given.__get__(holder):  # it stays, as an extra field did
+            return False
+        try:
+            (value,) = _column(kind, record, name, [holder])
+        except (AttributeError, LookupError, TypeError):  # the object lacks it
+            return False
+        return not is_default(self._table, kind, name, value)
 
 
 def _column(kind: Any, record: Record | None, name: str, objects: list[Any]) -> Iterator[Any]:

@@ -1,0 +1,93 @@
+"""`rafthttp release hold` and `activate`: decide when a new release becomes final."""
+
+from __future__ import annotations
+
+from argparse import Namespace
+from pathlib import Path
+from typing import Final
+
+from rafthttp.cli.commands.members import add_member_options, administer
+from rafthttp.cli.options import file_path
+from rafthttp.cli.output import CommandFailedError, ExitCode, note, out
+from rafthttp.cli.parser import Parser
+from rafthttp.node.releases.hold_file import HOLD_FILE, store_hold
+from rafthttp.raft.storage.sqlite import DATABASE_FILE
+
+_ACTIVATE_SECONDS: Final = 30.0
+"""More than all steps of the leader may take, so that its own error comes first."""
+
+
+def hold_options(parser: Parser) -> None:
+    """Add the options."""
+    add_member_options(parser)
+    text = "ask no member, and put the hold into this directory: before a start, or under 0.6"
+    parser.option("--data-dir", "DIR", text, file_path)
+
+
+def hold(options: Namespace) -> None:
+    """Ask a member, which tells the others; or write the file."""
+    directory: Path | None = options.data_dir
+    if directory is not None:
+        _store(directory, is_held=True)
+        out(f"The active release is held in {directory}, until `rafthttp release activate`")
+        return
+    try:
+        lines = administer(
+            options, lambda admin, member: admin.hold_release(member, options.timeout)
+        )
+    except CommandFailedError as error:
+        if error.code != ExitCode.FAILED:
+            raise
+        raise CommandFailedError(
+            f"{error}. Nothing was held. For a member that is stopped or runs raft-http 0.6 or"
+            " earlier, give --data-dir DIR on its host"
+        ) from None
+    for line in lines:
+        out(line)
+
+
+def activate_options(parser: Parser) -> None:
+    """Add the options."""
+    add_member_options(parser, _ACTIVATE_SECONDS)
+    parser.switch("--force", "discard what commands have written into new fields")
+    text = "ask no member, and only take the hold out of this directory. It needs --force"
+    parser.option("--data-dir", "DIR", text, file_path)
+
+
+def activate(options: Namespace) -> None:
+    """Ask a member, which knows the leader; or remove the file."""
+    directory: Path | None = options.data_dir
+    if directory is not None:
+        if not options.force:
+            raise CommandFailedError(
+                "only a running member can check for filled new fields: give --url in place of"
+                " --data-dir, or add --force",
+                ExitCode.USAGE,
+            )
+        _store(directory, is_held=False)
+        out(f"{directory} has no hold. It gets one again if another member still has one")
+        return
+    lines = administer(
+        options,
+        lambda admin, member: admin.activate_release(member, options.timeout, force=options.force),
+    )
+    for line in lines:
+        out(line)
+
+
+def _store(directory: Path, *, is_held: bool) -> None:
+    """Write to a directory that has data or is empty. At a mistyped path, a hold holds nothing."""
+    try:
+        names = {path.name for path in directory.iterdir()} - {HOLD_FILE, "lost+found"}
+        if names and DATABASE_FILE not in names:
+            raise CommandFailedError(
+                f"{directory} has other files than a member's, and was not changed. Check the path"
+            )
+        store_hold(directory, is_held=is_held)
+    except OSError as error:
+        raise CommandFailedError(
+            f"cannot write to {directory}: {error.strerror}. Name the member's data directory, and"
+            " run this as its owner"
+        ) from None
+    if not names:
+        note(f"{directory} has no data yet. If the member has run before, check the path")

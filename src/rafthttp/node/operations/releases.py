@@ -1,0 +1,140 @@
+"""Answer `rafthttp release hold` and `rafthttp release activate`, with lines for the operator.
+
+The leader activates first, and ends the hold afterwards. So a failure on the way leaves the hold in
+force, and no release becomes active without the check for filled fields.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+from collections.abc import Collection
+from typing import Final
+
+from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
+from rafthttp.node.agreement import Agreement
+from rafthttp.node.operations.administrators import response_for
+from rafthttp.node.parts import NodeOfParts, NodeParts
+from rafthttp.node.releases.hold import HOLD, Hold, Step
+from rafthttp.raft.errors import NotLeaderError, RaftError
+from rafthttp.raft.raft import Raft
+from rafthttp.raft.types import State
+from rafthttp.state.replica.new_parts import KEEP_WRITES
+
+_log: Final = logging.getLogger("rafthttp.node")
+
+RELEASE_HOLD: Final = "release.hold"
+RELEASE_ACTIVATE: Final = "release.activate"
+
+_SETTLE_SECONDS: Final = 2.0
+"""How long new commands may wait for those that are under way."""
+
+_WRITE_SECONDS: Final = 10.0
+"""For the activation, which may read the whole state."""
+
+
+class _RefusedError(Exception):
+    """The activation was not begun."""
+
+    def __init__(self, status: int, cause: str) -> None:
+        super().__init__(f"nothing was activated, and any hold stays: {cause}")
+        self.status = status
+
+
+async def answer(node: NodeOfParts, parts: NodeParts, request: ForwardRequest) -> ForwardResponse:
+    """Answer an administrator, or a member that acts for one."""
+    agreement = parts.agreement
+    if agreement is None:
+        return ForwardResponse(409, b"only a member with a StateMachine has releases")
+    if request.op == HOLD:
+        return await agreement.hold.answer(request.body)
+    _log.info("%s: asked for %s by %s", node.id, request.op, request.client or "a member")
+    if request.op == RELEASE_HOLD:
+        return await _hold(parts.raft, agreement.hold)
+    try:
+        async with agreement.deciding:
+            return await _activate(parts.raft, agreement, force=request.body == b"force")
+    except _RefusedError as error:
+        return ForwardResponse(error.status, str(error).encode())
+    except RaftError as error:
+        return response_for(error, node)
+
+
+async def _hold(raft: Raft, hold: Hold) -> ForwardResponse:
+    """Give all members the hold. It needs neither a leader nor a quorum."""
+    members = raft.get_configuration().configuration
+    if members.get(raft.id) is None:
+        return ForwardResponse(503, b"it is no member of a cluster, and nothing was held")
+    reports, failures = await hold.ask(members, Step.BEGIN)
+    if not reports:
+        text = f"no member has confirmed the hold: {', '.join(failures)}"
+        return ForwardResponse(504, text.encode())
+    holders = ", ".join(sorted(reports))
+    lines = [f"The active release is held on {holders}, until `rafthttp release activate`"]
+    lines += [f"{failure}. The leader passes the hold on once it can" for failure in failures]
+    if in_memory := sorted(name for name, report in reports.items() if not report.is_durable):
+        lines.append(
+            f"Without a data directory, a restart ends the hold on {', '.join(in_memory)}, unless"
+            " another member still has it"
+        )
+    return ForwardResponse(200, json.dumps(lines).encode())
+
+
+async def _activate(raft: Raft, agreement: Agreement, *, force: bool) -> ForwardResponse:
+    if raft.state is not State.LEADER:
+        text = f"nothing was activated: {raft.id} does not lead"
+        raise NotLeaderError(text, leader=raft.leader_with_id())
+    hold = agreement.hold
+    term = raft.current_term
+    members = raft.get_configuration().configuration
+    await raft.read_index(timeout=_SETTLE_SECONDS)
+    reports, failures = await hold.ask(members, Step.SEARCH)
+    _check_members(failures)
+    activation, obstacles = await agreement.activation_despite_hold()
+    _check_members(obstacles)
+    done = "The members' release was already active"
+    if activation is not None:
+        filled = {name for report in reports.values() for name in report.filled}
+        _check_filled(filled, force=force)
+        agreement.hold_commands_back()
+        await _settle(raft)
+        filled.update(hold.filled.search())
+        _check_filled(filled, force=force)
+        if raft.current_term != term or raft.get_configuration().configuration != members:
+            raise _RefusedError(503, "the leader or the members have just changed. Try again")
+        await agreement.write(activation, term, _WRITE_SECONDS)
+        done = "The new release is active"
+        if filled:
+            done += f", and has reset {', '.join(sorted(filled))}"
+    _, failures = await hold.ask(members, Step.END)
+    if failures:
+        text = f"{done}, but the hold may remain: {', '.join(failures)}. Repeat this command"
+        return ForwardResponse(504, text.encode())
+    return ForwardResponse(200, json.dumps([f"{done}. Nothing is held"]).encode())
+
+
+async def _settle(raft: Raft) -> None:
+    """Wait until the commands that are under way are applied. They could still fill a field."""
+    try:
+        async with asyncio.timeout(_SETTLE_SECONDS):
+            await raft.barrier()
+            while raft.applied_index < raft.last_index:
+                await raft.barrier()
+    except (TimeoutError, RaftError):
+        raise _RefusedError(503, "earlier commands were not applied in time. Try again") from None
+
+
+def _check_members(obstacles: Collection[str]) -> None:
+    if obstacles:
+        advice = "Start the same program on every member, or remove a member that is gone"
+        raise _RefusedError(503, f"{', '.join(obstacles)}. {advice}")
+
+
+def _check_filled(names: Collection[str], *, force: bool) -> None:
+    if names and not force:
+        raise _RefusedError(
+            409,
+            f"commands have filled {', '.join(sorted(names))}, which the activation would reset."
+            f" {KEEP_WRITES}. To discard the values, add --force",
+        )

@@ -1,0 +1,76 @@
+"""`FilledParts`: finds new fields and attributes that commands have filled before their release.
+
+The activation resets them (`state.replica.new_parts`), and a hold leaves much time to fill them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from typing import Any, Final
+
+from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.replica.new_parts import KEEP_WRITES, filled_new_parts
+
+_log: Final = logging.getLogger("rafthttp.node")
+
+_PAUSE_SECONDS: Final = 1.0
+_PAUSE_FACTOR: Final = 200
+"""A search may read the whole state, and commands wait meanwhile. The pause behind it is so many
+times as long as the processor time that it took."""
+
+
+class FilledParts:
+    """Searches the copy of one member, and warns of what it finds.
+
+    Args:
+        server_id: of the member.
+        fsm: its copy.
+    """
+
+    def __init__(self, server_id: str, fsm: TypedFSM[Any]) -> None:
+        self._server_id = server_id
+        self._fsm = fsm
+        self._names: list[str] = []
+        self._searched_rules = fsm.rules
+        self._searched_index = 0
+        self._warned: set[str] = set()
+
+    @property
+    def names(self) -> list[str]:
+        """What the last search has found, unless an activation or a snapshot has come since."""
+        return self._names if self._searched_rules is self._fsm.rules else []
+
+    def search(self) -> list[str]:
+        """Return the names of what an activation would discard now."""
+        fsm = self._fsm
+        rules = fsm.rules
+        if rules is self._searched_rules and fsm.changed_index == self._searched_index:
+            return self._names
+        prefix = fsm.application._prefix
+        is_waiting = rules.of[prefix].differ and rules.refusal is None
+        schema = rules.active.get(prefix)
+        self._names = filled_new_parts(rules.of[prefix], schema) if is_waiting else []
+        self._searched_rules = rules
+        self._searched_index = fsm.changed_index
+        if not self._warned.issuperset(self._names):
+            self._warned.update(self._names)
+            _log.warning(
+                "%s: commands have filled %s, which the active release lacks. No snapshot keeps"
+                " these values, and the activation will discard them. %s",
+                self._server_id,
+                ", ".join(self._names),
+                KEEP_WRITES,
+            )
+        return self._names
+
+    async def watch(self) -> None:
+        """Search again and again while this program is not active, until cancelled."""
+        search_seconds = 0.0
+        while True:
+            await self._fsm.cluster_waiters.until(lambda: self._fsm.rules.differ)
+            await asyncio.sleep(max(_PAUSE_SECONDS, _PAUSE_FACTOR * search_seconds))
+            began = time.thread_time()
+            self.search()
+            search_seconds = time.thread_time() - began

@@ -1,0 +1,34 @@
+"""The empty file in a data directory that holds the active release.
+
+It is outside the log and needs no lock. So it can be written while the member is stopped, or runs
+a release of raft-http that ignores it.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Final
+
+from rafthttp.raft.storage.private_files import open_file, sync_directory
+
+HOLD_FILE: Final = "release.hold"
+
+
+def has_hold(data_dir: Path) -> bool:
+    """Return whether a directory has the file. If that cannot be found out, it counts as there."""
+    try:
+        (data_dir / HOLD_FILE).lstat()
+    except OSError as error:
+        return not isinstance(error, FileNotFoundError)
+    return True
+
+
+def store_hold(data_dir: Path, *, is_held: bool) -> None:
+    """Create or remove the file, so that this survives a power loss, or raise `OSError`."""
+    path = data_dir / HOLD_FILE
+    if not is_held:
+        path.unlink(missing_ok=True)
+    elif not os.path.lexists(path):  # another user may own it
+        os.close(open_file(path, os.O_WRONLY | os.O_CREAT))
+    sync_directory(data_dir)

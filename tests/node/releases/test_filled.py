@@ -1,5 +1,6 @@
 """A member names exactly those new fields and attributes whose values an activation changes."""
 
+import asyncio
 import random
 from collections import deque
 from dataclasses import dataclass, field
@@ -67,7 +68,7 @@ def values_of(shop):
 
 
 @pytest.mark.parametrize("seed", some_quick(list(range(12)), every=4))
-def test_the_names_are_those_that_the_activation_changes(seed):
+async def test_the_names_are_those_that_the_activation_changes(seed):
     shop = release(is_new=True)
     fsm = TypedFSM(shop)
     filled = FilledParts("n1", fsm)
@@ -79,10 +80,23 @@ def test_the_names_are_those_that_the_activation_changes(seed):
     parts = random.Random(seed).sample(PARTS, seed % 6)
     for part in ["nothing", *parts]:
         apply(fsm.encode(shop.order, (part,), {})[1])
-        names = filled.search()
+        names = await filled.search()
     before = values_of(fsm.application)
     apply(fsm.activation())
     after = values_of(fsm.application)
     changed = {part for part in PARTS if before[part] != after[part]}
     assert set(names) == changed == set(parts) - {"Open.note"}
-    assert filled.names == filled.search() == []
+    assert filled.names == await filled.search() == []
+
+
+async def test_commands_run_during_a_search_and_the_next_search_sees_them():
+    shop = release(is_new=True)
+    fsm = TypedFSM(shop)
+    filled = FilledParts("n1", fsm)
+    fsm.apply(Log(1, 1, LogType.COMMAND, TypedFSM(release(is_new=False)).activation()))
+    search = asyncio.create_task(filled.search())
+    await asyncio.sleep(0)
+    assert not search.done()
+    fsm.apply(Log(2, 1, LogType.COMMAND, fsm.encode(shop.order, ("Shop.audit",), {})[1]))
+    await search
+    assert await filled.search() == ["Shop.audit"]

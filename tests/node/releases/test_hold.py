@@ -10,6 +10,7 @@ from harness.shop_releases import call, compare_often
 from harness.waiting import until
 from rafthttp import Node, StateMachine, VersionError, cli, command
 from rafthttp.node import agreement
+from rafthttp.node.operations import releases
 from rafthttp.node.releases import filled, hold
 from rafthttp.node.releases.hold_file import has_hold, store_hold
 
@@ -175,24 +176,26 @@ async def test_a_filled_field_is_named_and_needs_force(tmp_path, run, caplog):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("step", ["activation_despite_hold", "write"])
+@pytest.mark.parametrize(
+    ("owner", "step"), [(releases, "_activate"), (agreement.Agreement, "write")]
+)
 async def test_no_write_is_discarded_that_comes_during_the_activation(
-    tmp_path, run, monkeypatch, step
+    tmp_path, run, monkeypatch, owner, step
 ):
-    original = getattr(agreement.Agreement, step)
+    original = getattr(owner, step)
     writes = []
 
-    async def after_a_write(*arguments):
+    async def after_a_write(*arguments, **options):
         writes.append(asyncio.create_task(call(node, "book", "box")))
         await asyncio.wait(writes, timeout=0.3 if step == "write" else None)
-        return await original(*arguments)
+        return await original(*arguments, **options)
 
     async with TypedNodes(tmp_path, Seats, size=1) as nodes:
         await call(nodes.running[0], "book", "a")
         await run(nodes.running[0], "release", "hold")
         node = await deploy(nodes, NewSeats)
         await call(node, "book", "b")
-        monkeypatch.setattr(agreement.Agreement, step, after_a_write)
+        monkeypatch.setattr(owner, step, after_a_write)
         code, text = await run(node, "release", "activate")
         assert code == (0 if step == "write" else 1), text
         await asyncio.gather(*writes)

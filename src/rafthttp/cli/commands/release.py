@@ -13,8 +13,8 @@ from rafthttp.cli.parser import Parser
 from rafthttp.node.releases.hold_file import HOLD_FILE, store_hold
 from rafthttp.raft.storage.sqlite import DATABASE_FILE
 
-_ACTIVATE_SECONDS: Final = 30.0
-"""More than all steps of the leader may take, so that its own error comes first."""
+_ACTIVATE_SECONDS: Final = 200.0
+"""The leader may read the whole state three times."""
 
 
 def hold_options(parser: Parser) -> None:

@@ -30,8 +30,8 @@ RELEASE_ACTIVATE: Final = "release.activate"
 _SETTLE_SECONDS: Final = 2.0
 """How long new commands may wait for those that are under way."""
 
-_WRITE_SECONDS: Final = 10.0
-"""For the activation, which may read the whole state."""
+_SEARCH_SECONDS: Final = 60.0
+"""For a search, and for the activation. Both may read the whole state."""
 
 
 class _RefusedError(Exception):
@@ -53,8 +53,9 @@ async def answer(node: NodeOfParts, parts: NodeParts, request: ForwardRequest) -
     if request.op == RELEASE_HOLD:
         return await _hold(parts.raft, agreement.hold)
     try:
+        filled = await _search_members(parts.raft, agreement)
         async with agreement.deciding:
-            return await _activate(parts.raft, agreement, force=request.body == b"force")
+            return await _activate(parts.raft, agreement, filled, force=request.body == b"force")
     except _RefusedError as error:
         return ForwardResponse(error.status, str(error).encode())
     except RaftError as error:
@@ -81,29 +82,38 @@ async def _hold(raft: Raft, hold: Hold) -> ForwardResponse:
     return ForwardResponse(200, json.dumps(lines).encode())
 
 
-async def _activate(raft: Raft, agreement: Agreement, *, force: bool) -> ForwardResponse:
+async def _search_members(raft: Raft, agreement: Agreement) -> set[str]:
+    """Return what is filled in any copy. Each has the new fields since another entry."""
     if raft.state is not State.LEADER:
         text = f"nothing was activated: {raft.id} does not lead"
         raise NotLeaderError(text, leader=raft.leader_with_id())
+    _, obstacles = await agreement.activation_despite_hold()
+    _check_members(obstacles)  # before a long wait for a silent member
+    members = raft.get_configuration().configuration
+    reports, failures = await agreement.hold.ask(members, Step.SEARCH, _SEARCH_SECONDS)
+    _check_members(failures)
+    return {name for report in reports.values() for name in report.filled}
+
+
+async def _activate(
+    raft: Raft, agreement: Agreement, filled: set[str], *, force: bool
+) -> ForwardResponse:
     hold = agreement.hold
     term = raft.current_term
     members = raft.get_configuration().configuration
     await raft.read_index(timeout=_SETTLE_SECONDS)
-    reports, failures = await hold.ask(members, Step.SEARCH)
-    _check_members(failures)
     activation, obstacles = await agreement.activation_despite_hold()
     _check_members(obstacles)
     done = "The members' release was already active"
     if activation is not None:
-        filled = {name for report in reports.values() for name in report.filled}
         _check_filled(filled, force=force)
         agreement.hold_commands_back()
         await _settle(raft)
-        filled.update(hold.filled.search())
+        filled = filled.union(await hold.filled.search())
         _check_filled(filled, force=force)
         if raft.current_term != term or raft.get_configuration().configuration != members:
             raise _RefusedError(503, "the leader or the members have just changed. Try again")
-        await agreement.write(activation, term, _WRITE_SECONDS)
+        await agreement.write(activation, term, _SEARCH_SECONDS)
         done = "The new release is active"
         if filled:
             done += f", and has reset {', '.join(sorted(filled))}"

@@ -16,9 +16,8 @@ from rafthttp.state.replica.new_parts import KEEP_WRITES, filled_new_parts
 _log: Final = logging.getLogger("rafthttp.node")
 
 _PAUSE_SECONDS: Final = 1.0
-_PAUSE_FACTOR: Final = 200
-"""A search may read the whole state, and commands wait meanwhile. The pause behind it is so many
-times as long as the processor time that it took."""
+_PAUSE_FACTOR: Final = 50
+"""A search may read the whole state. The pause behind it is so many times its processor time."""
 
 
 class FilledParts:
@@ -42,18 +41,24 @@ class FilledParts:
         """What the last search has found, unless an activation or a snapshot has come since."""
         return self._names if self._searched_rules is self._fsm.rules else []
 
-    def search(self) -> list[str]:
-        """Return the names of what an activation would discard now."""
+    async def search(self) -> list[str]:
+        """Return what an activation would discard. It may miss what commands fill meanwhile."""
         fsm = self._fsm
         rules = fsm.rules
-        if rules is self._searched_rules and fsm.changed_index == self._searched_index:
+        index = fsm.changed_index
+        if rules is self._searched_rules and index == self._searched_index:
             return self._names
         prefix = fsm.application._prefix
-        is_waiting = rules.of[prefix].differ and rules.refusal is None
-        schema = rules.active.get(prefix)
-        self._names = filled_new_parts(rules.of[prefix], schema) if is_waiting else []
+        names: list[str] = []
+        if prefix in rules.active and rules.of[prefix].differ and rules.refusal is None:
+            for found in filled_new_parts(rules.of[prefix], rules.active[prefix]):
+                names = found
+                await asyncio.sleep(0)
+                if fsm.rules is not rules:  # an activation or a snapshot has replaced the values
+                    return await self.search()
+        self._names = names
         self._searched_rules = rules
-        self._searched_index = fsm.changed_index
+        self._searched_index = index
         if not self._warned.issuperset(self._names):
             self._warned.update(self._names)
             _log.warning(
@@ -72,5 +77,5 @@ class FilledParts:
             await self._fsm.cluster_waiters.until(lambda: self._fsm.rules.differ)
             await asyncio.sleep(max(_PAUSE_SECONDS, _PAUSE_FACTOR * search_seconds))
             began = time.thread_time()
-            self.search()
+            await self.search()
             search_seconds = time.thread_time() - began

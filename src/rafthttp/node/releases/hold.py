@@ -38,7 +38,7 @@ _UNUSED: Final = b" unused"
 """End the digest of a member with an operator's hold, and of one that waits for a use."""
 
 _STEP_SECONDS: Final = 4.0
-"""For a flush, or a search of the whole state."""
+"""For a member to flush its directory."""
 
 _SPREAD_SECONDS: Final = 1.0
 """Between two attempts to pass the hold on. A member of an earlier release never takes it."""
@@ -201,7 +201,7 @@ class Hold:
         except ValueError:
             return ForwardResponse(400, b"the step is unknown")
         if step is Step.SEARCH:
-            self.filled.search()
+            await self.filled.search()
         elif self._data_dir is None:
             self._is_in_memory = step is Step.BEGIN
         else:

@@ -7,6 +7,8 @@ that is already active may have filled them meanwhile.
 from __future__ import annotations
 
 import logging
+from collections import deque
+from collections.abc import Iterator
 from typing import Any, Final
 
 from rafthttp.state.encoding.format1 import format1
@@ -56,18 +58,19 @@ def reset_new_parts(before: Rules, schema: Schema | None) -> None:
         )
 
 
-def filled_new_parts(rules: Rules, schema: Schema | None) -> list[str]:
-    """Return the names of the fields and attributes whose values `reset_new_parts` would change."""
-    if schema is None:
-        return []
+def filled_new_parts(rules: Rules, schema: Schema) -> Iterator[list[str]]:
+    """Search for the fields and attributes whose values `reset_new_parts` would change.
+
+    It yields the names of all that it has found after each short step.
+    """
     active, new = _active_and_new(rules, schema)
-    names = _filled_fields(rules, active)
+    fields = _filled_fields(rules, active)
+    yield fields
     if new:
         values = vars(rules.machine)
         present = [values[name] for name in active if name in values]
-        filled = filled_attributes(rules.table, new, present)
-        names += sorted(f"{kind.__name__}.{name}" for kind, name in filled)
-    return names
+        for filled in filled_attributes(rules.table, new, present):
+            yield fields + sorted(f"{kind.__name__}.{name}" for kind, name in filled)
 
 
 def _active_and_new(rules: Rules, schema: Schema) -> tuple[list[str], NewAttributes]:
@@ -101,6 +104,8 @@ def _filled_fields(rules: Rules, active: list[str]) -> list[str]:
 
 def _is_same(table: Table, value: Any, default: Any) -> bool:
     try:
+        if isinstance(default, list | dict | deque) and len(value) != len(default):
+            return False  # without the time to encode a large value
         return dump(table, value) == dump(table, default)
     except Exception:  # noqa: BLE001 - a value that cannot be kept must not stop the activation
         return False

@@ -46,12 +46,14 @@ def with_defaults(table: Table, new: NewAttributes, values: list[Any]) -> list[A
         return _Replacer(table, new, found).run(values) if found else values
 
 
-def filled_attributes(table: Table, new: NewAttributes, values: list[Any]) -> set[tuple[type, str]]:
-    """Return those of the attributes that `with_defaults` would give another value somewhere."""
-    with without_collections():
-        search = _AttributeSearch(table, new)
-        search.run(values)
-        return search.filled
+def filled_attributes(
+    table: Table, new: NewAttributes, values: list[Any]
+) -> Iterator[set[tuple[type, str]]]:
+    """Search for the attributes that `with_defaults` would give another value somewhere.
+
+    It yields all that it has found after each short step. The values may change in between.
+    """
+    return _AttributeSearch(table, new).steps(values)
 
 
 def _references_max(values: list[Any]) -> int:
@@ -180,13 +182,21 @@ class _AttributeSearch(_Search):
 
     def __init__(self, table: Table, new: NewAttributes) -> None:
         super().__init__(table, new)
-        self.filled: set[tuple[type, str]] = set()
+        self._attributes: set[tuple[type, str]] = set()
+
+    def steps(self, roots: list[Any]) -> Iterator[set[tuple[type, str]]]:
+        """See `filled_attributes`."""
+        self._groups.append(([], roots))
+        for _, inner in self._groups:  # the list grows meanwhile
+            for first in range(0, len(inner), _GROUP_MAX):
+                self._read_all(inner[first : first + _GROUP_MAX])
+                yield self._attributes
 
     def _filled(self, kind: Any, record: Record | None, name: str, objects: list[Any]) -> list[Any]:
-        if (kind, name) not in self.filled:
+        if (kind, name) not in self._attributes:
             candidates = super()._filled(kind, record, name, objects)
             if any(self._loses_value(kind, record, name, one) for one in candidates):
-                self.filled.add((kind, name))
+                self._attributes.add((kind, name))
         return []
 
     def _loses_value(self, kind: Any, record: Record | None, name: str, holder: Any) -> bool:

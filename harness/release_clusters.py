@@ -30,11 +30,14 @@ from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import RaftHttpError
 from rafthttp.http import Administrator, dial_tcp, new_secret
+from rafthttp.state.builtin.state import ClusterState
 
 APPLICATIONS: Final = ROOT / "tests" / "release" / "applications"
 
 DIFFERS: Final = "differs from"
 """Is in the log line that reports a copy of the state."""
+
+_UPGRADED: Final = f"version {ClusterState.version} of ClusterState. No member can go back"
 
 _COMPARISON_SECONDS: Final = 3.0
 """A leader compares the copies once a second, at the entry that was its last a second before."""
@@ -283,8 +286,9 @@ class Cluster(ABC):
         """Wait until all members write format 2, which they do once all run today's code."""
         wait_until(lambda: all(map(self._writes_format_2, self.members)), "the switch to format 2")
 
-    def wait_for_format_3(self) -> None:
-        """Wait until all members write format 3. Each takes a snapshot to show that."""
+    def wait_for_upgrade(self) -> None:
+        """Wait until today's rules are active. Each member takes a snapshot to show its format."""
+        wait_until(lambda: self.log_lines(_UPGRADED), "the activation of today's rules")
         wait_until(lambda: self.formats() == {3}, "the switch to format 3")
 
     def formats(self) -> set[int]:

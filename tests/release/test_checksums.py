@@ -51,7 +51,7 @@ def test_a_rolling_upgrade_and_its_replay_find_no_difference(commits, today, run
     upgraded = run(today, "activate")
     assert upgraded[: len(mixed)] == mixed
     *checksums, refusal = run(release, "replay")
-    assert "version 9 of ClusterState is active" in refusal
+    assert "version 10 of ClusterState is active" in refusal
     assert len(checksums) == len(mixed) + 1  # it applies the activation, and stops behind it
     assert checksums[:-1] == mixed
     assert checksums[-1] != upgraded[len(mixed)]  # the new checksums begin with the activation

@@ -37,7 +37,7 @@ def test_clients_and_members_of_both_versions_work_together(release, today, tmp_
         for members, other in ((release, today), (today, release)):
             cluster.start(members)
             if members is today:
-                cluster.wait_for_format_3()
+                cluster.wait_for_upgrade()
             cluster.write(2)
             for client in (members, other):
                 fences += use_client(client, cluster)
@@ -54,7 +54,7 @@ def test_clients_and_members_of_both_versions_share_the_cache(commit, today, tmp
         for server in (release, today):
             cluster.start(server)
             if server is today:
-                cluster.wait_for_format_3()
+                cluster.wait_for_upgrade()
             for client in (release, today):
                 client.run(cluster.environment(client, member), "cache_client", next(runs))
 
@@ -65,7 +65,7 @@ def test_the_commands_of_each_version_work_with_members_of_the_other(release, to
         for server, client in ((release, today), (today, release)):
             cluster.start(server)
             if server is today:
-                cluster.wait_for_format_3()
+                cluster.wait_for_upgrade()
             backup = tmp_path / f"{client.name}.tar.gz"
             cluster.command_line(client, member, "kv", "put", "writer", client.name)
             assert cluster.command_line(client, member, "kv", "get", "writer") == client.name

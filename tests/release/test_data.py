@@ -46,7 +46,7 @@ def go_on(today, cluster):
     """Writes more, and restarts: first with the new entries in the log, then without."""
     (member,) = cluster.members
     cluster.write(5)
-    cluster.wait_for_format_3()
+    cluster.wait_for_upgrade()
     for takes_snapshot in (False, True):
         cluster.write(5)
         state = cluster.check_copies()

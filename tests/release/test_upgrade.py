@@ -54,7 +54,7 @@ def test_a_rolling_upgrade_with_rollbacks_loses_nothing(release, today, kind, tm
             assert cluster.formats() == formats
             cluster.start(today, third)  # the last old member stops while it leads
             lead(third)
-            cluster.wait_for_format_3()
+            cluster.wait_for_upgrade()
             more_writes()
         cluster.check_none_is_reported()
         cluster.check_copies()

@@ -46,7 +46,7 @@ def test_calls_are_refused_until_the_last_member_is_upgraded(today, tmp_path, mo
             shutil.rmtree(cluster.data_dir(old) / "snapshots")  # the release cannot read format 3
             refused = cluster.launch(release, old)
             wait_until(lambda: refused.process.poll() is not None, "the earlier release stops")
-            assert "version 9 of ClusterState is active" in refused.output()
+            assert "version 10 of ClusterState is active" in refused.output()
             assert client.cache.incr("visits") == 2
             cluster.start(today, old)
             cluster.check_none_is_reported()
@@ -76,7 +76,7 @@ def test_the_keys_of_django_stay_through_an_upgrade_from_0_3_and_a_restore(today
         cluster.check_none_is_reported()
 
         cluster.start(today, old)
-        cluster.wait_for_format_3()
+        cluster.wait_for_upgrade()
         assert keys(today, old, "write") == [sorted([*kept, "new"])] * 3
         by_size = sorted([*kept, "new", "early"])
         assert keys(release, from_log, "fill") == [by_size] * 3

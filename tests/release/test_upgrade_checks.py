@@ -27,11 +27,11 @@ def test_status_tells_the_releases_apart_until_nobody_can_go_back(today, tmp_pat
         assert cluster.formats() == {2}
 
         cluster.start(today, old)
-        cluster.wait_for_format_3()
+        cluster.wait_for_upgrade()
         refused = cluster.launch(release, old)
         wait_until(lambda: refused.process.poll() is not None, "the release stops")
         assert refused.process.returncode != 0
-        causes = ("version 9 of ClusterState is active", "none of the snapshots can be restored")
+        causes = ("version 10 of ClusterState is active", "none of the snapshots can be restored")
         assert any(cause in refused.output() for cause in causes)
         cluster.start(today, old)
         cluster.write(3)

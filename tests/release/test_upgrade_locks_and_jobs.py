@@ -189,7 +189,7 @@ def test_locks_and_jobs_hold_during_a_rolling_upgrade(release, today, tmp_path):
         assert depot.formats() == {FORMATS[release.name]}
 
         depot.restart(today, third)
-        depot.wait_for_format_3()
+        depot.wait_for_upgrade()
         depot.check_all_goes_on(third, clients)
         depot.check_many_waiters(old, 40)  # from 32 on, those of the release poll
         depot.check_none_is_reported()

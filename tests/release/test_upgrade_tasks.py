@@ -148,8 +148,8 @@ def test_each_version_finishes_the_work_of_the_other_during_a_rolling_upgrade(to
         office.check_none_is_reported()  # the letters of its writes wait for the last upgrade
         office.start(today, second)
         office.start_courier(today, last)
+        office.wait_for_upgrade()
         office.use_celery(today, last, 3)
         office.check_none_is_reported()
         check_all_delivered()
-        office.start(release, second)  # the upgrade page promises this way back
         office.check_copies()

@@ -10,6 +10,8 @@ from msgspec import Struct
 
 SINCE: Final = 8
 """The version of `ClusterState` that has queues and broadcasts."""
+CHECKED_TASKS: Final = 10
+"""From this version on, the checksums cover what a command enqueues, by its values."""
 
 NAME_LENGTH_MAX: Final = 500
 KEY_LENGTH_MAX: Final = 1024

@@ -1,0 +1,101 @@
+"""With a hold, all members take a release, go back, take it again, and only then make it final.
+
+Members run `applications/post_office.py`, under writes whose tasks wait until the end.
+"""
+
+import pytest
+
+from harness.release_clusters import DIFFERS, TypedCluster
+from harness.releases import FIRST_WITH_QUEUES, build
+from harness.waiting import TIMEOUT_SECONDS, wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.timeout(600)]
+
+COURIER = {"IS_COURIER = False": "IS_COURIER = True"}
+STAMPS = {
+    "list[Letter]\n": "list[Letter]\n    stamps: int\n    version = 2\n",
+    '        self.enqueue("deliver", ': (
+        '        self.stamps += self.entry.version >= 2\n        self.enqueue("deliver", '
+    ),
+}
+
+
+def deploy(office, library, more_writes):
+    for member in office.members:
+        office.start(library, member)
+        more_writes()
+
+
+def detail(office):
+    """Returns the sentences below the headline of the dashboard."""
+    return office.request("GET", "/servers", *office.members).json()["detail"]
+
+
+def check_held(office, more_writes):
+    names = ", ".join(map(office.id, office.members))
+    held = f"held on {names}, until `rafthttp release activate`. A new release waits on {names}."
+    office.wait_for_comparison()
+    more_writes()
+    wait_until(lambda: held in detail(office), "the dashboard shows the hold")
+
+
+def go_back_and_forth(office, today, old_library, changes):
+    first = office.members[0]
+    last = office.members[-1]
+    with office.writing() as more_writes:
+        office.edit(changes)
+        deploy(office, today, more_writes)
+        check_held(office, more_writes)
+
+        office.snapshot(first)
+        more_writes()
+        office.kill(first)  # the old release gets a snapshot and a log of the new one
+        office.edit({})
+        deploy(office, old_library, more_writes)
+
+        office.edit(changes)
+        deploy(office, today, more_writes)
+        check_held(office, more_writes)
+        office.lead(first)
+        wait_until(office.is_healthy, "all members are healthy")
+        done = office.command_line(today, last, "release", "activate")
+        assert done == "The new release is active. Nothing is held\n"
+        more_writes()
+    wait_until(lambda: "release" not in detail(office), "the dashboard shows no hold")
+
+    office.snapshot(last)
+    office.edit({})
+    refused = office.launch(old_library, last)
+    assert refused.process.wait(TIMEOUT_SECONDS) != 0
+    assert "cannot go on with the state of its cluster" in refused.output()
+
+    office.edit(changes | COURIER)
+    office.start(today, last)
+    letters = [f"{number} for 0.80" for number in range(len(office.acknowledged))]
+    wait_until(lambda: len(office.ask(last, "delivered")) >= len(letters), "all are delivered")
+    assert office.ask(last, "delivered") == letters
+    assert office.log_lines(DIFFERS) == []
+    return office.check_copies()
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_a_held_upgrade_of_the_library_can_go_back(today, tmp_path, size):
+    release = build(FIRST_WITH_QUEUES)
+    with TypedCluster(tmp_path, size, "post_office") as office:
+        first = office.members[0]
+        office.start(release)
+        office.write(3)
+        with pytest.raises(AssertionError, match=r"without holds\. Nothing was held.*--data-dir"):
+            office.command_line(today, first, "release", "hold")
+        office.command_line(today, first, "release", "hold", "--data-dir", office.data_dir(first))
+        go_back_and_forth(office, today, release, {})
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_a_held_release_of_the_application_can_go_back(today, tmp_path, size):
+    with TypedCluster(tmp_path, size, "post_office") as office:
+        office.start(today)
+        office.write(3)
+        office.command_line(today, office.members[0], "release", "hold")
+        state = go_back_and_forth(office, today, today, STAMPS)
+        assert 0 < state["stamps"] < state["count"]

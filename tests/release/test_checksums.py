@@ -64,3 +64,16 @@ def test_both_versions_have_the_same_checksums_in_format_3(today, run):
     assert len(mixed) > len(old)
     assert mixed[: len(old)] == old
     assert run(release, "replay") == mixed
+
+
+def test_tasks_keep_the_checksums_of_0_6_until_the_activation(today, run):
+    release = build(FIRST_WITH_QUEUES)
+    run(release, "activate")
+    old = run(release, "enqueue")
+    mixed = run(today, "enqueue")
+    assert mixed[: len(old)] == old
+    assert run(release, "replay") == mixed
+    upgraded = run(today, "activate")
+    *checksums, refusal = run(release, "replay")
+    assert "version 10 of ClusterState is active" in refusal
+    assert checksums == upgraded[: len(mixed) + 1]

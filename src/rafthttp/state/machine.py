@@ -244,7 +244,7 @@ class StateMachine:
         self._put: Callable[..., int] | None = None
         """Takes the arguments of `enqueue`, in a node's copy."""
         self._enqueued: list[tuple[Any, ...]] = []
-        """Those arguments, in a unit test. In a node's copy, the queues that this command used."""
+        """Those arguments, in a unit test. In a node's copy, what checksums cover of each task."""
         self._definition = self._define()
         self._method_caches = method_caches(type(self))
         self._field_count = -1 if self._method_caches else len(self._definition.fields)

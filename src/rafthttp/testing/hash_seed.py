@@ -20,17 +20,18 @@ from rafthttp.raft.fsm import FSM
 from rafthttp.raft.types import Log, LogType
 from rafthttp.state.machine import StateMachine
 from rafthttp.testing.replicas import FirstResults, StateMachineError, results_of
-from rafthttp.testing.typed_replicas import Copy
+from rafthttp.testing.typed_replicas import Copy, differing_tasks
 
 _SECONDS_MAX = 60
 
 
 class _ComparedResult(NamedTuple):
-    """The result of a command, what of it must be equal, and the checksums of fields after it."""
+    """The result of a command, what of it must be equal, and the checksums of fields and tasks."""
 
     text: str
     compared: str | int
     fields: dict[str, int]
+    tasks: tuple[tuple[str, int], ...] = ()
 
 
 def check_other_hash_seed(seen: FirstResults) -> None:
@@ -72,6 +73,8 @@ def check_other_hash_seed(seen: FirstResults) -> None:
             what = f"the result of {seen.describe(log)} is {here.text} here, and {there[0]}"
         elif names := [one for one, value in here.fields.items() if there[2][one] != value]:
             what = f"after {seen.describe(log)}, the field {', '.join(names)} has another value"
+        elif tasks := differing_tasks(here.tasks, map(tuple, there[3])):
+            what = f"{seen.describe(log)} enqueues the task {tasks} differently"
         else:
             continue
         raise StateMachineError(
@@ -94,7 +97,9 @@ def apply_all(
         return [_ComparedResult(text, text, {}) for text in texts]
     copy = Copy(make)
     return [
-        _ComparedResult(_text(answer), answer.checksum, copy.checksums() if with_fields else {})
+        _ComparedResult(
+            _text(answer), answer.checksum, copy.checksums() if with_fields else {}, answer.tasks
+        )
         for answer in map(copy.apply, logs)
     ]
 

@@ -61,6 +61,7 @@ def simulate(
     For a `StateMachine`, the workload returns a call of a command or a query: `(Seats.book, "A1")`
     or `functools.partial(Seats.book, "A1", user="ann")`. A query must not change the state, and no
     command may make a value that a snapshot cannot keep. `self.entry.time` begins in the year 2100.
+    A command must also enqueue the same tasks on all replicas.
 
     Args:
         fsm: Makes a new state machine; usually its class. The other process can only make it if it

@@ -1,17 +1,19 @@
 """Compare the replicas of a `StateMachine`, whose commands are calls.
 
-Results and fields are compared by their checksums. Their bytes would also depend on which objects
-are shared, and that may differ between equal states.
+Results, tasks and fields are compared by their checksums. Their bytes would also depend on which
+objects are shared, and that may differ between equal states.
 """
 
 from __future__ import annotations
 
 import copy
 import random
-from collections.abc import Callable
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field, replace
 from functools import partial
+from itertools import zip_longest
 from typing import Any, BinaryIO, Final, TypeAlias
+from zlib import crc32
 
 from rafthttp.raft.errors import ResultUnavailableError
 from rafthttp.raft.fsm import FSM, FSMSnapshot
@@ -21,6 +23,7 @@ from rafthttp.state.encoding.methods import MAGIC, decode_call
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.values.checksums import Checksums
+from rafthttp.state.values.packing import pack
 from rafthttp.testing.replicas import FirstResults, StateMachineError, short
 
 Call: TypeAlias = Callable[..., Any] | tuple[Any, ...]
@@ -34,10 +37,14 @@ _STEP_DIGITS: Final = (6, 13)
 
 @dataclass(frozen=True, slots=True, repr=False)
 class CallResult:
-    """What a call returned or raised. `value` is a copy, which only messages use."""
+    """What a call returned or raised. `value` is a copy, which only messages use.
+
+    `tasks` has the name and the checksum of each task that it enqueued.
+    """
 
     checksum: int
     value: object = field(compare=False)
+    tasks: tuple[tuple[str, int], ...] = ()
 
     def __repr__(self) -> str:
         return repr(self.value)
@@ -54,9 +61,22 @@ class Copy(FSM):
         fsm.apply(Log(0, 1, LogType.COMMAND, fsm.activation()))
         self._time_ns = 0
         fsm.application._last_command = lambda: (fsm.history.index, self._time_ns)
+        self._tasks: list[tuple[str, int]] = []
+        assert fsm.application._put is not None, "the queues have attached themselves"
+        fsm.application._put = partial(self._note_task, fsm.application._put)
+
+    def _note_task(self, put: Callable[..., int], task: str, *arguments: Any) -> int:
+        number = put(task, *arguments)
+        self._tasks.append((str.__str__(task), crc32(pack(self.fsm.application._enqueued[-1]))))
+        return number
 
     def apply(self, log: Log) -> CallResult:
         """Run a command or a query (`FSM.apply`)."""
+        self._tasks.clear()
+        result = self._result(log)
+        return replace(result, tasks=tuple(self._tasks)) if self._tasks else result
+
+    def _result(self, log: Log) -> CallResult:
         fsm, self._time_ns = self.fsm, log.appended_at_ns or 0
         name, _ = decode_call(log.data[len(MAGIC) :])
         method = fsm.application._definition.methods[name]
@@ -134,6 +154,17 @@ class TypedAgreement(FirstResults):
         self.answered(log, answer)
         return log
 
+    def answered(self, log: Log, answer: Any) -> None:
+        """Compare the tasks of a command, and its result (`FirstResults.answered`)."""
+        first = self.answers.get(log.index, answer)
+        if isinstance(answer, CallResult) and (names := differing_tasks(first.tasks, answer.tasks)):
+            raise StateMachineError(
+                f"{self.name} is not deterministic: command {log.index}, {self.describe(log)},"
+                f" enqueues the task {names} differently on two replicas. For its name, arguments"
+                " and options, a command must use self.entry in place of clocks and random numbers"
+            )
+        super().answered(log, answer)
+
     def describe(self, log: Log) -> str:
         """Return the call as it would be written in Python."""
         return self._calls[log.index]
@@ -162,6 +193,14 @@ class TypedAgreement(FirstResults):
 
     def _hint(self) -> str:
         return ""
+
+
+def differing_tasks(first: Iterable[tuple[Any, ...]], second: Iterable[tuple[Any, ...]]) -> str:
+    """Return the names at the first place where two `CallResult.tasks` differ, or no text."""
+    for pair in zip_longest(first, second):
+        if pair[0] != pair[1]:
+            return " or ".join(sorted({task[0] for task in pair if task}))
+    return ""
 
 
 def _parts(call: Any) -> tuple[Callable[..., Any], tuple[Any, ...], dict[str, Any]]:

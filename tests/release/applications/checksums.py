@@ -1,7 +1,7 @@
 """Applies a log to a copy of a state with many shapes, and prints the checksum of each entry.
 
 `replay FILE` reads the log as far as this release can. `write FILE` then adds commands to it, and
-`activate FILE` adds the activation of this release before these.
+`activate FILE` adds the activation of this release before these. `enqueue FILE` adds tasks first.
 """
 
 import json
@@ -62,6 +62,11 @@ class Venues(StateMachine):
             {(key,): item for key, item in pairs},
         ]
 
+    @command
+    def remind(self) -> None:
+        self.notes.append(Note(text="b", unsorted=1, extra=2))
+        self.enqueue("remind", [Booking("ann", 5)] * 2, self.notes, key="é" * len(self.notes))
+
 
 def main(action, path):
     file, fsm = Path(path), TypedFSM(Venues)
@@ -70,7 +75,7 @@ def main(action, path):
     def apply(entry):
         log.append(entry.hex())
         fsm.apply(Log(len(log), 1, LogType.COMMAND, entry, appended_at_ns=len(log) * 10**10))
-        checksums.append(fsm.history.checksum)
+        checksums.append([fsm.history.checksum, getattr(fsm.history, "results", 0)])
 
     def call(function, *args):
         apply(fsm.encode(function, args, {})[1])
@@ -91,6 +96,8 @@ def main(action, path):
         checksums.append(str(error))
     if action == "activate":
         apply(fsm.activation())
+    if action == "enqueue":
+        call(Venues.remind)
     if action != "replay":
         use(getattr(getattr(fsm, "rules", None), "is_format_2", False))
         file.write_text(json.dumps(log))

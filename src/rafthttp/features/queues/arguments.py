@@ -1,8 +1,11 @@
 """The arguments of a task and the value of a broadcast, as the body of a message.
 
 A body is msgpack `[source, args, kwargs, parts]`, with the trees of a `Writer` and their `Parts`. A
-command names classes as its state machine stores them, so all copies write the same bytes,
-whichever tasks their release declares. Any other caller uses the classes' own names.
+command names classes as its state machine stores them, whichever tasks its release declares. Any
+other caller uses the classes' own names.
+
+Each copy writes the body of a command itself, and equal values may give different bytes. So no
+decision and no checksum may depend on such a body, but only on its `Measure`.
 """
 
 from __future__ import annotations
@@ -17,11 +20,12 @@ from msgspec.structs import astuple
 from rafthttp.features.jobs.job import check_name
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.operations import Put
-from rafthttp.features.queues.parts import check_parts, parts_in
+from rafthttp.features.queues.parts import check_parts, drop_shared_defaults, parts_in
 from rafthttp.raft.support.durations import Duration
 from rafthttp.state.encoding.methods import Method, MethodSignature
 from rafthttp.state.values.annotations.declared import form_of
 from rafthttp.state.values.annotations.types import Types
+from rafthttp.state.values.measures import Measure, measure
 from rafthttp.state.values.packing import (
     ARGUMENT_DEPTH_MAX,
     RefusedError,
@@ -40,6 +44,10 @@ DECLARED: Final = "_raft_task"
 
 _UNCHECKED, _COMMAND, _CHECKED = range(3)
 """The source of a body: a caller without the task's annotations, a command, or one with them."""
+_COMMAND_HEAD: Final = bytes([0x94, _COMMAND])
+"""Begins the body of a command: an array of four, and its source."""
+
+_UNREADABLE: Final = (UnreadableError, ValueError, TypeError, AttributeError, LookupError)
 
 OPTIONS: Final = ("delay", "key", "priority", "expires")
 
@@ -88,7 +96,7 @@ class Signature:
             args = [reader.value(one) for one in trees]
             reader.values(kwargs)
             check_parts(parts if is_strict else {}, method.table)
-        except (UnreadableError, ValueError, TypeError, AttributeError, LookupError) as error:
+        except _UNREADABLE as error:
             raise TypeError(f"the message cannot be read: {error}") from error
         method.bound(args, kwargs)
         given = method.given(args, kwargs)
@@ -120,15 +128,40 @@ def put_in_command(
     key: str | int | UUID | None,
     priority: int,
     expires: Duration | None,
+    *,
+    is_tolerant: bool = False,
 ) -> Put:
-    """Return the operation for `StateMachine.enqueue`, whose table has the stored names."""
+    """Return the operation for `StateMachine.enqueue`, whose table has the stored names.
+
+    With `is_tolerant`, it writes the `stand_in` of a value, which a restored copy has in its place.
+    """
     if not isinstance(task, str):
         raise TypeError("self.enqueue takes the name of a task, which every release reads alike")
     try:
-        body = _written(table, args, kwargs, _COMMAND)
+        body = _written(table, args, kwargs, _COMMAND, is_tolerant)
     except RefusedError as error:
         raise TypeError(f"an argument of self.enqueue cannot be kept: {error}") from None
     return calls.put_of(_find(task)[0], body, priority, delay, expires, key)
+
+
+def measure_arguments(table: Table, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Measure:
+    """Return the measure of arguments that `put_in_command` has accepted."""
+    names = sorted(kwargs)
+    return measure(table, [len(args), *args, *names, *(kwargs[name] for name in names)])
+
+
+def measure_body(table: Table, queue: str, body: bytes) -> Measure | None:
+    """Return the measure of a stored body, or None if no command has written it."""
+    if not (queue.startswith(QUEUE_PREFIX) and body.startswith(_COMMAND_HEAD)):
+        return None
+    try:
+        _, trees, kwargs, _ = unpack(body)
+        reader = Reader(table)
+        args = [reader.value(tree) for tree in trees]
+        reader.values(kwargs)
+        return measure_arguments(table, args, kwargs)
+    except _UNREADABLE:  # a release has removed one of its classes, which the runner reports
+        return Measure(0, 0)
 
 
 def write_body(args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes:
@@ -177,10 +210,20 @@ def _find(task: Callable[..., Any] | Signature | str) -> tuple[str, Signature | 
     return QUEUE_PREFIX + signature.name, signature
 
 
-def _written(table: Table, args: Sequence[Any], kwargs: Mapping[str, Any], source: int) -> bytes:
+def _written(
+    table: Table,
+    args: Sequence[Any],
+    kwargs: Mapping[str, Any],
+    source: int,
+    is_tolerant: bool = False,
+) -> bytes:
     writer = Writer(table, ARGUMENT_DEPTH_MAX)
-    writer.is_strict, writer.is_tolerant = True, False
+    writer.is_strict = True
+    writer.is_tolerant = is_tolerant
     trees = [writer.tree(one) for one in args]
     named = {name: writer.tree(one) for name, one in kwargs.items()}
     is_safe = writer.is_plain or source == _COMMAND  # the state's classes are checked at each start
-    return pack([source, trees, named, {} if is_safe else parts_in([trees, named], table)])
+    parts = {} if is_safe else parts_in([trees, named], table)
+    if parts and writer.referred:
+        drop_shared_defaults(parts, [*args, *kwargs.values()], table)
+    return pack([source, trees, named, parts])

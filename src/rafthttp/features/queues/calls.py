@@ -184,6 +184,19 @@ def _key(key: object) -> str:
     text = str.__str__(key)
     if 0 < len(text) <= records.KEY_LENGTH_MAX and text.isprintable():
         return text
+    return _hashed(text)
+
+
+def stored_key(key: str) -> str:
+    """Return the key of a `Put` as the state has it from `CHECKED_TASKS` on.
+
+    Which characters beyond ASCII are printable depends on the version of Python. So one process
+    may have hashed a key that another has kept.
+    """
+    return key if key.isascii() else _hashed(key)
+
+
+def _hashed(text: str) -> str:
     return "\0" + sha256(text.encode(errors="surrogatepass")).hexdigest()
 
 

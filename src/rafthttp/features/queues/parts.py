@@ -6,11 +6,14 @@ message may meet an earlier or a later release.
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Iterator
 from enum import Enum, Flag
 from typing import Any, TypeAlias
 
-from rafthttp.state.values.packing import pack
+from rafthttp.state.values.checksums import Checksums, opened
+from rafthttp.state.values.packing import SCALARS, pack
+from rafthttp.state.values.reader import load
 from rafthttp.state.values.table import Table, enum_key
 
 Parts: TypeAlias = dict[str, dict[str, str]]
@@ -47,6 +50,42 @@ def _used(
             yield str(member.name), enum_key(member)
     else:
         yield from ((name, str(at)) for at, name in enumerate(getattr(kind, "_fields", ())))
+
+
+def drop_shared_defaults(parts: Parts, values: list[Any], table: Table) -> None:
+    """Remove the fields that equal their default in all objects among some values.
+
+    `parts_in` takes such a field for used if its tree refers to an object that was written before.
+    """
+    compared = copy.copy(table)
+    compared.is_checked = True  # like the writer, it takes a `Page[int]` for a `Page`
+    checksums = Checksums(compared)
+    unused: dict[tuple[type, str], int] = {}
+    for class_name, used in parts.items():
+        kind = table.classes[class_name]
+        if kind in table.records:
+            for name in used.keys() & table.defaults[kind].keys():
+                default = load(table, table.defaults[kind][name])
+                if not table.is_constant(default):
+                    unused[kind, name] = checksums.of(default)
+    waiting = list(values)
+    seen: dict[int, Any] = {}
+    while waiting and unused:
+        value = waiting.pop()
+        if type(value) in SCALARS or id(value) in seen:
+            continue
+        seen[id(value)] = value
+        if record := table.record_of(type(value)):
+            for name, item in record.attributes(value).items():
+                waiting.append(item)
+                place = record.kind, name
+                if place in unused and checksums.of(item) != unused[place]:
+                    del unused[place]
+        else:
+            _, keys, items = opened(table, value)
+            waiting += (*(keys or ()), *items)
+    for kind, name in unused:
+        del parts[table.names[kind]][name]
 
 
 def check_parts(parts: Parts, table: Table) -> None:

@@ -8,10 +8,11 @@ from typing import Final, Literal, TypeAlias
 
 from msgspec import Struct
 
+from rafthttp.state.values.checksums import PartlyCompared
+from rafthttp.state.values.measures import Measure
+
 SINCE: Final = 8
 """The version of `ClusterState` that has queues and broadcasts."""
-CHECKED_TASKS: Final = 10
-"""From this version on, the checksums cover what a command enqueues, by its values."""
 
 NAME_LENGTH_MAX: Final = 500
 KEY_LENGTH_MAX: Final = 1024
@@ -47,7 +48,7 @@ Ending: TypeAlias = Literal["done", "retry", "return", "dead"]
 
 
 @dataclass(slots=True)
-class Message:
+class Message(PartlyCompared):
     """A message that waits, is delayed, is held, or is dead.
 
     Attributes:
@@ -59,6 +60,7 @@ class Message:
         times: how often it was handed out.
         attempts: how many of those have ended with "retry" or "dead".
         losses: how many have ended with the loss of its consumer.
+        measure: counts in place of a body that a command has written, from `CHECKED_TASKS` on.
     """
 
     number: int
@@ -73,11 +75,21 @@ class Message:
     attempts: int = 0
     losses: int = 0
     error: str = ""
+    measure: Measure | None = None
+
+    def uncompared(self) -> tuple[str, ...]:
+        """Name the body if it has a measure (`PartlyCompared.uncompared`)."""
+        return () if self.measure is None else ("body",)
+
+    @property
+    def size_bytes(self) -> int:
+        """How much its body counts towards the limits."""
+        return len(self.body) if self.measure is None else self.measure.size_bytes
 
     @property
     def cost(self) -> int:
         """How much it counts towards the limits."""
-        return MESSAGE_COST_BYTES + len(self.body) + len(self.key)
+        return MESSAGE_COST_BYTES + self.size_bytes + len(self.key)
 
     @property
     def rank(self) -> int:

@@ -6,20 +6,23 @@ cache, so `LogClock` writes an entry when a message is due.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, ClassVar
 
 from rafthttp.features.cache.records import LEAP_NS
 from rafthttp.features.locks.claims import CLAIMS_MAX, too_many_claims
 from rafthttp.features.queues import operations, records
-from rafthttp.features.queues.arguments import put_in_command
+from rafthttp.features.queues.arguments import measure_arguments, measure_body, put_in_command
+from rafthttp.features.queues.calls import stored_key
 from rafthttp.features.queues.dispatch import Dispatch
 from rafthttp.features.queues.operations import Limit, Publish, Purge, Put, Revive, Work
 from rafthttp.features.queues.records import Consumer, Figures, Message, Queue
 from rafthttp.features.queues.ring import Ring
 from rafthttp.raft.errors import QueueFullError, VersionError, one_line
+from rafthttp.state.builtin.feature_state import CHECKED_TASKS
 from rafthttp.state.machine import StateMachine, command
+from rafthttp.state.values.measures import Measure
 from rafthttp.state.values.table import Table
 
 ANY_TOPIC = ("topic",)
@@ -85,6 +88,34 @@ class QueueState(Dispatch):
         super().attach(application, table)
         application._put = partial(self._put_for, application, table)
 
+    def upgrade(self, earlier_version: int, table: Table) -> None:
+        """Give earlier messages the form of `CHECKED_TASKS` (`FeatureState.upgrade`)."""
+        super().upgrade(earlier_version, table)
+        if not earlier_version < CHECKED_TASKS <= self._active_version:
+            return
+        places = [consumer.held for consumer in self.consumers.values()]
+        for queue in self.message_queues.values():
+            places += (queue.waiting, queue.delayed)
+            self._upgrade_keys(queue)
+        for messages in places:
+            for message in messages.values():
+                self._resize(self.message_queues[message.queue], _add_measure(message, table))
+        for message in self.dead_letters.values():
+            growth = _add_measure(message, table)
+            self.message_queues[message.queue].dead_bytes += growth
+            self.dead_bytes += growth
+        # The earlier sizes have decided when a copy dropped the timers that no longer count.
+        self.timers = sorted(set(filter(self._timed, self.timers)))
+
+    def _upgrade_keys(self, queue: Queue) -> None:
+        earlier_keys = queue.keys
+        queue.keys = {}
+        for earlier_key, number in earlier_keys.items():
+            message = queue.waiting.get(number) or queue.delayed[number]
+            key = stored_key(earlier_key)
+            message.key = key if queue.keys.setdefault(key, number) == number else ""
+            self._resize(queue, len(message.key) - len(earlier_key))
+
     # -- reads
 
     @property
@@ -133,6 +164,8 @@ class QueueState(Dispatch):
     def _change(self, change: operations.Change) -> int | None:
         match change:
             case Put():
+                if self._active_version >= CHECKED_TASKS:
+                    change.key = stored_key(change.key)
                 return self._put_message(change, self.clock_ns, may_refuse=True)
             case Publish(topic, body):
                 self._broadcast(topic, body)
@@ -155,7 +188,13 @@ class QueueState(Dispatch):
         self.turns.hand_over((*ANY_TOPIC, topic))
 
     def _put_for(
-        self, application: StateMachine, table: Callable[[], Table], *arguments: Any
+        self,
+        application: StateMachine,
+        table: Callable[[], Table],
+        task: str,
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        *options: Any,
     ) -> int:
         """Add a message in the entry that the application's command has."""
         log = application._log
@@ -165,15 +204,27 @@ class QueueState(Dispatch):
                 "self.enqueue is new, and not all members know it yet. Raise the `version` of the"
                 " state machine, and enqueue only where self.entry.version is at least that"
             )
-        put = put_in_command(table(), *arguments)
+        compared = table()
+        is_checked = self._active_version >= CHECKED_TASKS
+        is_tolerant = is_checked and compared.is_tolerant
+        put = put_in_command(compared, task, args, kwargs, *options, is_tolerant=is_tolerant)
+        measure = None
+        checked: tuple[Any, ...] = (put.queue,)
+        if is_checked:
+            put.key = stored_key(put.key)
+            measure = measure_arguments(compared, args, kwargs)
+            checked += (measure.checksum, put.delay_ns, put.key, put.priority, put.expires_ns)
         # There is no `least_ns` of a sender. The log's clock may be old, and the leader's wrong.
         ahead_ns = (log.appended_at_ns or 0) - self.clock_ns
         now_ns = self.clock_ns + ahead_ns if 0 <= ahead_ns <= LEAP_NS else None
-        number: int = self._run(log, partial(self._put_message, may_refuse=False), (put, now_ns))
-        application._enqueued.append((put.queue,))
+        put_message = partial(self._put_message, may_refuse=False, measure=measure)
+        number: int = self._run(log, put_message, (put, now_ns))
+        application._enqueued.append(checked)
         return number
 
-    def _put_message(self, put: Put, now_ns: int | None, *, may_refuse: bool) -> int:
+    def _put_message(
+        self, put: Put, now_ns: int | None, *, may_refuse: bool, measure: Measure | None = None
+    ) -> int:
         queue = self.message_queues.get(put.queue)
         expires_ns = 0 if put.expires_ns is None else put.expires_ns or 1
         if queue and (number := queue.keys.get(put.key)):
@@ -182,10 +233,11 @@ class QueueState(Dispatch):
             return number
         message = Message(self.last_message + 1, put.queue, put.body, put.priority, put.key)
         message.due_ns, message.expires_ns = put.delay_ns, expires_ns
+        message.measure = measure
         if may_refuse:
             self._check_room(put.queue, message.cost, put.length_max, 1 + put.is_sequel)
         self.last_message = message.number
-        if len(put.body) > records.BODY_SIZE_BYTES_MAX:  # only a command gets this far
+        if message.size_bytes > records.BODY_SIZE_BYTES_MAX:  # only a command gets this far
             message.key, message.error = "", "it is larger than a message may be"
             self._resize(queue := self._queue(put.queue), message.cost)
             self._bury(queue, message)
@@ -229,7 +281,9 @@ class QueueState(Dispatch):
             self._check_room(name, sum(one.cost for one in dead))
         for one in dead:
             self._unbury(one.number)
-            self._admit(Message(one.number, name, one.body, one.priority), None)
+            self._admit(
+                Message(one.number, name, one.body, one.priority, measure=one.measure), None
+            )
         self._offer([name])
         return len(dead)
 
@@ -275,3 +329,10 @@ class QueueState(Dispatch):
             del self.consumers[owner]
             self._offer(dict.fromkeys(names) | lost)
             self.turns.hand_over(owner)
+
+
+def _add_measure(message: Message, table: Table) -> int:
+    """Give an earlier message of a command its measure, and return the growth of its cost."""
+    earlier_cost = message.cost
+    message.measure = measure_body(table, message.queue, message.body)
+    return message.cost - earlier_cost

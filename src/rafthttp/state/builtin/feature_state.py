@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import ClassVar
+from typing import ClassVar, Final
 
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.values.table import Table
+
+CHECKED_TASKS: Final = 10
+"""From this version of `ClusterState` on, checksums cover what a command enqueues, its message has
+a `Measure`, and `Table.sorts_extra` holds."""
 
 
 class FeatureState(StateMachine):
@@ -32,7 +36,15 @@ class FeatureState(StateMachine):
 
         Args:
             application: the copy beside this one.
-            table: returns the one with which all its copies write the same bytes.
+            table: returns the one with which all its copies write and compare values.
+        """
+
+    def upgrade(self, earlier_version: int, table: Table) -> None:
+        """Convert the fields when a later version has become active. An override calls `super()`.
+
+        Args:
+            earlier_version: of `ClusterState`, which was active until this entry.
+            table: the application's, with the classes that were active until this entry.
         """
 
     def wake_all(self) -> None:

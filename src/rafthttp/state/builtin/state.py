@@ -50,4 +50,4 @@ class ClusterState(QueueState, Runs, CacheState, Versions, prefix="raft."):
     From version 3 on, a claim has its time. For version 4, see `SMALL_SAMPLES`. Version 5 has the
     cache. For version 6, see `CHECKED_REPLAYS`. For version 7, see `BY_SIZE` of the cache.
     Version 8 has queues and broadcasts. For version 9, see `LOCAL_READS` of the cache. For
-    version 10, see `CHECKED_TASKS` of the queues."""
+    version 10, see `CHECKED_TASKS`."""

@@ -6,6 +6,7 @@ log last.
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Callable, Sequence
 from functools import partial
 from types import MethodType
@@ -13,6 +14,7 @@ from typing import Any, Final, TypeAlias
 
 import msgspec
 
+from rafthttp.state.builtin.feature_state import CHECKED_TASKS
 from rafthttp.state.builtin.state import CHECKED_REPLAYS, SMALL_SAMPLES, ClusterState
 from rafthttp.state.encoding.format1 import format1
 from rafthttp.state.encoding.methods import PLAIN, WALKED, Method, head_of
@@ -31,6 +33,7 @@ from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES
 from rafthttp.state.sessions.envelope import MAGIC as ENVELOPE_MAGIC
 from rafthttp.state.values.conversion import ENCODER
 from rafthttp.state.values.samples import sample
+from rafthttp.state.values.table import Table
 
 ACTIVATION_HEAD: Final = head_of(ACTIVATE)
 
@@ -52,6 +55,7 @@ class ActiveRules:
         of: the rules for each state machine, by its prefix.
         earlier_version: of `ClusterState`, if an earlier one than this release's is active; or 0.
         is_checked: whether `CHECKED_REPLAYS` or a later version of `ClusterState` is active.
+        checks_tasks: the same for `CHECKED_TASKS`.
         by_head: commands that may be applied now, by all that is before the map of their arguments.
         refusal: why this program must not apply entries now, or None.
         is_too_old: whether it lacks the active rules of the application (`StateMachine.oldest`).
@@ -87,9 +91,11 @@ class ActiveRules:
         version = 1 if self.is_format_1 else self.of[ClusterState._prefix].version
         self.earlier_version = version if version < ClusterState.version else 0
         self.is_checked = self.is_format_2 and version >= CHECKED_REPLAYS
+        self.checks_tasks = self.is_format_2 and version >= CHECKED_TASKS
         for rules in self.of.values():
             if self.is_checked and isinstance(rules, ExactRules):
                 rules.compared.is_checked = rules.answers.is_checked = True
+                rules.compared.sorts_extra = self.checks_tasks
         own = self.of[machines[0]._prefix]
         has_other_decimals = own.decimals not in (None, own.machine._decimals.settings())
         self.differ = has_other_decimals or any(rules.differ for rules in self.of.values())
@@ -155,6 +161,12 @@ class ActiveRules:
         """Return whether a command may have been active earlier. Format 1 has no record of that."""
         return not self.is_format_2 or name in removed_commands(self.active)
 
+    def compared_as(self, other: ActiveRules) -> Table:
+        """Return the application's `Rules.compared`, for the library's version in other rules."""
+        table = copy.copy(next(iter(self.of.values())).compared)
+        table.sorts_extra = other.checks_tasks
+        return table
+
     def sample(self, index: int, before: ActiveRules) -> bytes:
         """Return the sample of the application's state that every copy takes at a log entry.
 
@@ -166,7 +178,7 @@ class ActiveRules:
         rules = next(iter(self.of.values()))
         run = rules.machine._context.run
         if before.is_format_2 and before.of[ClusterState._prefix].version >= SMALL_SAMPLES:
-            return run(sample, rules.compared, vars(rules.machine), rules.fields, index)
+            return run(sample, self.compared_as(before), vars(rules.machine), rules.fields, index)
         return run(rules.newest_items)
 
     def activation(self) -> bytes:

@@ -31,6 +31,7 @@ from rafthttp.state.replica.rules import ACTIVATE, Rules
 from rafthttp.state.replica.snapshots import Snapshot, SnapshotContents, read_snapshot
 from rafthttp.state.replica.waiters import Waiters
 from rafthttp.state.sessions import answers
+from rafthttp.state.values.packing import pack
 from rafthttp.state.values.table import Table
 
 _S = TypeVar("_S", bound=StateMachine)
@@ -319,9 +320,8 @@ class TypedFSM(FSM, Generic[_S]):
         if machine is self.application:
             self.changed_index = log.index
             self.is_sampled = False
-            if machine._enqueued:  # they count as a part of the result
-                seen += repr(machine._enqueued).encode()
-                machine._enqueued.clear()
+            if machine._enqueued:
+                seen += self._cover_tasks(log.index)
             if self.inspector is not None:
                 self.inspector.after_command(method.label, log.index)
         else:
@@ -348,6 +348,20 @@ class TypedFSM(FSM, Generic[_S]):
             self.replay.passed(name, history, self.rules)
         return answer
 
+    def _cover_tasks(self, index: int) -> bytes:
+        """Let the checksum cover what a command has enqueued, also if it has raised afterwards.
+
+        Returns:
+            The same as a part of its result. Until `CHECKED_TASKS`, it only counts there.
+        """
+        tasks = self.application._enqueued
+        self.application._enqueued = []
+        if not self.rules.checks_tasks:
+            return repr(tasks).encode()
+        covered = pack([index, tasks])
+        self.history.cover(covered)
+        return covered
+
     def _activate(self, before: ActiveRules, log: Log) -> None:
         """Go on with the schemas that an activation has just stored."""
         self._adopt_rules(before.of)
@@ -358,6 +372,9 @@ class TypedFSM(FSM, Generic[_S]):
             reset_new_parts(before.of[prefix], before.active.get(prefix))
             if not before.is_checked:
                 self.history.begin_afresh()
+        if before.earlier_version:  # a program that lacks the new classes applies this entry, too
+            run = self.application._context.run
+            run(self.cluster.upgrade, before.earlier_version, before.compared_as(self.rules))
 
     def to_remember(self, answer: Any) -> bytes:
         """Return what the table of sessions keeps of an answer (`Remembering`)."""

@@ -1,9 +1,9 @@
 """`History`: the commands that were applied last, with a checksum for each.
 
 Members compare the checksums of the same log entry: they differ if the copies of the state do. A
-checksum covers which commands have raised so far, and about once in a second of the log's time the
-newest items of the fields. After a snapshot or a replay, the leader lets them cover the whole state
-(`comparison`).
+checksum covers which commands have raised so far, what they have enqueued, and about once in a
+second of the log's time the newest items of the fields. After a snapshot or a replay, the leader
+lets them cover the whole state (`comparison`).
 
 Results may differ although the states do not, so they have a second checksum. It is a sum: two
 copies can compare what was added between two entries, whatever differed earlier. Until
@@ -38,7 +38,7 @@ class History:
 
     Attributes:
         index: Of the last command.
-        checksum: Of the commands that have raised, and of samples of the state.
+        checksum: Of the commands that have raised, of all tasks, and of samples of the state.
         results: The sum of the checksums of all results, and of the commands that have raised.
         time_ns: Of the last command; 0 after a snapshot in format 1.
         floor: All commands behind this index are kept.
@@ -143,7 +143,7 @@ class History:
         self.next_sample_ns = time_ns + pause_ns
 
     def cover(self, checksum: bytes) -> None:
-        """Let the checksum of the next command cover that of a part of the state."""
+        """Let the checksum of the next command cover that of a part of the state, or its tasks."""
         self.checksum = crc32(checksum, self.checksum)
 
     def continues_from(self, index: int) -> bool:

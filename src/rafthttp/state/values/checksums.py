@@ -20,7 +20,7 @@ from zlib import crc32
 from rafthttp.state.values.library import Box, factory_of, keys_and_items
 from rafthttp.state.values.packing import SCALARS, pack
 from rafthttp.state.values.reader import load
-from rafthttp.state.values.records import ABSENT, GIVEN
+from rafthttp.state.values.records import ABSENT, EXTRA, GIVEN, Record
 from rafthttp.state.values.stand_ins import stand_in
 from rafthttp.state.values.table import Table, has_only_parameters
 from rafthttp.state.values.writer import leave_out_new, leave_out_new_items
@@ -33,11 +33,24 @@ _DICT: Final = (".dict", ())
 _ROUNDS_MAX: Final = 8
 """In a value with cycles, the checksum of an object depends on objects so many references away."""
 
+_EXTRA_SORTED_MAX: Final = 1000
+"""More extra fields of a model are not sorted, so that the work for a sample stays bounded."""
+
 FILLED_MAX: Final = 1000
-"""`filled_entries` reads so many entries."""
+"""`filled_entries` reads so many entries by default."""
 _ZERO_KINDS: Final = (int, float, bool, str, bytes, Decimal, deque)
 _EMPTY_FACTORIES: Final = (*_ZERO_KINDS, list, dict, Counter, OrderedDict)
 _SORTED_KEYS: Final = (str, int, bytes, UUID, date)
+
+
+class PartlyCompared:
+    """A record of the library that has attributes in which equal copies may differ."""
+
+    __slots__ = ()
+
+    def uncompared(self) -> tuple[str, ...]:
+        """Return the names of these attributes."""
+        raise NotImplementedError
 
 
 def whole_as_int(value: Any) -> Any:
@@ -65,16 +78,7 @@ def opened(table: Table, value: Any) -> Opened:
             return "offset", None, [value.utcoffset(None)]
         record = table.record_of(kind) if table.is_checked else table.records.get(kind)
         if record is not None:
-            kind = record.kind
-            attributes = record.attributes(value, not table.compares_copies)
-            for name in attributes.pop(ABSENT, "").split():  # as a reader may have filled it in
-                if name in table.defaults[kind]:
-                    attributes[name] = load(table.own, table.defaults[kind][name])
-            if kind in table.new_parts:
-                leave_out_new(table, record, value, attributes)
-            given = attributes.pop(GIVEN, None)
-            names = sorted(attributes)
-            return [table.names[kind], names, given], None, [attributes[name] for name in names]
+            return _opened_record(table, record, value)
         if kind is defaultdict:
             factory = factory_of(value)
             is_named = isinstance(factory, type) and table.has(factory)
@@ -98,6 +102,24 @@ def opened(table: Table, value: Any) -> Opened:
     return row.name, None, parts
 
 
+def _opened_record(table: Table, record: Record, value: Any) -> Opened:
+    kind = record.kind
+    attributes = record.attributes(value, not table.compares_copies)
+    for name in attributes.pop(ABSENT, "").split():  # as a reader may have filled it in
+        if name in table.defaults[kind]:
+            attributes[name] = load(table.own, table.defaults[kind][name])
+    if kind in table.new_parts:
+        leave_out_new(table, record, value, attributes)
+    if table.sorts_extra and 1 < len(extra := attributes.get(EXTRA, {})) <= _EXTRA_SORTED_MAX:
+        attributes[EXTRA] = {name: extra[name] for name in sorted(extra)}
+    if issubclass(kind, PartlyCompared):
+        for name in value.uncompared():
+            del attributes[name]
+    given = attributes.pop(GIVEN, None)
+    names = sorted(attributes)
+    return [table.names[kind], names, given], None, [attributes[name] for name in names]
+
+
 def grows_by_reads(table: Table, value: Any) -> bool:
     """Return whether copies are compared by the `filled_entries` of a value.
 
@@ -109,15 +131,17 @@ def grows_by_reads(table: Table, value: Any) -> bool:
     return any(factory is one for one in _EMPTY_FACTORIES)
 
 
-def filled_entries(table: Table, value: Any) -> tuple[list[Any], list[Any]]:
+def filled_entries(
+    table: Table, value: Any, count_max: int = FILLED_MAX
+) -> tuple[list[Any], list[Any]]:
     """Return the keys and items of the newest entries that are neither empty nor zero.
 
     A key that was read before a command fills it has an earlier place. So if these are all entries,
     they are sorted, unless that could run code of the application.
     """
-    newest = islice(reversed(value.items()), FILLED_MAX)
+    newest = islice(reversed(value.items()), count_max)
     pairs = [pair for pair in newest if not _is_empty(as_restored(table, pair[1]))][::-1]
-    if len(value) <= FILLED_MAX:
+    if len(value) <= count_max:
         keys = [as_restored(table, key) for key, _ in pairs]
         kinds = set(map(type, keys))
         if len(kinds) == 1 and kinds.issubset(_SORTED_KEYS):
@@ -169,8 +193,8 @@ class _Object:
 
     __slots__ = ("references", "tree", "unread", "value")
 
-    def __init__(self, table: Table, value: Any) -> None:
-        label, keys, items = opened(table, value)
+    def __init__(self, table: Table, value: Any, content: Opened) -> None:
+        label, keys, items = content
         self.value = value  # so that no other object gets its id
         self.references: list[tuple[list[int | None], Any]] = []
         self.tree = [
@@ -201,20 +225,25 @@ class Checksums:
         value = as_compared(self._table, value)
         if type(value) in SCALARS:
             return crc32(pack([value]))
-        cyclic = {} if id(value) in self._known else self._read(value)
+        return self._checksum(value, {} if id(value) in self._known else self._read(value))
+
+    def _open(self, value: Any) -> Opened:
+        return opened(self._table, value)
+
+    def _checksum(self, value: Any, cyclic: dict[int, _Object]) -> int:
         if cyclic:
             return _checksum_with_cycles(cyclic, id(value))
         return crc32(pack([[self._known[id(value)][1]]]))
 
     def _read(self, value: Any) -> dict[int, _Object]:
         """Take the checksums of the objects in a value. Return those that lead to a cycle."""
-        known, stack = self._known, [_Object(self._table, value)]
+        known, stack = self._known, [_Object(self._table, value, self._open(value))]
         unfinished = {id(value): stack[0]}
         while stack:
             top = stack[-1]
             for _, inner in top.unread:
                 if id(inner) not in known and id(inner) not in unfinished:
-                    stack.append(_Object(self._table, inner))
+                    stack.append(_Object(self._table, inner, self._open(inner)))
                     unfinished[id(inner)] = stack[-1]
                     break
             else:

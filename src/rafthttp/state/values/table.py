@@ -48,6 +48,8 @@ class Table:
         is_checked: whether the table is for snapshots and checksums under `CHECKED_REPLAYS`. They
             leave out new fields whatever their values, because the activation resets them, and
             ignore the type parameters with which an object was made.
+        sorts_extra: whether checksums ignore the order of a model's extra fields. A program that
+            declares one of them as a new field no longer knows its place.
     """
 
     def __init__(
@@ -73,6 +75,7 @@ class Table:
         self.is_tolerant = False
         self.compares_copies = False
         self.is_checked = False
+        self.sorts_extra = False
 
     def has(self, kind: type) -> bool:
         """Return whether objects of exactly this class can be kept."""

@@ -1,0 +1,360 @@
+"""The checksums cover what commands enqueue, by values and never by bytes."""
+
+import itertools
+import random
+from collections import defaultdict
+from dataclasses import dataclass, field
+from typing import Any
+
+import pytest
+from pydantic import BaseModel
+
+from harness.sizes import some_quick
+from harness.typed_members import Members
+from rafthttp import QueueFullError, StateMachine, command
+from rafthttp.features.queues import calls, records
+from rafthttp.features.queues.arguments import Signature
+from rafthttp.features.queues.operations import Join, Work
+from rafthttp.state.builtin.state import ClusterState
+from rafthttp.state.replica.comparison import StateDivider
+from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.replica.replay import Checkpoint, ReplayCheck
+from rafthttp.state.values.packing import unpack
+from rafthttp.testing import simulate
+
+QUEUE = "task/remind"
+
+
+@dataclass(frozen=True)
+class Tax:
+    name: str
+
+
+USUAL_TAX = Tax("value added " * 20)
+
+
+@dataclass
+class Line:
+    item: str
+    tax: Tax = USUAL_TAX
+    cart: list[Any] = field(default_factory=list)
+
+
+class Profile(BaseModel):
+    name: str = ""
+    city: str = ""
+
+
+class Shop(StateMachine):
+    cart: list[Line]
+    stock: defaultdict[str, int]
+    profile: Profile = Profile(name="ann")
+
+    @command
+    def add(self, item: str, is_cyclic: bool = False) -> None:
+        self.cart.append(Line(item, cart=self.cart if is_cyclic else []))
+        self.stock[item] += 1
+
+    @command
+    def check_out(self, delay: int = 0, key: str | None = None, expires: int | None = None) -> int:
+        options = {"delay": delay, "key": key, "expires": expires}
+        return self.enqueue("remind", self.cart, self.stock, profile=self.profile, **options)
+
+
+def remind(cart: list[Line], stock: defaultdict[str, int], profile: Profile) -> None: ...
+
+
+def shops(version=ClusterState.version):
+    """Returns two equal copies. The lines of the first share their tax, and the others do not."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(ClusterState, "version", version)
+        members = Members(Shop)
+    members.members = [members.replayed()]
+    members.call(Shop.add, "tea")
+    members.members.append(members.first.restarted())
+    members.call(Shop.add, "cups")
+    return members
+
+
+def ask(members, call, function=ClusterState.change_queues):
+    return call.result(members.call(function, members.log[-1].appended_at_ns, call.data))
+
+
+def hand_out(members, ending=None):
+    """Lets a new consumer take the next message, and perhaps end it."""
+    name = f"consumer/{len(members.log)}"
+
+    def consume(operation):
+        return ask(members, calls.Call(operation, int), ClusterState.consume)
+
+    fence = consume(Join(name, "n1", 10.0))
+    consume(Work(name, fence, 1, None, [], [QUEUE], False))
+    if ending:
+        held = members.first.fsm.cluster.consumers[name].held
+        settled = [(delivery, held[delivery].number, ending, 0, "") for delivery in held]
+        consume(Work(name, fence, 2, None, settled, [], True))
+
+
+def waiting(member):
+    return list(member.fsm.cluster.message_queues[QUEUE].waiting.values())
+
+
+def agree(members):
+    """Compares the whole state, as the leader does."""
+    divider = StateDivider(members.first.fsm.rules)
+    while parts := divider.next_parts(members.first.fsm.rules):
+        members.call(ClusterState.compare, parts)
+    histories = [member.fsm.history for member in members.members]
+    return len({(history.checksum, history.results) for history in histories}) == 1
+
+
+def check_totals(state):
+    queue = state.message_queues.get(QUEUE, records.Queue())
+    places = [queue.waiting, queue.delayed, *(one.held for one in state.consumers.values())]
+    costs = [message.cost for messages in places for message in messages.values()]
+    assert state.queued_bytes == queue.size_bytes == sum(costs)
+    dead_costs = [message.cost for message in state.dead_letters.values()]
+    assert state.dead_bytes == queue.dead_bytes == sum(dead_costs)
+
+
+@pytest.mark.parametrize("version", [9, 10])
+def test_copies_with_other_bytes_for_equal_values_agree_from_version_10_on(version):
+    members = shops(version)
+    members.call(Shop.check_out)
+    assert len({waiting(member)[0].body for member in members.members}) == 2
+    assert agree(members) == (version == 10)
+
+
+def test_a_task_gets_exactly_what_the_comparison_leaves_out():
+    members = shops()
+    members.call(Shop.add, "pot", True)
+    assert members.first.state.stock["none"] == 0
+    members.members[1].state.profile.city = ""
+    members.call(Shop.check_out)
+    assert agree(members)
+    table = members.first.fsm.rules.of[""].table
+    cart, stock, profile = Signature("remind", remind).read(waiting(members.first)[0].body, table)
+    assert cart[0].tax is cart[1].tax
+    assert cart[2].cart is cart
+    assert list(stock) == ["tea", "cups", "pot", "none"]
+    assert profile.model_fields_set == {"name"}
+
+
+def test_a_limit_between_the_sizes_of_two_bodies_has_one_effect(monkeypatch):
+    members = shops()
+    members.call(Shop.check_out)
+    smaller = len(waiting(members.first)[0].body)
+    ask(members, calls.limit(QUEUE, 2 * records.MESSAGE_COST_BYTES + smaller))
+    with pytest.raises(QueueFullError):
+        ask(members, calls.put(QUEUE, b""))
+    monkeypatch.setattr(records, "BODY_SIZE_BYTES_MAX", smaller)
+    members.call(Shop.check_out)
+    assert [len(member.fsm.cluster.dead_letters) for member in members.members] == [1, 1]
+    assert agree(members)
+
+
+@pytest.mark.parametrize("seed", some_quick(range(20), every=10))
+def test_copies_agree_after_any_history_with_an_upgrade(seed):
+    rng = random.Random(seed)
+    members = shops(9)
+
+    def restart():
+        members.members[1] = rng.choice(members.members).restarted()
+
+    def check_out():
+        members.call(Shop.check_out, rng.choice([0, 0, 9]), rng.choice([None, None, "k", "é"]))
+
+    steps = [
+        lambda: members.call(Shop.add, rng.choice("abc"), rng.random() < 0.2),
+        lambda: rng.choice(members.members).state.stock[rng.choice("abcd")],
+        lambda: hand_out(members, rng.choice([None, "dead", "retry", "done"])),
+        lambda: ask(members, calls.revive(QUEUE)),
+        check_out,
+        restart,
+    ]
+    for _ in range(2):
+        for step in rng.choices(steps, [3, 2, 4, 1, 6, 1], k=20):
+            step()
+        members.apply(members.first.fsm.activation())
+    members.members.append(members.replayed())
+    assert agree(members)
+    for member in members.members:
+        check_totals(member.fsm.cluster)
+
+
+def test_the_activation_measures_earlier_messages_as_a_command_would():
+    members = shops(9)
+    for ending in (None, "dead"):
+        members.call(Shop.check_out)
+        hand_out(members, ending)
+    members.call(Shop.check_out, 3600)
+    members.call(Shop.check_out)
+    ask(members, calls.put(QUEUE, b"of a client"))
+    ask(members, calls.put(QUEUE, b"\x94\x01\x91\x81\xa0\xa7Removed\x80\x80"))
+    bodies = [message.body for message in waiting(members.first)]
+    members.apply(members.first.fsm.activation())
+    assert [message.body for message in waiting(members.first)] == bodies
+    members.call(Shop.check_out)
+    earlier, of_client, unreadable, later = waiting(members.first)
+    assert earlier.measure == later.measure
+    assert (of_client.measure, unreadable.measure) == (None, (0, 0))
+    assert agree(members)
+    check_totals(members.first.fsm.cluster)
+
+
+def test_the_activation_hides_no_true_difference_of_earlier_messages():
+    members = shops(9)
+    members.call(Shop.check_out)
+    (message,) = waiting(members.first)
+    message.body = message.body.replace(b"tea", b"pea")
+    members.apply(members.first.fsm.activation())
+    assert not agree(members)
+
+
+def test_the_activation_removes_timers_that_only_some_copies_have_dropped():
+    members = shops(9)
+    for _ in range(75):
+        members.call(Shop.check_out, 0, "k", 3600)
+        ask(members, calls.purge("other"))  # moves the clock
+    assert len({len(member.fsm.cluster.timers) for member in members.members}) == 2
+    members.apply(members.first.fsm.activation())
+    assert [len(member.fsm.cluster.timers) for member in members.members] == [1, 1]
+
+
+def test_a_key_is_the_same_whether_or_not_python_knows_its_characters(monkeypatch):
+    members = shops(9)
+    number = members.call(Shop.check_out, 0, "é")
+    with monkeypatch.context() as older_python:
+        older_python.setattr(calls, "_key", calls._hashed)
+        assert members.call(Shop.check_out, 0, "é") != number
+        members.apply(members.first.fsm.activation())
+        assert members.call(Shop.check_out, 0, "é") == number
+    assert members.call(Shop.check_out, 0, "é") == number
+    assert ask(members, calls.put(QUEUE, b"", key="é")) == number
+    for _ in range(2):
+        check_totals(members.first.fsm.cluster)
+        hand_out(members, "done")
+    assert members.first.fsm.cluster.queued_bytes == 0
+
+
+def notebook(has_colour):
+    class Note(BaseModel, extra="allow"):
+        text: str
+        if has_colour:
+            colour: str = ""
+            is_read: bool = False
+
+    class Notebook(StateMachine):
+        notes: list[Note]
+
+        @command
+        def add(self) -> None:
+            self.notes.append(Note(text="a", colour="red", size=3))
+            self.enqueue("remind", self.notes)
+
+    return Notebook
+
+
+def test_attributes_of_a_release_that_is_not_active_make_no_difference():
+    old = notebook(False)
+    members = Members(old, notebook(True))
+    members.call(old.add)
+    assert agree(members)
+
+
+def test_a_cluster_from_format_1_takes_what_its_snapshots_replace():
+    class Name(str):
+        __slots__ = ()
+
+    class Names(StateMachine):
+        names: list[str]
+
+        @command
+        def add(self) -> None:
+            self.enqueue("remind", self.names)
+            self.names.append(Name("ann"))
+
+    members = Members(Names, format_number=1)
+    members.apply(members.first.fsm.activation())
+    members.call(Names.add)
+    members.members.append(members.first.restarted())
+    members.call(Names.add)
+    assert agree(members)
+
+
+def mailer(enqueue, raises):
+    class Mailer(StateMachine):
+        @command
+        def send(self, is_first: bool) -> None:
+            enqueue(self.enqueue, is_first)
+            if raises:
+                raise ValueError
+
+    return Mailer
+
+
+CHANGES = {
+    "nothing": lambda enqueue, is_first: is_first and enqueue("mail", [1], cc="b", to="a"),
+    "name": lambda enqueue, is_first: is_first and enqueue("post", [1], to="a", cc="b"),
+    "argument": lambda enqueue, is_first: is_first and enqueue("mail", [2], to="a", cc="b"),
+    "keyword": lambda enqueue, is_first: is_first and enqueue("mail", [1], to="b", cc="a"),
+    "command": lambda enqueue, is_first: is_first or enqueue("mail", [1], to="a", cc="b"),
+    "twice": lambda enqueue, _: enqueue("mail", [1], to="a", cc="b"),
+    "never": lambda *_: None,
+    **{
+        option: lambda enqueue, is_first, option=option: (
+            is_first and enqueue("mail", [1], to="a", cc="b", **{option: 5})
+        )
+        for option in ("delay", "key", "priority", "expires")
+    },
+}
+
+
+@pytest.mark.parametrize("raises", [False, True])
+@pytest.mark.parametrize("change", CHANGES)
+def test_a_replay_finds_each_change_of_a_task_that_has_left_the_queue(change, raises):
+    old = mailer(
+        lambda enqueue, is_first: is_first and enqueue("mail", [1], to="a", cc="b"), raises
+    )
+    members = Members(old)
+    fsm = members.first.fsm
+    for is_first in (True, False):
+        members.apply(fsm.encode(old.send, [is_first], {})[1])
+    assert ask(members, calls.purge("task/mail")) == 1
+    point = Checkpoint.of(fsm.history, fsm.rules, with_sample=True)
+    differences = []
+    replayed = TypedFSM(mailer(CHANGES[change], raises))
+    replayed.replay = ReplayCheck([point], differences.append)
+    for log in members.log:
+        replayed.apply(log)
+    expected = [] if change == "nothing" else [("Mailer.send()",)]
+    assert [difference.commands for difference in differences] == expected
+
+
+def test_a_shared_default_is_no_part_that_a_message_relies_on():
+    def used_fields(*cart):
+        body = Signature("remind", remind).write([list(cart), defaultdict(int), Profile()], {})
+        return list(unpack(body)[3]["Line"])
+
+    assert used_fields(Line("tea"), Line("cups")) == ["item"]
+    assert used_fields(Line("tea"), Line("book", Tax("low")), Line("cups")) == ["item", "tax"]
+
+
+def test_simulate_names_a_task_whose_arguments_differ():
+    numbers = itertools.count()
+    machine = mailer(lambda enqueue, _: enqueue("mail", next(numbers)), False)
+    with pytest.raises(AssertionError, match=r"send\(True\), enqueues the task mail differently"):
+        simulate(machine, lambda _: (machine.send, True), seeds=1, commands=3)
+
+
+class Unsorted(StateMachine):
+    @command
+    def send(self) -> None:
+        self.enqueue("mail", list(set("abcdefghijklmnopqrstuvwxyz")))
+
+
+@pytest.mark.slow
+def test_simulate_finds_the_order_of_a_set_in_a_task_and_accepts_shared_objects():
+    with pytest.raises(AssertionError, match="the task mail differently in a process with another"):
+        simulate(Unsorted, lambda _: Unsorted.send, seeds=1, commands=3)
+    simulate(Shop, lambda rng: rng.choice([(Shop.add, "a"), Shop.check_out]), seeds=3, commands=40)

@@ -1,0 +1,109 @@
+"""Equal values have one measure, whose size is near that of their bytes."""
+
+import random
+from array import array
+from collections import defaultdict, deque
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from decimal import Decimal
+from typing import Annotated, Any
+from uuid import UUID
+
+import pytest
+from pydantic import BaseModel, PlainSerializer, PlainValidator
+
+from harness.typed_members import Members
+from rafthttp import StateMachine
+from rafthttp.state.values.measures import SIZE_BYTES_MAX, measure
+from rafthttp.state.values.reader import load
+from rafthttp.state.values.writer import dump
+
+
+@dataclass
+class Part:
+    name: str
+    inner: Any = None
+
+
+class Series(BaseModel, arbitrary_types_allowed=True):
+    numbers: Annotated[
+        array, PlainValidator(lambda items: array("i", items)), PlainSerializer(list)
+    ]
+
+
+class Store(StateMachine):
+    values: list[Part | Series]
+
+
+@pytest.fixture(scope="module")
+def table():
+    return Members(Store).first.fsm.rules.of[""].compared
+
+
+MAKERS = {
+    "text": lambda: "é" * 50,
+    "lists": lambda: [1, [2]],
+    "dict": lambda: {"a": 1.5},
+    "object": lambda: Part("a", (Decimal("1.50"), UUID(int=7))),
+    "time": lambda: datetime(2026, 1, 1, microsecond=1, tzinfo=UTC),
+    "containers": lambda: deque([bytearray(100), defaultdict(int, a=1)]),
+    "custom": lambda: Series(numbers=range(100)),
+}
+
+
+@pytest.mark.parametrize("name", MAKERS)
+def test_the_size_is_near_that_of_the_bytes_without_shared_objects(table, name):
+    values = [MAKERS[name]() for _ in range(20)]
+    data = dump(table, values)
+    found = measure(table, values)
+    assert 0.7 < found.size_bytes / len(data) < 1.1
+    assert found == measure(table, [values[0]] * 20) == measure(table, load(table, data))
+
+
+def test_measures_keep_their_numbers_because_snapshots_have_them(table):
+    values = [make() for make in MAKERS.values()]
+    assert measure(table, values) == (4111875702, 649)
+    values.append(Part("cycle", values))
+    assert measure(table, values) == (3896673628, 677)
+
+
+def test_a_field_that_only_pydantic_can_write_counts(table):
+    assert measure(table, [Series(numbers=[1])]) != measure(table, [Series(numbers=[2])])
+
+
+def test_reads_of_a_large_defaultdict_do_not_count(table):
+    filled = dict.fromkeys(range(1500), 1)
+    read = defaultdict(int, {700: 0, -1: 0} | filled)
+    assert measure(table, [read]) == measure(table, [defaultdict(int, filled)])
+    read[0] = 2
+    assert measure(table, [read]) != measure(table, [defaultdict(int, filled)])
+
+
+def test_a_size_that_doubles_at_each_level_is_bounded(table):
+    values = []
+    for _ in range(90):
+        values = [values, values]
+    assert measure(table, values).size_bytes == SIZE_BYTES_MAX
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_a_graph_has_one_measure_whichever_objects_are_shared(table, seed):
+    rng = random.Random(seed)
+    count = rng.randint(2, 12)
+    names = rng.choices(["a", "long" * 9], k=count)
+    edges = []
+    for number in range(count):
+        targets = range(count if seed % 2 else number)  # with and without cycles
+        edges.append(rng.choices(targets, k=rng.randint(1, 3)) if targets else [])
+
+    def graph(twins):
+        parts = [[Part(name) for _ in range(twins)] for name in names]
+        for equal_parts, targets in zip(parts, edges, strict=True):
+            for part in equal_parts:
+                part.inner = tuple(rng.choice(parts[target]) for target in targets)
+        return [parts[-1][0]]
+
+    shared = measure(table, graph(1))
+    assert measure(table, graph(3)) == shared
+    names[edges[-1][0]] = "other"
+    assert measure(table, graph(3)).checksum != shared.checksum

@@ -95,6 +95,9 @@ class LinkedHost:
         if self._is_serving:
             await self.kill()
 
+    def start_progress(self) -> None:
+        """Report no long start (`Host.start_progress`)."""
+
     async def start(self, node: Node[Any], *, is_successor: bool = False) -> Node[Any]:
         """Make a node the member, and start it unless it runs."""
         self.node, self.feeds = node, Feeds(node)

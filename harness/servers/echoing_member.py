@@ -37,6 +37,7 @@ def host_at(directory: Path) -> Any:
     return SimpleNamespace(
         place=lambda: place,
         failure=None,
+        start_progress=lambda: None,
         uses_workers=True,
         calls=calls,
         role=Role.CLIENT,

@@ -1,18 +1,12 @@
 """A release of the application under real web servers keeps every acknowledged write."""
 
-import shutil
 import signal
-from contextlib import closing, suppress
-from pathlib import Path
-from tempfile import TemporaryDirectory
 
 import pytest
 
 from harness.hosts import Hosts, gunicorn, uvicorn
+from harness.hosts.checkpoints import last_checkpoint
 from harness.waiting import TIMEOUT_SECONDS, wait_until
-from rafthttp import StorageError
-from rafthttp.raft import SqliteStore
-from rafthttp.state.replica.replay import CHECKPOINTS, Stored
 
 APPEND = "        self.writes.append(text)\n"
 STRICTER = f"        if len(text) > 3:\n            raise ValueError('too long')\n{APPEND}"
@@ -20,18 +14,6 @@ SERVERS = [
     pytest.param(gunicorn(workers=2), id="gunicorn"),
     pytest.param(uvicorn(workers=2), id="uvicorn"),
 ]
-
-
-def last_checkpoint(host):
-    """Return the index of the last checkpoint on a host's disk, from a copy of its files."""
-    with TemporaryDirectory() as copy, suppress(StorageError):  # a write may tear the copy
-        for name in ("raft.db", "raft.db-wal"):
-            shutil.copy(host.data_dir / name, copy)
-        with closing(SqliteStore.open(Path(copy), None)) as store:
-            return max(
-                (one.index for one in Stored.decode(store.get(CHECKPOINTS)).points), default=0
-            )
-    return 0
 
 
 def test_a_reload_starts_the_new_member_from_a_snapshot(tmp_path):

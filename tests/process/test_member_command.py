@@ -113,11 +113,15 @@ def test_each_signal_arrives_once_and_systemd_learns_of_the_start_and_the_reload
             os.killpg(host.master, getattr(signal, f"SIG{name}"))
             host.wait_for_output(f"got {name}")
         assert systemd.recv(100).startswith(b"RELOADING=1\nMONOTONIC_USEC=")
-        assert systemd.recv(100) == b"READY=1"
+        assert systemd.recv(100) == b"READY=1\nSTATUS="
         member = host.member(other_than=member)
         host.edit("shared.py", NODE, "import missing")
         host.send(signal.SIGHUP)
         host.wait_for_output("HUP was not passed on")
+        assert systemd.recv(100).startswith(b"RELOADING=1")
+        assert re.match(
+            b"READY=1\nSTATUS=The last reload has failed: .*missing", systemd.recv(4096)
+        )
         assert host.member() == member
         host.stop()
     assert (host.output().count("got "), host.process.returncode) == (3, 128 + signal.SIGTERM)
@@ -299,7 +303,7 @@ def test_a_release_that_refuses_the_data_is_no_failure_of_the_old_member(host):
         (host.code / "bad").touch()
         host.send(signal.SIGHUP)
         host.wait_for_output(STARTED, turn + 2)
-    assert host.output().count("the member keeps its old code") == 5
+    assert host.output().count("the old member has stopped, and the new code has failed") == 5
 
 
 @pytest.mark.parametrize("server", [gunicorn(workers=1), single()])

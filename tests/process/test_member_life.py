@@ -149,7 +149,7 @@ def test_sigterm_to_all_makes_the_member_hand_over_and_end_behind_its_workers(tm
 
 
 @soak
-def test_a_member_stays_after_its_removal_or_a_failure_of_its_disk(tmp_path):
+def test_a_member_stays_after_its_removal_but_not_after_a_failure_of_its_disk(tmp_path):
     with Hosts(tmp_path, gunicorn(workers=1)) as hosts:
         leader = hosts.leader()
         removed = hosts.others(leader)[0]
@@ -158,8 +158,9 @@ def test_a_member_stays_after_its_removal_or_a_failure_of_its_disk(tmp_path):
         wait_until(lambda: removed.request("GET", "/raft/readyz").status == 503)
         psutil.Process(members[0]).rlimit(psutil.RLIMIT_FSIZE, (1, 1))
         assert leader.try_call("write", "a").status in (503, 504)
-        wait_until(lambda: "must be started again" in leader.request("GET", "/raft/healthz").text)
-        assert [leader.member(), removed.member()] == members
+        leader.member(other_than=members[0])
+        leader.wait_ready()
+        assert removed.member() == members[1]
 
 
 SERVERS = {

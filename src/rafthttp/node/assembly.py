@@ -32,6 +32,7 @@ from rafthttp.node.membership.member import Membership
 from rafthttp.node.monitoring.own_report import Reporter
 from rafthttp.node.monitoring.poll import Monitor
 from rafthttp.node.monitoring.readiness import why_not_healthy
+from rafthttp.node.monitoring.replay_progress import log_replay, replay_progress
 from rafthttp.node.operations.backups import Backups
 from rafthttp.node.operations.table import operation_table
 from rafthttp.node.parts import NodeOfParts, NodeParts
@@ -157,9 +158,27 @@ class Assembly:
         self._typed = typed
         self._features: Features | None = None
         self._backups = Backups(node, None)
+        self._is_starting = False
+        self._starting_raft: Raft | None = None
+
+    def progress(self) -> str | None:
+        """Return how far a start is, or None if none is under way."""
+        if not self._is_starting:
+            return None
+        raft = self._starting_raft
+        replayed = None if raft is None else replay_progress(raft)
+        return replayed or "it reads its data"
 
     async def start(self, stack: AsyncExitStack, tasks: Supervisor) -> None:
         """Start the parts, each after those that it needs. `stack` stops them in reverse order."""
+        self._is_starting = True
+        try:
+            await self._start_parts(stack, tasks)
+        finally:
+            self._is_starting = False
+            self._starting_raft = None
+
+    async def _start_parts(self, stack: AsyncExitStack, tasks: Supervisor) -> None:
         owner = self._owner
         connections = owner.admission.connections(self._owner.arguments.connections)
         closes_silent = closes_silent_connections()
@@ -231,6 +250,9 @@ class Assembly:
                 serving=membership.has_state and not membership.is_restoring,
             )
             on_failure.pop_all()  # from now on the server closes its stores and its transport
+        self._starting_raft = raft
+        if raft.applied_index < raft.commit_index:
+            tasks.start("logs its replay", log_replay(raft))
         leases_of(raft).forward = leader_client.lease
         if self._features is not None and stored is not None:
             for feature in self._features.by_name.values():

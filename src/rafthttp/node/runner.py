@@ -136,12 +136,20 @@ class Runner:
         self.serving = self.running = self.worker = None
         self.lifetime = Lifetime(self._name, self._start, self._hand_over)
 
+    def start_progress(self) -> str | None:
+        """Return how far the start of a member in this process is, or None if none starts."""
+        return self._assembly.progress()
+
     def why_not_running(self) -> str:
         """Return a sentence for those who call the node while it does not run."""
+        if (progress := self.start_progress()) is not None:
+            return f"{self._name} is starting: {progress}"
         if self.start_error is not None:
             return f"{self._name} could not start: {self.start_error}"
         if self._was_started:
             return f"{self._name} is not running: it was stopped"
+        if self._host.run_role is not None:
+            return f"{self._name} is starting"
         if self.has_wsgi and self._host.uses_workers:
             return (
                 f"{self._name} runs in the member process, and this process of the application"

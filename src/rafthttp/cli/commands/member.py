@@ -1,4 +1,4 @@
-"""`rafthttp member`: run the member of an application on this host, and a command beside it."""
+"""`rafthttp member` runs this host's member and a command; `rafthttp reload` renews their code."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ import signal
 from argparse import Namespace
 from ipaddress import ip_network
 
-from rafthttp.cli.options import add_token_file, file_path, one_address, seconds
-from rafthttp.cli.output import CommandFailedError, ExitCode
+from rafthttp.cli.options import add_token_file, file_path, number_between, one_address, seconds
+from rafthttp.cli.output import CommandFailedError, ExitCode, out
 from rafthttp.cli.parser import Parser
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.inputs import unquoted
@@ -53,6 +53,30 @@ def member(options: Namespace) -> int:
         token_file=None if options.token_file is None else os.path.abspath(options.token_file),
         allow=tuple(options.allow),
     )
+
+
+def reload_options(parser: Parser) -> None:
+    """Add the options."""
+    text = "the process id of `rafthttp member`; $MAINPID in a unit of systemd"
+    parser.argument("pid", "PID", text, number_between(1, 2**31 - 1))
+
+
+def reload(options: Namespace) -> None:
+    """Do the same as HUP, but wait for the outcome."""
+    if os.name != "posix":
+        raise CommandFailedError("a member process cannot run on Windows. Use WSL")
+    from rafthttp.node.supervision.reloads import request_reload
+
+    try:
+        failure = request_reload(options.pid)
+    except OSError:
+        raise CommandFailedError(
+            f"process {options.pid} has ended during the reload. Its log says why",
+            ExitCode.OUTCOME_UNKNOWN,
+        ) from None
+    if failure is not None:
+        raise CommandFailedError(failure)
+    out("reloaded")
 
 
 def _exit(number: int, _: object) -> None:

@@ -45,12 +45,15 @@ class SnapshotTimes:
         self._raft, self._fsm, self._guard = raft, fsm, guard
         self._control = copy_control(raft)
         self._tried: Index = 0
+        self.shutdown_seconds_min = 0.0
+        """Raises the time of `take_at_shutdown`, for a stop that nothing cuts short."""
         self._control.send_fresh_snapshots(self._has_past)
         self._control.stop_if_snapshot_is_refused(lambda: not fsm.history.index)
 
     def take_at_shutdown(self, seconds: float) -> None:
         """Let the server take a snapshot behind its last entry. Call this for a clean stop."""
         if self._guard.keeps_data:
+            seconds = max(seconds, self.shutdown_seconds_min)
             self._control.take_last_snapshot(seconds, self._is_due_at_shutdown)
 
     async def run(self) -> None:

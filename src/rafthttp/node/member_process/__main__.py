@@ -19,7 +19,6 @@ import tempfile
 import traceback
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 from types import FrameType
 from typing import Final, NoReturn
 
@@ -116,7 +115,7 @@ class _Worker:
                 member = AutomaticMember(node, order, starting.read().began, log.serve)
                 _handle_signals(member)
                 member.check()
-                await member.run(partial(starting.end, is_serving=True), _end_soon)
+                await member.run(starting, _end_soon)
         starting.end()  # if this member was not needed
 
 

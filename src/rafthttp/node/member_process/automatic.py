@@ -60,6 +60,7 @@ class AutomaticMember(Member):
         super().check()
 
     async def _greet_predecessor(self) -> Welcome | None:
+        await self._try_code()
         return await self._greet(replace(self._first, server_id=self._settings.id))
 
     async def _open_services(self, stack: AsyncExitStack) -> dict[bytes, Serve]:

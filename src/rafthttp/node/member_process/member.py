@@ -17,6 +17,8 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
+import msgspec
+
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.secret_files import read_lines, shared_secret_file
 from rafthttp.node.data_dirs import write_link
@@ -37,7 +39,11 @@ from rafthttp.node.workers.launch import Order
 from rafthttp.node.workers.messages import Hello, Welcome
 from rafthttp.node.workers.place import Occupation, Place
 from rafthttp.node.workers.processes import Process
-from rafthttp.raft.errors import ConfigError, DirectoryInUseError, RaftError
+from rafthttp.node.workers.starting import SERIES_SECONDS, Starting
+from rafthttp.node.workers.trial import try_code
+from rafthttp.raft.errors import ConfigError, DirectoryInUseError, RaftError, describe_failure
+from rafthttp.raft.raft import is_only_voter
+from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.frames import framed, receive_frame
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.support.tasks import start_task
@@ -56,6 +62,8 @@ _LOOK_SECONDS: Final = 1.0
 """Between two looks whether a cleaner of temporary files has removed the socket or a pin."""
 _OTHER_PROCESS_SECONDS: Final = 2.0
 """How long a process that is no member process may take to leave the data directory."""
+_RESTART_PAUSES: Final = (1.0, 30.0)
+"""Seconds for which a stopped member stays, doubled from the first value to the second."""
 
 
 class Member(ABC):
@@ -87,6 +95,8 @@ class Member(ABC):
         self._is_stopping = False
         self._job_seconds = JOB_SECONDS
         self._has_cut_jobs = False
+        self._stopped_by: str | None = None
+        """The failure for which this process ends, so that its starter starts another."""
 
     def check(self) -> None:
         """Raise what can be known before a predecessor has stopped."""
@@ -96,7 +106,7 @@ class Member(ABC):
             lines = read_lines(self._settings.secret_file or shared_secret_file())
             Identity(ServerID("unused"), lines)
 
-    async def run(self, on_serving: Callable[[], None], on_stopping: Callable[[], None]) -> None:
+    async def run(self, starting: Starting, on_stopping: Callable[[], None]) -> None:
         """Replace an outdated member, and serve until this one is no longer needed."""
         node = self._node
         predecessor = await self._greet_predecessor()
@@ -124,7 +134,11 @@ class Member(ABC):
                 messages.SUCCESSOR: self._serve_successor,
                 **await self._open_services(stack),
             }
-            await self._start_node(has_predecessor=predecessor is not None)
+            noting = self._tasks.start("notes its progress", self._note_progress(starting))
+            try:
+                await self._start_node(has_predecessor=predecessor is not None)
+            finally:
+                noting.cancel()
             stack.push_async_callback(self._stop_node)
             server = LocalServer(self._place, services, self._name)
             stack.push_async_callback(server.close)
@@ -138,13 +152,20 @@ class Member(ABC):
                 lambda: keep_spare_streams(node._runner, self._tasks),
                 is_needed=False,
             )
-            on_serving()
+            if self._order.supervision is None or self._order.supervision.restarts_stopped:
+                ending = self._end_after_failure(starting.read().earlier_starts)
+                self._tasks.start("watches for a failure", ending)
+            starting.end(is_serving=True)
             self._report_start(predecessor)
             reason = await self._live()
+            if self._stopped_by is not None:
+                reason = "it has stopped itself"
             _log.info("%s: the member process %d ends: %s", self._name, os.getpid(), reason)
             self._is_stopping = True
             on_stopping()
-            if not self._is_replaced:
+            if self._is_replaced:
+                self._spare_replay()
+            else:
                 await self._end_jobs()
 
     def terminate(self) -> None:
@@ -161,7 +182,7 @@ class Member(ABC):
 
     @abstractmethod
     async def _greet_predecessor(self) -> Welcome | None:
-        """Ask the member that runs, if any, to stop for this one."""
+        """Ask the member that runs, if any, to stop for this one, after `_try_code`."""
 
     @abstractmethod
     async def _open_services(self, stack: AsyncExitStack) -> dict[bytes, Serve]:
@@ -185,6 +206,15 @@ class Member(ABC):
         self._changed.set()
 
     # -- the start
+
+    async def _try_code(self, silent_seconds: float | None = None) -> None:
+        """Raise if this program does not fit the data of a running member; see `try_code`."""
+        if self._place.data_dir is None:  # this member begins with an empty state
+            return
+        hello = self._node._host.hello(has_copy=True, is_guest=True)
+        # `_greet` finds out whether these may change.
+        guest = msgspec.structs.replace(hello, server_id=None, address=None)
+        await try_code(type(self._node._given.state), self._place, guest, silent_seconds)
 
     async def _greet(self, hello: Hello) -> Welcome | None:
         """Return the answer of the running member to a successor, or None if none listens."""
@@ -224,6 +254,12 @@ class Member(ABC):
                         " Stop that process, or give this node a directory of its own"
                     ) from None
             await asyncio.sleep(TICK_SECONDS)
+
+    async def _note_progress(self, starting: Starting) -> None:
+        """Workers cannot pass a probe on before the node runs, so they answer from this file."""
+        while True:
+            await asyncio.sleep(_LOOK_SECONDS)
+            starting.note_progress(self._node._runner.start_progress())
 
     def _keep_data_dir(self) -> None:
         """Let the node use the directory that is pinned for its server."""
@@ -279,6 +315,36 @@ class Member(ABC):
             self._guard.watch(self._server_pids())
 
     # -- the end
+
+    async def _end_after_failure(self, earlier_starts: int) -> None:
+        """End this process some time after its node has failed. Until then, calls get the cause."""
+        began = time.monotonic()
+        while self._stopped_by is None:
+            await asyncio.sleep(_LOOK_SECONDS)
+            if self._failure() is None:
+                continue
+            is_in_series = time.monotonic() - began < SERIES_SECONDS
+            pause = backoff(*_RESTART_PAUSES, earlier_starts if is_in_series else 0)
+            _log.warning("%s has stopped itself, and is started again in %g s", self._name, pause)
+            await asyncio.sleep(pause)
+            self._stopped_by = self._failure()  # a task may have recovered
+        self._is_stopping = True
+        self._changed.set()
+
+    def _failure(self) -> str | None:
+        """Return why the node must be started again. A removal from its cluster is no failure."""
+        parts = self._node._runner.parts()
+        if parts.raft.failure is not None:
+            return describe_failure(parts.raft.failure)
+        if self._place.data_dir is None:  # a restart would lose a state that still answers
+            return None
+        return parts.tasks.failure
+
+    def _spare_replay(self) -> None:
+        """Give the last snapshot of a sole voter time: nobody could repair a successor's replay."""
+        parts = self._node._runner.parts()
+        if parts.copy is not None and is_only_voter(parts.raft):
+            parts.copy.snapshots.shutdown_seconds_min = STOP_SECONDS_MAX / 2
 
     async def _hand_over(self) -> None:
         with suppress(RaftError):

@@ -32,7 +32,7 @@ from rafthttp.node.workers.launch import Order
 from rafthttp.node.workers.messages import REPORT_SECONDS, Hello, Report, Welcome
 from rafthttp.node.workers.origin import MAIN_NAMES
 from rafthttp.node.workers.place import Mark
-from rafthttp.node.workers.starting import Attempt, Starting, is_locked
+from rafthttp.node.workers.starting import Starting, is_locked
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.storage.lock import LOCK_FILE
 from rafthttp.raft.support.frames import framed, receive_frame
@@ -106,17 +106,13 @@ class SupervisedMember(Member):
         while (starting := Starting.lock(place.starting)) is None:  # noqa: ASYNC110 - a file lock
             await asyncio.sleep(TICK_SECONDS)
 
-        def on_serving() -> None:
-            starting.end(is_serving=True)
-            self._tell(is_serving=True)
-
         def stopping() -> None:
             on_stopping()
-            self._tell(is_stopping=True, is_replaced=self._is_replaced)
+            self._tell(is_stopping=True, is_replaced=self._is_replaced, stopped_by=self._stopped_by)
 
         with closing(starting):
-            starting.write(Attempt(time.time(), pid=starting.read().pid))
-            await self.run(on_serving, stopping)
+            starting.write(starting.read().following(time.time()))
+            await self.run(starting, stopping)
         reporting.cancel()
 
     def terminate(self) -> None:
@@ -147,6 +143,7 @@ class SupervisedMember(Member):
 
     async def _greet_predecessor(self) -> Welcome | None:
         with suppress(TimeoutError):
+            await self._try_code(SILENT_SECONDS)
             async with asyncio.timeout(SILENT_SECONDS):
                 return await self._greet(self._first)
         if (occupant := self._place.occupant()) is not None:
@@ -165,6 +162,10 @@ class SupervisedMember(Member):
             stack.push_async_callback(self._port.close)
             await self._port.open()
         return {messages.NOTICE: self._serve_notice}
+
+    def _report_start(self, predecessor: Welcome | None) -> None:
+        self._tell(is_serving=True)
+        super()._report_start(predecessor)
 
     # -- the supervisor
 

@@ -6,6 +6,7 @@ from typing import Final
 
 from rafthttp.node.forwarding.requests import Requests
 from rafthttp.node.membership.member import Membership
+from rafthttp.node.monitoring.replay_progress import replay_progress
 from rafthttp.raft.errors import NotLeaderError, RaftError, describe_failure
 from rafthttp.raft.raft import Raft, is_only_voter
 from rafthttp.raft.types import State
@@ -38,6 +39,8 @@ async def why_not_ready(raft: Raft, membership: Membership, requests: Requests) 
         # This node reaches a leader, the leader reaches a majority, and the state here is current.
         await requests.read_index(READ_SECONDS)
     except RaftError as error:
+        if (progress := replay_progress(raft)) is not None:
+            return f"{raft.id} is not up to date yet: {progress}"
         servers = ", ".join(server.id for server in raft.get_configuration().configuration.voters)
         if isinstance(error.__cause__ or error, NotLeaderError):
             if moved := membership.old_addresses:

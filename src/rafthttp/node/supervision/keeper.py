@@ -22,6 +22,7 @@ from rafthttp.node.workers.place import Mark, Place
 from rafthttp.node.workers.starting import Starting
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.storage.sqlite import DATABASE_FILE
+from rafthttp.raft.support.backoff import backoff
 
 _log: Final = logging.getLogger("rafthttp.workers")
 
@@ -34,9 +35,9 @@ _TERMINATED_SECONDS: Final = 0.5
 """A member that has got SIGTERM is replaced, unless the supervisor gets it within this time."""
 _ENDS_MAX: Final = 5
 _ENDS_SECONDS: Final = 60.0
-"""After so many ends within this time, the member is not replaced again."""
-_PAUSE_SECONDS: Final = 1.0
-"""After a replacement that did not start."""
+"""After so many ends within this time, a member that dies is not replaced again."""
+_PAUSES: Final = (1.0, 30.0)
+"""Seconds after a replacement that did not start, doubled from the first value to the second."""
 
 _MARKED: Final = "from now on, no web server starts the member here. To undo that, remove %s"
 
@@ -67,7 +68,9 @@ class Keeper:
         self._changed = asyncio.Event()
         self._members: list[MemberChild] = []
         self._member: MemberChild | None = None
-        self._reloads: list[tuple[Release, asyncio.Future[bool]]] = []
+        self._displaced: MemberChild | None = None
+        """The last member that has stopped for a successor which then did not start."""
+        self._reloads: list[tuple[Release, asyncio.Future[str | None]]] = []
         self._tried_modules: set[str] = set()
         self._place: Place | None = None
         is_one_off = supervision.has_command and supervision.listen is None
@@ -88,7 +91,9 @@ class Keeper:
             self._member, self._is_first_mark = member, False
             self.can_attach.set()
             await self._until(lambda: self._has_work(self._member))
-            if member.end is not None and member.report.is_replaced:
+            if member.end is not None and (member.has_stopped_itself or member is self._displaced):
+                member = await self._replace(member, None)
+            elif member.end is not None and member.report.is_replaced:
                 member = await self._give_way(member, ends)
             elif member.end is not None:
                 member = await self._replace(member, ends)
@@ -102,13 +107,14 @@ class Keeper:
             else:
                 member = await self._follow_report(member)
 
-    async def reload(self, release: Release) -> bool:
-        """Replace the member by one with this code. Return False if it keeps its old code."""
-        if self._member is None and self.can_attach.is_set():  # another process keeps it
+    async def reload(self, release: Release) -> str | None:
+        """Replace the member by one with this code. Return why that has failed, or None."""
+        await self.can_attach.wait()
+        if self._member is None:  # another process keeps it
             _log.warning("another process runs the member, which keeps its code. Send HUP there")
             self._release = release
-            return True
-        done = asyncio.Future[bool]()
+            return None
+        done = asyncio.Future[str | None]()
         self._reloads.append((release, done))
         self._changed.set()
         return await done
@@ -262,33 +268,51 @@ class Keeper:
             return None
         return f"the data in {data_dir} were removed or moved while their member ran"
 
-    async def _replace(self, member: MemberChild, ends: deque[float]) -> MemberChild:
-        """Start the same release again, although a link may lead to the next one by now."""
-        reason = member.end
+    async def _replace(self, member: MemberChild, ends: deque[float] | None) -> MemberChild:
+        """Start the same release again, although a link may lead to the next one by now.
+
+        Args:
+            member: the one that has ended.
+            ends: when members have died. With None, the attempts never end.
+        """
+        reason = str(member.end)
+        pause = 0.0
+        failures = 0
         while True:
-            if lost := self._lost_data():
-                raise ConfigError(f"{reason}, and {lost}")
-            ends.append(time.monotonic())
-            if len(ends) == _ENDS_MAX and ends[-1] - ends[0] < _ENDS_SECONDS:
-                raise ConfigError(
-                    f"{reason}. That is its {_ENDS_MAX}th end within {_ENDS_SECONDS:g} s, so it is"
-                    " not started again"
-                )
-            _log.error("%s. Starting another one", reason)
+            if ends is not None:
+                self._count_end(reason, ends)
+            _log.error("%s. Starting another one%s", reason, f" in {pause:g} s" if pause else "")
+            with suppress(TimeoutError):
+                async with asyncio.timeout(pause):
+                    await self._until(lambda: bool(self._reloads))
+            if self._reloads and (successor := await self._reload(member)) is not member:
+                return successor
             try:
-                return await self._begin(await self._found(member.release))
+                return await self._start(member.release)
             except ConfigError as error:
                 reason = str(error)
-            await asyncio.sleep(_PAUSE_SECONDS)
+            pause = backoff(*_PAUSES, failures)
+            failures += 1
+
+    def _count_end(self, reason: str, ends: deque[float]) -> None:
+        """Raise `ConfigError` if a member that has died must not be replaced."""
+        if lost := self._lost_data():
+            raise ConfigError(f"{reason}, and {lost}")
+        ends.append(time.monotonic())
+        if len(ends) == _ENDS_MAX and ends[-1] - ends[0] < _ENDS_SECONDS:
+            raise ConfigError(
+                f"{reason}. That is its {_ENDS_MAX}th end within {_ENDS_SECONDS:g} s, so it is"
+                " not started again"
+            )
 
     async def _reload(self, member: MemberChild) -> MemberChild:
         reloads, self._reloads = self._reloads, []
         self._tried_modules.clear()
-        successor = await self._succeed(member, release := reloads[-1][0])
+        member, failure = await self._succeed(member, reloads[-1][0])
         for _, done in reloads:
             if not done.done():
-                done.set_result(successor.release is release)
-        return successor
+                done.set_result(failure)
+        return member
 
     async def _follow_report(self, member: MemberChild) -> MemberChild:
         if not self._is_data_gone and (lost := self._lost_data()):
@@ -307,24 +331,33 @@ class Keeper:
             self._supervision.target,
         )
         known = member.release.modules
-        return await self._succeed(member, member.release._replace(modules=(*known, *modules)))
+        member, _ = await self._succeed(member, member.release._replace(modules=(*known, *modules)))
+        return member
 
-    async def _succeed(self, member: MemberChild, release: Release) -> MemberChild:
-        """Return a successor, or a member with the old code if that does not start."""
+    async def _succeed(
+        self, member: MemberChild, release: Release
+    ) -> tuple[MemberChild, str | None]:
+        """Return a successor; or the old member, which may have ended, and the reason."""
         try:
-            if lost := self._lost_data():
-                raise ConfigError(lost)
-            successor = await self._begin(await self._found(release))
+            successor = await self._start(release)
         except ConfigError as error:
-            _log.error("the member keeps its old code: %s", error)
-            if not member.report.is_replaced:
-                return member
-            await self._until(lambda: member.end is not None)
-            return await self._replace(member, deque(maxlen=_ENDS_MAX))  # it has not failed
+            failure = f"the member keeps its old code: {error}"
+            if member.report.is_stopping or member.end is not None:
+                failure = f"the old member has stopped, and the new code has failed: {error}"
+            _log.error("%s", failure)
+            if member.report.is_replaced:
+                self._displaced = member
+            return member, failure
         member.stop()
-        return successor
+        return successor, None
 
     # -- one member
+
+    async def _start(self, release: Release) -> MemberChild:
+        """Return a further member once it serves, or raise `ConfigError`."""
+        if lost := self._lost_data():
+            raise ConfigError(lost)
+        return await self._begin(await self._found(release))
 
     async def _found(self, release: Release) -> MemberChild:
         """Start a member process, and wait until it has imported the node."""

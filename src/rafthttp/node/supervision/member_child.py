@@ -41,6 +41,7 @@ class MemberChild:
 
     Attributes:
         report: its latest.
+        has_stopped_itself: whether it has reported a failure of its node, however it then ends.
         end: how it has ended, in words; None until then.
 
     Raises:
@@ -57,6 +58,7 @@ class MemberChild:
     ) -> None:
         self.release = release
         self.report = Report()
+        self.has_stopped_itself = False
         self.end: str | None = None
         self._watchdog = watchdog
         self._on_change = on_change
@@ -114,6 +116,7 @@ class MemberChild:
                     if reading.exception() is not None:
                         break
                     self.report, silence = reading.result(), 0.0
+                    self.has_stopped_itself |= self.report.stopped_by is not None
                     reading = start_task(receive_frame(self._control, Report))
                     self._on_change()
                 elif self.child.ended.done():  # a child of the member may have the connection
@@ -135,6 +138,8 @@ class MemberChild:
 
     def _describe(self, code: int, *, is_killed: bool) -> str:
         name = f"the member process {self.child.pid}"
+        if self.report.stopped_by is not None:
+            return f"{name} has stopped itself: {self.report.stopped_by}"
         if is_killed:
             return (
                 f"{name} has not answered for {self._watchdog:g} s, and was killed. A command,"

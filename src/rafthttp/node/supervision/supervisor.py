@@ -19,11 +19,12 @@ from rafthttp.node.member_process.guarding import Guard
 from rafthttp.node.supervision.children import Child, Children
 from rafthttp.node.supervision.keeper import Keeper
 from rafthttp.node.supervision.release import Release, name_of_directory
+from rafthttp.node.supervision.reloads import serve_reloads
 from rafthttp.node.supervision.systemd import Systemd, pass_sockets_on
 from rafthttp.node.workers.log_lines import LOG_FORMAT
 from rafthttp.node.workers.messages import Supervision
-from rafthttp.node.workers.processes import SUPERVISOR
-from rafthttp.raft.errors import ConfigError
+from rafthttp.node.workers.processes import SUPERVISOR, survives
+from rafthttp.raft.errors import ConfigError, one_line
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.support.tasks import start_task
 
@@ -40,8 +41,13 @@ _OUTLIVES_SECONDS: Final = 15.0
 """A command that still runs so long after TERM may have taken that for something else."""
 _LEFT_SECONDS: Final = 0.3
 """How long the member serves on for the processes that the command has left."""
+_HANDLER_SECONDS: Final = 10.0
+"""How long a server may take from its start until it handles HUP."""
 
 _ASGI_SERVERS: Final = re.compile(r"(?i)uvicorn|hypercorn|daphne|granian|fastapi|asgi")
+
+_STATUS_LENGTH_MAX: Final = 900
+"""systemd drops a message of more than 4096 bytes, and a character may have four."""
 
 _NOT_FOUND: Final = 127
 _NOT_RUN: Final = 126
@@ -77,7 +83,9 @@ def supervise(
     os.environ["PWD"] = name  # gunicorn follows it, too
     os.environ[SUPERVISOR] = str(os.getpid())
     is_asgi = bool(_ASGI_SERVERS.search(" ".join(command)))
-    supervision = Supervision(target, has_command=bool(command), has_asgi_server=is_asgi, **port)
+    supervision = Supervision(
+        target, has_command=bool(command), has_asgi_server=is_asgi, restarts_stopped=True, **port
+    )
 
     async def run() -> int:
         return await _Run(supervision, command, name, watchdog).run()
@@ -97,22 +105,24 @@ class _Run:
         )
         self._tasks = Supervisor("rafthttp member")
         self._command: Child | None = None
+        self._command_began = 0.0
+        self._passing_hang_up: asyncio.Task[None] | None = None
         self._guard: Guard | None = None
         self._shares_terminal = False
         self._ignores_hang_up = signal.getsignal(signal.SIGHUP) is signal.SIG_IGN  # as by nohup
-        self._ends_with_terminal = (
-            not words and not self._ignores_hang_up and _has_terminal(in_foreground=False)
-        )
+        self._had_terminal = not self._ignores_hang_up and _has_terminal(in_foreground=False)
         loop = asyncio.get_running_loop()
         self._stop: asyncio.Future[int] = loop.create_future()
         for number in (*_STOPS, *_OTHERS):
             loop.add_signal_handler(number, self._on_signal, number)
         loop.add_signal_handler(signal.SIGHUP, self._on_hang_up)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGHUP])  # see `cli.main`
         loop.add_signal_handler(signal.SIGURG, self._keeper.note_worker)  # see `tell_supervisor`
 
     async def run(self) -> int:
         keeping = start_task(self._keeper.run())
         waiting = start_task(self._keeper.can_attach.wait())
+        self._tasks.start("answers requests to reload", serve_reloads(self._reload))
         try:
             await _first_of(keeping, waiting, self._stop)
             if self._stop.done():
@@ -148,6 +158,7 @@ class _Run:
         except OSError as error:
             _log.error("cannot run %s: %s", self._words[0], error.strerror)
             return _NOT_FOUND if isinstance(error, FileNotFoundError) else _NOT_RUN
+        self._command_began = time.monotonic()
         self._guard = Guard(self._command.pid, is_group=not has_terminal)
         self._shares_terminal = has_terminal
         if has_terminal and sys.platform == "linux":
@@ -187,22 +198,65 @@ class _Run:
     def _on_hang_up(self) -> None:
         if self._keeper.is_ending:
             _log.warning("HUP has come after TERM, and is ignored")
-        elif self._ends_with_terminal and not _has_terminal(in_foreground=False):
+        elif not self._words and self._has_lost_terminal():
             self._on_signal(signal.SIGTERM)
         else:
-            with suppress(OSError):  # for a command that has not begun
-                os.chdir(self._directory)
-            self._tasks.start("reloads", self._reload(self._command))
+            self._tasks.start("reloads", self._reload_for_signal())
 
-    async def _reload(self, command: Child | None) -> None:
-        """Give the member the new code, and then the command. Otherwise both keep the old one."""
-        self._systemd.notify("RELOADING=1", f"MONOTONIC_USEC={time.monotonic_ns() // 1000}")
-        is_done = await self._keeper.reload(Release.in_directory(self._directory, time.time()))
-        if command is not None and is_done:
-            command.send(signal.SIGHUP)
+    def _has_lost_terminal(self) -> bool:
+        return self._had_terminal and not _has_terminal(in_foreground=False)
+
+    # -- reloads
+
+    async def _reload_for_signal(self) -> None:
+        if self._keeper.can_attach.is_set():  # else systemd still waits for the start
+            self._systemd.notify("RELOADING=1", f"MONOTONIC_USEC={time.monotonic_ns() // 1000}")
+        await self._reload("READY=1")
+
+    async def _reload(self, *notifications: str) -> str | None:
+        """Give the member the new code, and then the command. Return why that failed, or None.
+
+        Args:
+            notifications: for systemd, at the end.
+        """
+        if self._keeper.is_ending:
+            return "`rafthttp member` is stopping"
+        command = self._command
+        with suppress(OSError):  # for a command that has not begun
+            os.chdir(self._directory)
+        failure = await self._keeper.reload(Release.in_directory(self._directory, time.time()))
+        if command is not None and failure is None:
+            failure = await self._reload_command(command)
         elif command is not None:
             _log.error("HUP was not passed on, so the command keeps its old code, too")
-        self._systemd.notify("READY=1")
+        status = "" if failure is None else f"The last reload has failed: {one_line(failure)}"
+        self._systemd.notify(*notifications, f"STATUS={status[:_STATUS_LENGTH_MAX]}")
+        return failure
+
+    async def _reload_command(self, command: Child) -> str | None:
+        """Pass HUP on. Return why the command has not got it yet, or None."""
+        if self._passing_hang_up is None or self._passing_hang_up.done():
+            self._passing_hang_up = self._tasks.start("passes HUP on", self._pass_hang_up(command))
+        if (await asyncio.wait([self._passing_hang_up], timeout=_HANDLER_SECONDS))[0]:
+            return None
+        failure = (
+            "the member has the new code, but HUP would end the command. It gets HUP once it"
+            " handles that signal. If it never does, restart `rafthttp member`"
+        )
+        _log.warning("%s", failure)
+        return failure
+
+    async def _pass_hang_up(self, command: Child) -> None:
+        """Send HUP once the command survives it. A migration or a server's imports would not."""
+        looks = 0
+        # Two looks, because a shell blocks all signals while it starts a program.
+        while looks < 2 and not self._has_lost_terminal():  # a script ends with its terminal
+            await asyncio.sleep(_LOOK_SECONDS)
+            is_safe = survives(command.pid, signal.SIGHUP)
+            if is_safe is None:
+                is_safe = time.monotonic() > self._command_began + _HANDLER_SECONDS
+            looks = looks + 1 if is_safe else 0
+        command.send(signal.SIGHUP)
 
     # -- the end
 

@@ -15,6 +15,7 @@ from rafthttp.http.incoming.admission import check_signature
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import Request, Response, text_response
 from rafthttp.http.probes import HEALTH
+from rafthttp.node.monitoring.replay_progress import PUBLIC_PROGRESS
 from rafthttp.node.serving import Serving
 from rafthttp.raft.errors import RequestRefusedError
 
@@ -30,6 +31,7 @@ _REASONS: Final = (
     "left its cluster",
     "is not a member yet",
     "is not up to date yet",
+    "is starting",
 )
 """The only parts of an obstacle that anybody may read. An obstacle is a text, because it may come
 from a member process of another release."""
@@ -61,6 +63,8 @@ async def answer_probe(
 def for_anybody(obstacle: str, otherwise: str) -> str:
     """Return a short reason, and the id under which the log has the obstacle."""
     reason = next((reason for reason in _REASONS if reason in obstacle), otherwise)
+    if (progress := PUBLIC_PROGRESS.search(obstacle)) is not None:
+        reason = f"{reason}: it {progress[0]}"
     return without_details(f"the node {reason}", obstacle)
 
 

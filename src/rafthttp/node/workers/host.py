@@ -334,6 +334,12 @@ class Host:
             " server"
         )
 
+    def start_progress(self) -> str | None:
+        """See `Place.start_progress`."""
+        with suppress(ConfigError):
+            return self.place().start_progress()
+        return None
+
     def finds_member(self) -> bool:
         """Return whether a member process of this node runs on this host."""
         with suppress(OSError), self.place().connect(LOOK_SECONDS):
@@ -371,7 +377,7 @@ class Host:
 
         Args:
             has_copy: see `Hello`.
-            is_first: whether to raise if no member starts, instead of trying again.
+            is_first: whether to raise if the server's first member does not start.
             stop: ends the attempts.
 
         Raises:
@@ -390,7 +396,9 @@ class Host:
                 if is_away and time.monotonic() < patient_until:
                     stop.wait(LOOK_SECONDS)
                     continue
-                if is_first:
+                # A worker that fails at its start may end a server that has served so far.
+                is_restart = self._pinned is not None and isinstance(error, _StartError | OSError)
+                if is_first and (is_guest or not is_restart):
                     raise ConfigError(str(error)) from None
                 if str(error) != self.failure:
                     _log.error("this worker has no member, and tries again: %s", error)
@@ -430,7 +438,7 @@ class Host:
                     if failure is None:
                         continue
                     if sock is None:
-                        raise ConfigError(failure)
+                        raise _StartError(failure)
                     _log.error("the member keeps its old code: %s", failure)
                 held.pop_all()
                 self._told_modules = len(hello.modules)
@@ -503,6 +511,10 @@ class Host:
                         if not sock.recv(64):
                             break
             attached.clear()
+
+
+class _StartError(ConfigError):
+    """A member process was started, and has given up."""
 
 
 class _AwayError(ConfigError):

@@ -20,7 +20,7 @@ from rafthttp.node.workers.log_lines import Levels, levels_now
 from rafthttp.node.workers.messages import Hello, Supervision
 from rafthttp.node.workers.origin import Origin, entry_module
 from rafthttp.node.workers.place import Place
-from rafthttp.node.workers.starting import Attempt, Starting
+from rafthttp.node.workers.starting import Starting
 
 POLL_SECONDS: Final = 0.02
 _PAUSE_SECONDS: Final = 1.0
@@ -127,7 +127,7 @@ def launch(
             elif counts and last.ended >= since:
                 return last.reason
             if last.reason is None or not 0 <= now - (last.ended or 0) < _PAUSE_SECONDS:
-                starting.write(Attempt(now, number, pid=last.pid))
+                starting.write(last.following(now, number))
                 _spawn(_completed(order, place, starting))
     while not stop.wait(POLL_SECONDS) and place.directory.exists():
         if (starting := Starting.lock(place.starting)) is not None:

@@ -172,6 +172,8 @@ class Link:
         return _STOPPED if self._stop.is_set() else self._copy.failure or self._member_failure
 
     def _why_detached(self) -> str:
+        if (progress := self._host.start_progress()) is not None:
+            return f"the member process of this host is starting: {progress}"
         failure = self._host.failure
         state = "is starting" if failure is None else f"cannot start: {failure}"
         return f"the member process of this host {state}"

@@ -113,6 +113,8 @@ class Supervision(msgspec.Struct, frozen=True):
         control: the descriptor of the connection to the supervisor.
         began: when it started this process, in seconds since 1970.
         released: when it last got HUP, or 0.
+        restarts_stopped: whether it knows `Report.stopped_by`. That of release 0.6 does not, and
+            would end its command after a few restarts.
     """
 
     target: str
@@ -125,6 +127,7 @@ class Supervision(msgspec.Struct, frozen=True):
     control: int = -1
     began: float = 0.0
     released: float = 0.0
+    restarts_stopped: bool = False
 
 
 class Report(msgspec.Struct, frozen=True):
@@ -139,6 +142,7 @@ class Report(msgspec.Struct, frozen=True):
         is_terminated: whether it has got SIGTERM.
         is_stopping: whether it has begun to stop, and reports no more.
         is_replaced: whether it stops for a successor.
+        stopped_by: the failure for which it has stopped itself.
         jobs_in_workers: see `Mark`.
         modules: those with jobs that a successor must import, too.
     """
@@ -151,5 +155,6 @@ class Report(msgspec.Struct, frozen=True):
     is_terminated: bool = False
     is_stopping: bool = False
     is_replaced: bool = False
+    stopped_by: str | None = None
     jobs_in_workers: bool | None = None
     modules: tuple[str, ...] = ()

@@ -26,6 +26,7 @@ from rafthttp.http.incoming.budgets import DRAIN_SECONDS
 from rafthttp.http.messages import NOTHING_DONE, Response, text_response
 from rafthttp.http.probes import is_probe
 from rafthttp.http.streams.handshake import printable, response_parser
+from rafthttp.node.monitoring.replay_progress import PUBLIC_PROGRESS
 from rafthttp.node.workers.host import Host
 from rafthttp.node.workers.messages import PASSED
 from rafthttp.node.workers.place import Mark
@@ -127,7 +128,9 @@ class Passer:
                 reason = _does_not_run(str(error))
             except OSError as error:
                 reason = "is starting or has ended: try again"
-                if failure := self.host.failure:
+                if request.is_probe and (progress := self.host.start_progress()):
+                    reason = _is_starting(progress)
+                elif failure := self.host.failure:
                     reason = _does_not_run(failure)
                 elif isinstance(error, ConnectionRefusedError) and not request.is_probe:
                     # The member was killed. A follower that dials it begins an election only once
@@ -163,6 +166,11 @@ class Passer:
                 return _read_response(ours, has_body=not request.received.startswith(b"HEAD "))
             except (OSError, h11.RemoteProtocolError):
                 return text_response(504, "the member of this host has not answered", close=True)
+
+
+def _is_starting(progress: str) -> str:
+    public = PUBLIC_PROGRESS.search(progress)
+    return "is starting" if public is None else f"is starting: it {public[0]}"
 
 
 def _does_not_run(cause: str) -> str:

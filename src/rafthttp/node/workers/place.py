@@ -122,6 +122,13 @@ class Place:
         """Return whether a member is starting here, or `rafthttp member` will start one."""
         return is_locked(self.starting) or is_locked(self.mark_file)
 
+    def start_progress(self) -> str | None:
+        """Return how far a member has read its data, while its start takes long."""
+        attempt = read_attempt(self.starting)
+        if attempt.progress is None or attempt.ended is not None or not is_locked(self.starting):
+            return None
+        return attempt.progress
+
     def prepare(self) -> None:
         """Create the directories.
 

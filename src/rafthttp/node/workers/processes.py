@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import sys
 import time
@@ -66,6 +67,17 @@ def _status(pid: int) -> tuple[bool, int | None]:
 def _fields(pid: int | str) -> list[bytes]:
     """Return the fields of proc_pid_stat(5), from the state on."""
     return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+
+
+def survives(pid: int, number: int) -> bool | None:
+    """Return whether a process handles, blocks or ignores a signal; None without `/proc`."""
+    with suppress(OSError):
+        if os.readlink("/proc/self") == str(os.getpid()):  # else it is that of another namespace
+            status = Path(f"/proc/{pid}/status").read_bytes()
+            masks = re.findall(rb"^Sig(?:Cgt|Blk|Ign):\s*(\w+)", status, re.MULTILINE)
+            if masks:
+                return any(int(mask, 16) & (1 << (number - 1)) for mask in masks)
+    return None
 
 
 def children() -> list[int]:

@@ -18,6 +18,9 @@ from rafthttp.raft.storage.system import lock_file, read_start, write_at
 _REASON_LENGTH_MAX: Final = 4000
 _FILE_BYTES_MAX: Final = 1 << 16
 
+SERIES_SECONDS: Final = 60.0
+"""A member that has served so long ends a series of starts. It exceeds the pauses between them."""
+
 
 class Attempt(msgspec.Struct, frozen=True):
     """The latest start of a member. Times are seconds since 1970.
@@ -28,6 +31,8 @@ class Attempt(msgspec.Struct, frozen=True):
         ended: when the member began to serve or gave up; None if it has done neither.
         reason: why it gave up.
         pid: of the last member process that has served.
+        earlier_starts: how many starts have come before it in a series.
+        progress: how far the member has read its data, once that takes long.
     """
 
     began: float = 0.0
@@ -35,6 +40,14 @@ class Attempt(msgspec.Struct, frozen=True):
     ended: float | None = None
     reason: str | None = None
     pid: int = 0
+    earlier_starts: int = 0
+    progress: str | None = None
+
+    def following(self, now: float, number: int = 1) -> Attempt:
+        """Return the attempt that begins after this one."""
+        is_in_series = now - (self.ended or self.began) < SERIES_SECONDS
+        earlier_starts = self.earlier_starts + 1 if is_in_series else 0
+        return Attempt(now, number, pid=self.pid, earlier_starts=earlier_starts)
 
 
 def read_attempt(path: Path) -> Attempt:
@@ -96,6 +109,11 @@ class Starting:
         """Replace the content."""
         data = msgspec.json.encode(content) + b"\n"
         os.ftruncate(self.fileno(), write_at(self.fileno(), data, 0))
+
+    def note_progress(self, progress: str | None) -> None:
+        """Let the workers know how far the start is."""
+        with suppress(OSError):  # the disk is full
+            self.write(msgspec.structs.replace(self.read(), progress=progress))
 
     def end(self, reason: str | None = None, *, is_serving: bool = False) -> None:
         """Note that the member serves, or why it does not, and close. A second call is ignored."""

@@ -1,0 +1,46 @@
+"""Say how far a member has applied its log, for the probes and for the log of a long start."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import re
+from contextlib import suppress
+from typing import Final
+
+from rafthttp.raft.errors import ShutdownError
+from rafthttp.raft.raft import Raft, copy_control
+
+_log: Final = logging.getLogger("rafthttp.node")
+
+_LOG_SECONDS: Final = 5.0
+"""Between two lines of the log. A replay that takes less time gets none."""
+
+PUBLIC_PROGRESS: Final = re.compile(r"has replayed \d+ % of its log")
+"""The part of `replay_progress` that anybody may read."""
+
+
+def replay_progress(raft: Raft) -> str | None:
+    """Return how far a server is in the committed log behind its snapshot; None at the end."""
+    applied = raft.applied_index
+    last = raft.commit_index
+    if applied >= last:
+        return None
+    first = min(copy_control(raft).snapshot_index, applied)
+    percent = 100 * (applied - first) // (last - first)
+    return f"it has replayed {percent} % of its log (index {applied} of {last})"
+
+
+async def log_replay(raft: Raft) -> None:
+    """Log the progress until the server has applied what is committed now."""
+    last = raft.commit_index
+    with suppress(ShutdownError):  # the server logs its failure
+        while raft.applied_index < last:
+            try:
+                async with asyncio.timeout(_LOG_SECONDS):
+                    await copy_control(raft).wait_applied(last)
+            except TimeoutError:
+                if (progress := replay_progress(raft)) is not None:
+                    _log.warning("%s is starting: %s", raft.id, progress)
+            else:
+                return

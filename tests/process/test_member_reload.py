@@ -1,0 +1,163 @@
+"""A reload is tried before the old member stops, and its caller learns the outcome."""
+
+import os
+import shutil
+import signal
+import sys
+from dataclasses import replace
+
+import pytest
+
+from harness.hosts import Hosts, Server, gunicorn, supervised
+from harness.releases import FIRST_WITH_QUEUES, build
+from harness.waiting import wait_until
+from rafthttp.node.workers.processes import survives
+
+NODE = "node = Node(Ledger)"
+STARTED = "the member runs in process"
+FIELD = "    job_pids: list[int]\n"
+APPEND = "        self.writes.append(text)\n"
+STRICTER = f"        if len(text) > 3:\n            raise ValueError('too long')\n{APPEND}"
+UNFIT = {
+    "a renamed field": ("    pids: list[int]\n", "job_pids"),
+    "another type": ("    job_pids: dict[str, int]\n", "job_pids"),
+    "a default that varies": (f"{FIELD}    since: float = time.time()\n", "Ledger.since"),
+}
+
+
+@pytest.fixture
+def host(tmp_path):
+    with Hosts(tmp_path, supervised(gunicorn(workers=1)), size=1, starts=False) as (only,):
+        (only.code / "manage.py").unlink()
+        yield only
+
+
+def reload(host):
+    return host.run("-m", "rafthttp", "reload", str(host.master))
+
+
+def start_and_write(host, server=None):
+    host.start(server)
+    host.wait_ready()
+    host.write("a long text")
+    return host.member(), host.workers()
+
+
+def test_code_that_was_changed_in_place_and_does_not_fit_ends_nothing(host):
+    processes = start_and_write(host)
+    for name, (changed, cause) in UNFIT.items():
+        host.edit("shared.py", FIELD, changed)
+        refused = reload(host)
+        assert (refused.returncode, cause in refused.stderr) == (1, True), refused.stderr
+        assert "the member keeps its old code" in refused.stderr
+        assert (host.member(), host.workers()) == processes
+        host.write(name)
+        host.edit("shared.py", changed, FIELD)
+    host.edit("shared.py", APPEND, STRICTER)
+    host.edit("shared.py", 'return "one"', 'return "two"')
+    assert reload(host).returncode == 0
+    host.wait_for_output("Worker exiting")
+    host.wait_ready()
+    assert (host.call("release"), host.read()) == ("two", ["a long text", *UNFIT])
+
+
+def test_a_release_behind_a_link_that_does_not_fit_leaves_the_member_running(host, tmp_path):
+    link = tmp_path / "current"
+    link.symlink_to(host.code)
+    processes = start_and_write(host, supervised(gunicorn(workers=1), "--chdir", str(link)))
+    module = shutil.copytree(host.code, tmp_path / "next") / "shared.py"
+    module.write_text(module.read_text().replace(FIELD, ""))
+    link.unlink()
+    link.symlink_to(module.parent)
+    host.send(signal.SIGHUP)
+    host.wait_for_output("HUP was not passed on")
+    assert ((host.member(), host.workers()), host.read()) == (processes, ["a long text"])
+
+
+def test_a_member_that_a_worker_has_started_stays_if_the_new_code_does_not_fit(host):
+    member, _ = start_and_write(host, gunicorn(workers=1))
+    host.edit("shared.py", FIELD, "")
+    host.send(signal.SIGHUP)
+    host.wait_for_output("Worker exiting")
+    host.wait_ready()
+    host.wait_for_output("the member keeps its old code")
+    assert (host.member(), host.read()) == (member, ["a long text"])
+
+
+def test_the_code_is_also_tried_on_a_member_of_an_earlier_release(host):
+    new_library = host.server.library.source
+    earlier = replace(host.server, library=build(FIRST_WITH_QUEUES))
+    member, _ = start_and_write(host, earlier)
+    (host.code / "rafthttp").symlink_to(new_library / "rafthttp")
+    host.edit("shared.py", FIELD, "    pids: list[int]\n")
+    host.send(signal.SIGHUP)
+    host.wait_for_output("HUP was not passed on")
+    assert host.member() == member
+    host.edit("shared.py", "    pids: list[int]\n", FIELD)
+    host.send(signal.SIGHUP)
+    host.wait_for_output("Worker exiting")
+    host.member(other_than=member)
+    host.wait_ready()
+    assert host.read() == ["a long text"]
+
+
+NO_ROOM_FOR_SNAPSHOTS = """
+from rafthttp.raft import FileSnapshotStore
+def refuse(*arguments, **options):
+    raise rafthttp.StorageError("no space left on device")
+FileSnapshotStore.create = refuse
+"""
+
+
+def test_the_replay_is_tried_if_the_old_member_can_take_no_snapshot(host):
+    host.edit("shared.py", NODE, NODE + NO_ROOM_FOR_SNAPSHOTS)
+    processes = start_and_write(host)
+    host.edit("shared.py", APPEND, STRICTER)
+    refused = reload(host)
+    assert "keeps its old code" in refused.stderr
+    assert "the replay of the log differs" in refused.stderr
+    assert (host.member(), host.workers()) == processes
+    host.edit("shared.py", STRICTER, APPEND)
+    assert reload(host).returncode == 0
+
+
+def test_the_server_outlasts_new_code_that_fails_after_the_old_member_has_stopped(host):
+    start_and_write(host)
+    failing = f"{NODE}\nnode.start = lambda: 1 / 0"
+    host.edit("shared.py", NODE, failing)
+    assert "the old member has stopped, and the new code has failed" in reload(host).stderr
+    host.wait_for_output("Starting another one in 2 s")
+    assert "keeps its old code:" not in host.output()
+    host.edit("shared.py", failing, NODE)
+    assert reload(host).returncode == 0
+    host.wait_for_output("Worker exiting")
+    host.wait_ready()
+    assert host.read() == ["a long text"]
+
+
+SLOW_SERVER = """
+import os, signal, time
+print("imports", flush=True)
+while not os.path.exists("imported"):
+    time.sleep(0.02)
+signal.signal(signal.SIGHUP, lambda *_: print("got HUP", flush=True))
+time.sleep(600)
+"""
+
+
+def test_a_hup_just_after_the_start_ends_neither_the_supervisor_nor_its_command(host):
+    host.start(supervised(Server((sys.executable, "-c", SLOW_SERVER), 0)))
+    wait_until(lambda: survives(host.master, signal.SIGHUP))
+    host.send(signal.SIGHUP)
+    host.wait_for_output("imports")
+    host.wait_for_output(STARTED, 2)
+    early = reload(host)
+    assert (early.returncode, "HUP would end the command" in early.stderr) == (1, True)
+    (host.code / "imported").touch()
+    host.wait_for_output("got HUP")
+    assert host.is_running
+
+
+def test_the_reload_of_another_process_is_refused(host):
+    refused = host.run("-m", "rafthttp", "reload", str(os.getpid()))
+    assert (refused.returncode, "is no `rafthttp member`" in refused.stderr) == (1, True)

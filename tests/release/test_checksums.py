@@ -77,3 +77,14 @@ def test_tasks_keep_the_checksums_of_0_6_until_the_activation(today, run):
     *checksums, refusal = run(release, "replay")
     assert "version 10 of ClusterState is active" in refusal
     assert checksums == upgraded[: len(mixed) + 1]
+
+
+def test_equal_tasks_that_0_6_has_stored_with_other_bytes_agree_after_the_upgrade(today, tmp_path):
+    def run_carts(library, action):
+        environment = library.environment(tmp_path, ROOT / "tests/release/applications")
+        return library.run(environment, "carts", action, tmp_path).strip()
+
+    release = build(FIRST_WITH_QUEUES)
+    run_carts(release, "store")
+    assert run_carts(release, "compare") == "differ"
+    assert run_carts(today, "compare") == "agree"

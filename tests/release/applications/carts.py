@@ -1,0 +1,65 @@
+"""Two equal copies whose waiting tasks have different bytes.
+
+`store DIR` writes their snapshots. `compare DIR` activates this release on them, and prints whether
+they agree.
+"""
+
+import io
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+from rafthttp import Log, StateMachine, command
+from rafthttp.raft.types import LogType
+from rafthttp.state.builtin.state import ClusterState
+from rafthttp.state.replica.comparison import StateDivider
+from rafthttp.state.replica.fsm import TypedFSM
+
+
+@dataclass(frozen=True)
+class Tax:
+    percent: int
+
+
+USUAL_TAX = Tax(19)
+
+
+class Shop(StateMachine):
+    taxes: list[Tax]
+
+    @command
+    def add(self) -> None:
+        self.taxes.append(USUAL_TAX)
+        self.enqueue("remind", self.taxes)
+
+
+def main(action, directory):
+    first, second = copies = [TypedFSM(Shop), TypedFSM(Shop)]
+    files = {Path(directory, "first"): first, Path(directory, "second"): second}
+
+    def apply(entry):
+        for fsm in copies:
+            fsm.apply(Log(fsm.history.index + 1, 1, LogType.COMMAND, entry, appended_at_ns=10**18))
+
+    def add_and_store():
+        apply(first.encode(Shop.add, (), {})[1])
+        for file, fsm in files.items():
+            with file.open("wb") as sink:
+                fsm.snapshot().persist(sink)
+
+    if action == "store":
+        apply(first.activation())
+        add_and_store()
+        second.restore(io.BytesIO(Path(directory, "second").read_bytes()))
+        add_and_store()
+        return
+    for file, fsm in files.items():
+        fsm.restore(io.BytesIO(file.read_bytes()))
+    apply(first.activation())
+    divider = StateDivider(first.rules)
+    while parts := divider.next_parts(first.rules):
+        apply(first.encode(ClusterState.compare, [parts], {})[1])
+    print("agree" if first.history.checksum == second.history.checksum else "differ")
+
+
+main(*sys.argv[1:])

@@ -88,3 +88,5 @@ def test_equal_tasks_that_0_6_has_stored_with_other_bytes_agree_after_the_upgrad
     run_carts(release, "store")
     assert run_carts(release, "compare") == "differ"
     assert run_carts(today, "compare") == "agree"
+    with pytest.raises(AssertionError, match="version 10 of ClusterState is active"):
+        run_carts(release, "compare")

@@ -1,7 +1,7 @@
 """Two equal copies whose waiting tasks have different bytes.
 
-`store DIR` writes their snapshots. `compare DIR` activates this release on them, and prints whether
-they agree.
+`store DIR` writes their snapshots. `compare DIR` activates this release on them, prints whether
+they agree, and if so stores them with further tasks.
 """
 
 import io
@@ -59,7 +59,12 @@ def main(action, directory):
     divider = StateDivider(first.rules)
     while parts := divider.next_parts(first.rules):
         apply(first.encode(ClusterState.compare, [parts], {})[1])
-    print("agree" if first.history.checksum == second.history.checksum else "differ")
+    if first.history.checksum != second.history.checksum:
+        print("differ")
+        return
+    print("agree")
+    for _ in range(20):  # enough for a snapshot with columns
+        add_and_store()
 
 
 main(*sys.argv[1:])

@@ -61,6 +61,8 @@ class Message(PartlyCompared):
         attempts: how many of those have ended with "retry" or "dead".
         losses: how many have ended with the loss of its consumer.
         measure: counts in place of a body that a command has written, from `CHECKED_TASKS` on.
+            It is a `Measure` as a plain tuple. Release 0.6 would take a snapshot with another
+            class for damaged, before it finds that it is too old.
     """
 
     number: int
@@ -75,7 +77,11 @@ class Message(PartlyCompared):
     attempts: int = 0
     losses: int = 0
     error: str = ""
-    measure: Measure | None = None
+    measure: tuple[int, int] | None = None
+
+    def set_measure(self, measure: Measure | None) -> None:
+        """Store the measure of its body."""
+        self.measure = None if measure is None else (measure.checksum, measure.size_bytes)
 
     def uncompared(self) -> tuple[str, ...]:
         """Name the body if it has a measure (`PartlyCompared.uncompared`)."""
@@ -84,7 +90,7 @@ class Message(PartlyCompared):
     @property
     def size_bytes(self) -> int:
         """How much its body counts towards the limits."""
-        return len(self.body) if self.measure is None else self.measure.size_bytes
+        return len(self.body) if self.measure is None else self.measure[1]
 
     @property
     def cost(self) -> int:

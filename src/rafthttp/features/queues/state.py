@@ -233,7 +233,7 @@ class QueueState(Dispatch):
             return number
         message = Message(self.last_message + 1, put.queue, put.body, put.priority, put.key)
         message.due_ns, message.expires_ns = put.delay_ns, expires_ns
-        message.measure = measure
+        message.set_measure(measure)
         if may_refuse:
             self._check_room(put.queue, message.cost, put.length_max, 1 + put.is_sequel)
         self.last_message = message.number
@@ -334,5 +334,5 @@ class QueueState(Dispatch):
 def _add_measure(message: Message, table: Table) -> int:
     """Give an earlier message of a command its measure, and return the growth of its cost."""
     earlier_cost = message.cost
-    message.measure = measure_body(table, message.queue, message.body)
+    message.set_measure(measure_body(table, message.queue, message.body))
     return message.cost - earlier_cost

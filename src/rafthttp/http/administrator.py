@@ -63,15 +63,19 @@ class Administrator:
         """Close all connections."""
         await self._client.close()
 
-    async def leave(self, member: str, timeout: Duration) -> str:
+    async def leave(self, member: str, timeout: Duration, *, force: bool = False) -> str:
         """Have the member at an address leave its cluster; return its id.
+
+        While copies of the state differ, a member with a usable one leaves only with `force`.
 
         Raises:
             MembershipError: The member refused.
             PeerUnreachableError: The request was not sent.
             ForwardError: Unknown outcome: the member may still leave.
         """
-        response = await self._change(parse_address(member), "leave", "", timeout)
+        response = await self._change(
+            parse_address(member), "leave", "force" if force else "", timeout
+        )
         return printable(_body(response, member))
 
     async def transfer(self, member: str, to: str | None, timeout: Duration) -> str:
@@ -90,13 +94,16 @@ class Administrator:
         response, asked = await self._change_at_leader(member, "transfer", to or "", timeout)
         return printable(_body(response, asked))
 
-    async def remove(self, member: str, server_id: str, timeout: Duration) -> None:
+    async def remove(
+        self, member: str, server_id: str, timeout: Duration, *, force: bool = False
+    ) -> None:
         """Have a cluster remove a server, such as one that is lost for good.
 
         Args:
             member: Any member. It knows the leader.
             server_id: The server to remove.
             timeout: Seconds for everything.
+            force: Remove it although copies of the state differ, and its own may be right.
 
         Raises:
             MembershipError: The cluster refused.
@@ -104,7 +111,14 @@ class Administrator:
         """
         try:
             await request_change(
-                self._client, ChangeKind.LEAVE, server_id, "", member, timeout, scheme=self._scheme
+                self._client,
+                ChangeKind.LEAVE,
+                server_id,
+                "",
+                member,
+                timeout,
+                scheme=self._scheme,
+                force=force,
             )
         except MembershipError as error:
             if error.status is not None and 400 <= error.status < 500:
@@ -126,7 +140,7 @@ class Administrator:
 
         Args:
             member: The member whose copy is replaced.
-            source_id: The member whose copy is right.
+            source_id: The member whose copy is right. A withheld sole voter accepts its own.
             timeout: Seconds for everything.
 
         Returns:

@@ -244,10 +244,16 @@ class Layer:
         return (await self._change(ChangeKind.JOIN, server_id, members, timeout)).cluster_id
 
     async def leave(
-        self, server_id: ServerID, members: str | Sequence[str], timeout: Duration
+        self,
+        server_id: ServerID,
+        members: str | Sequence[str],
+        timeout: Duration,
+        *,
+        force: bool = False,
     ) -> str | None:
         """Ask members to remove a server; return the cluster's id. Raises as `join`."""
-        return (await self._change(ChangeKind.LEAVE, server_id, members, timeout)).cluster_id
+        changed = await self._change(ChangeKind.LEAVE, server_id, members, timeout, force=force)
+        return changed.cluster_id
 
     async def readmit(
         self, server_id: ServerID, members: str | Sequence[str], timeout: Duration
@@ -298,10 +304,23 @@ class Layer:
         return ForwardResponse(response.status, response.body, tuple(response.headers))
 
     async def _change(
-        self, kind: ChangeKind, server_id: ServerID, members: str | Sequence[str], timeout: Duration
+        self,
+        kind: ChangeKind,
+        server_id: ServerID,
+        members: str | Sequence[str],
+        timeout: Duration,
+        *,
+        force: bool = False,
     ) -> Changed:
         changed = await request_change(
-            self._client, kind, server_id, self._address, members, timeout, scheme=self._scheme
+            self._client,
+            kind,
+            server_id,
+            self._address,
+            members,
+            timeout,
+            scheme=self._scheme,
+            force=force,
         )
         if self.cluster_id is None and kind is not ChangeKind.LEAVE:
             self.cluster_id = changed.cluster_id

@@ -70,6 +70,7 @@ class ChangeRequest:
         address: The server's address; None when it leaves.
         deadline: On the event loop's clock. The client has disconnected by then.
         run_id: The run id of the process that signed the request; None if it is not signed.
+        force: Whether to remove the server although copies of the state differ.
     """
 
     def __init__(
@@ -80,7 +81,9 @@ class ChangeRequest:
         *,
         deadline: float,
         run_id: str | None = None,
+        force: bool = False,
     ) -> None:
+        self.force = force
         self.run_id = run_id
         self.kind = kind
         self.id = server_id
@@ -201,7 +204,12 @@ class MembershipRaft(Protocol):
         ...
 
     async def remove_server(
-        self, server_id: ServerID, prev_index: Index = 0, *, timeout: float | None = None
+        self,
+        server_id: ServerID,
+        prev_index: Index = 0,
+        *,
+        timeout: float | None = None,
+        force: bool = False,
     ) -> Index:
         """Remove a member."""
         ...
@@ -443,6 +451,8 @@ async def _readmit(raft: MembershipRaft, request: ChangeRequest, deadline: float
 
 async def _remove(raft: MembershipRaft, request: ChangeRequest, deadline: float) -> None:
     """Check and commit a removal. If the configuration changes in between, check it again."""
+    # An application's own `MembershipRaft` may not have the argument.
+    options = {"force": True} if request.force else {}
     while True:
         _require_leader(raft)
         latest = raft.get_configuration()
@@ -453,7 +463,9 @@ async def _remove(raft: MembershipRaft, request: ChangeRequest, deadline: float)
             await check_quorum_without(server, latest.configuration, raft, _remaining(deadline) / 2)
         try:
             # Also if it is not a member: this configuration may be older than its membership.
-            await raft.remove_server(request.id, latest.index, timeout=_remaining(deadline))
+            await raft.remove_server(
+                request.id, latest.index, timeout=_remaining(deadline), **options
+            )
             return
         except ConfigurationChangeError:
             if raft.get_configuration().index == latest.index:

@@ -25,12 +25,13 @@ import msgspec
 from rafthttp.features.feature import Features
 from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.http.layer import Layer
+from rafthttp.node.copies.disputes import Disputes
 from rafthttp.node.copies.guard import CopyGuard
 from rafthttp.node.copies.judge import Judge, Sweep
 from rafthttp.node.copies.reports import ANSWER_SECONDS, STATE, Question, StateReport
 from rafthttp.node.releases.hold import Hold, without_hold
 from rafthttp.raft.errors import EntryTooLargeError, ForwardError, RaftError
-from rafthttp.raft.raft import Raft
+from rafthttp.raft.raft import Raft, check_changes_with
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import Index, Leader, Server, ServerAddress, ServerID, State
 from rafthttp.state.builtin.state import ClusterState
@@ -128,6 +129,8 @@ class Agreement:
         self._guard = guard
         self._features = features
         self._judge = Judge(raft, fsm, self._ask)
+        self._disputes = Disputes(raft, fsm, self._ask)
+        check_changes_with(raft, self._disputes.check_change)
         self._swept: Index = 0
         """The last command before the last comparison of the whole state began."""
         self._last_sweep = Sweep()
@@ -166,7 +169,8 @@ class Agreement:
     def report(self, body: bytes) -> bytes:
         """Return this member's `StateReport` for the body of a request, encoded."""
         if (question := Question.decode(body)) is not None:
-            return msgspec.msgpack.encode(self._guard.report(self._offered, question))
+            report = self._guard.report(self._offered, question)
+            return msgspec.msgpack.encode(report if question.knows_disputes else report[:-1])
         report = self._guard.report(self._offered, Question(int(body) if body.isdigit() else 0))
         return msgspec.msgpack.encode(report[: 3 if self._fsm.rules.is_format_2 else 2])
 
@@ -257,6 +261,7 @@ class Agreement:
         answered[raft.id] = self._own_report(question)
         is_idle = self._index == fsm.history.index
         self._index, self._judged = fsm.history.index, index
+        await self._disputes.record(index, answered)
         await self._judge.compare(question, answered, self._last_sweep)
         snapshot_index = max([fsm.snapshot_index, *(one.snapshot_index for one in reports if one)])
         if fsm.changed_index > self._swept:
@@ -463,6 +468,7 @@ class Agreement:
 
     async def _ask(self, server_id: ServerID, question: Question) -> StateReport | None:
         """Return what a member reports, which may be this one, or None if it does not answer."""
+        question = msgspec.structs.replace(question, knows_disputes=True)
         if server_id == self._raft.id:
             return self._own_report(question)
         member = self._raft.get_configuration().configuration.get(server_id)

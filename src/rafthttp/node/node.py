@@ -678,15 +678,17 @@ class Node(Generic[M]):
     # -- membership and leadership
 
     @refusable
-    async def leave(self, *, timeout: Duration | None = None) -> None:
+    async def leave(self, *, timeout: Duration | None = None, force: bool = False) -> None:
         """Ask the cluster to remove this node. The node goes on running, but is no member.
+
+        While copies of the state differ, a node with a usable one leaves only with `force`.
 
         Raises:
             MembershipError: the cluster refused, or did not do it within the timeout.
         """
         serving = self._runner.for_call()
         seconds = _seconds(timeout)
-        await serving.leave(self.timeout if seconds is None else seconds)
+        await serving.leave(self.timeout if seconds is None else seconds, force=force)
 
     @refusable
     async def leadership_transfer(

@@ -85,7 +85,7 @@ class NodeOfParts(Protocol):
         """Ask all members how they are."""
         ...
 
-    async def leave(self) -> None:
+    async def leave(self, *, force: bool = False) -> None:
         """Leave the cluster."""
         ...
 
@@ -191,9 +191,9 @@ class NodeParts:
         obstacle = None if self.copy is None else self.copy.guard.why_not_ready()
         return obstacle or await why_not_ready(self.raft, self.membership, self.requests)
 
-    async def leave(self, seconds: float) -> None:
+    async def leave(self, seconds: float, *, force: bool = False) -> None:
         """Ask the cluster to remove this member."""
-        await self.membership.leave(seconds)
+        await self.membership.leave(seconds, force=force)
 
     async def transfer_leadership(self, to: str | None, seconds: float | None) -> Leader:
         """Let another member lead; see `Node.leadership_transfer`."""

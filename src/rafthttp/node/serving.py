@@ -83,7 +83,7 @@ class Serving(Protocol):
     async def obstacle(self, *, must_be_ready: bool) -> str | None:
         """Return why a probe fails, or None."""
 
-    async def leave(self, seconds: float) -> None:
+    async def leave(self, seconds: float, *, force: bool = False) -> None:
         """Ask the cluster to remove the member."""
 
     async def transfer_leadership(self, to: str | None, seconds: float | None) -> Leader:

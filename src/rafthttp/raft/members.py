@@ -11,7 +11,7 @@ another one was elected. So a quorum confirms the leadership before such a call 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Final, TypeAlias
 
 from rafthttp.raft.calls import CallChecks
@@ -42,6 +42,9 @@ _OLD_ADDRESS_SECONDS: Final = 1.0
 
 
 Change: TypeAlias = Callable[[Configuration], Configuration]
+CheckChange: TypeAlias = Callable[[Server | None, bool], Awaitable[None]]
+"""Runs before a member gets a vote, loses it, or is removed. It gets the member in the last two
+cases, and whether the caller insists. It may refuse with `ConfigurationChangeError`."""
 
 
 class Members:
@@ -55,6 +58,7 @@ class Members:
         self._reads = reads
         self._transport = transport
         self._id = driver.config.local_id
+        self.check: CheckChange | None = None
 
     async def change(
         self,
@@ -62,6 +66,8 @@ class Members:
         prev_index: Index,
         timeout: Duration | None,
         newcomer: ServerID | None = None,
+        *,
+        force: bool = False,
     ) -> Index:
         """Commit a change, or have a quorum confirm that no entry is needed.
 
@@ -70,6 +76,7 @@ class Members:
             prev_index: as for `Raft.add_voter`.
             timeout: for the whole change.
             newcomer: the id of a server that has to answer at its new address first.
+            force: for `check`.
         """
         deadline = self._calls.begin(timeout)
         driver = self._driver
@@ -84,7 +91,7 @@ class Members:
                     if known is not None and known.address != server.address:
                         await self._check_moved(known, deadline)
                     await self._check_answers(server, deadline)
-            await self.wait_changeable(deadline)
+            await self._wait_checked(change, prev_index, deadline, force=force)
             if prev_index and prev_index != core.configuration_index:
                 raise ConfigurationChangeError(
                     f"the configuration has changed: its index is {core.configuration_index},"
@@ -148,6 +155,27 @@ class Members:
             await self._calls.before(
                 watch, deadline, "an earlier change of the configuration is not committed yet"
             )
+
+    async def _wait_checked(
+        self, change: Change, prev_index: Index, deadline: float | None, *, force: bool
+    ) -> None:
+        """Wait until the configuration may change, and `check` has passed for the latest one."""
+        core = self._driver.core
+        checked = None
+        while True:
+            await self.wait_changeable(deadline)
+            latest = (core.term, core.configuration_index)
+            is_outdated = prev_index not in (0, core.configuration_index)
+            if self.check is None or checked == latest or is_outdated:
+                return
+            changed = change(core.configuration)
+            leaving = _leaving(core.configuration, changed)
+            if leaving is None and len(changed.voters) == len(core.configuration.voters):
+                return
+            await self._calls.before(
+                self.check(leaving, force), deadline, "the copies were not compared in time"
+            )
+            checked = latest
 
     async def _check_answers(self, server: Server, deadline: float | None) -> None:
         """Dial a server that is to get a vote.
@@ -235,6 +263,15 @@ def demoted(server_id: ServerID) -> Change:
 def removed(server_id: ServerID) -> Change:
     """Return a change that removes a member. An unknown id changes nothing."""
     return lambda configuration: configuration.without(server_id)
+
+
+def _leaving(before: Configuration, after: Configuration) -> Server | None:
+    """Return the member that a change removes, or from which it takes the vote."""
+    for server in before:
+        loses_vote = before.has_vote(server.id) and not after.has_vote(server.id)
+        if loses_vote or after.get(server.id) is None:
+            return server
+    return None
 
 
 def _checked(change: Change) -> Change:

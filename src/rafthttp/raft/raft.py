@@ -384,24 +384,37 @@ class Raft:
 
     @refusable
     async def demote_voter(
-        self, server_id: ServerID, prev_index: Index = 0, *, timeout: Duration | None = None
+        self,
+        server_id: ServerID,
+        prev_index: Index = 0,
+        *,
+        timeout: Duration | None = None,
+        force: bool = False,
     ) -> Index:
         """Take the vote from a member, which stays a member. An unknown id changes nothing.
 
-        Otherwise like `add_voter`.
+        Otherwise like `remove_server`.
         """
-        return await self._members.change(members.demoted(server_id), prev_index, timeout)
+        change = members.demoted(server_id)
+        return await self._members.change(change, prev_index, timeout, force=force)
 
     @refusable
     async def remove_server(
-        self, server_id: ServerID, prev_index: Index = 0, *, timeout: Duration | None = None
+        self,
+        server_id: ServerID,
+        prev_index: Index = 0,
+        *,
+        timeout: Duration | None = None,
+        force: bool = False,
     ) -> Index:
         """Remove a member. An unknown id changes nothing.
 
-        A leader that removes itself steps down once the change is committed. Otherwise like
-        `add_voter`.
+        A leader that removes itself steps down once the change is committed. While the copies of a
+        `StateMachine` differ, a member with a usable one is removed only with `force`. Otherwise
+        like `add_voter`.
         """
-        return await self._members.change(members.removed(server_id), prev_index, timeout)
+        change = members.removed(server_id)
+        return await self._members.change(change, prev_index, timeout, force=force)
 
     @refusable
     async def wait_caught_up(self, server_id: ServerID, *, timeout: Duration) -> None:
@@ -729,6 +742,11 @@ def leases_of(raft: Raft) -> Leases:
 def applied_reader(raft: Raft) -> AppliedReader:
     """Return the reader of what a server has applied. It is for this package only."""
     return AppliedReader(raft._driver)
+
+
+def check_changes_with(raft: Raft, check: members.CheckChange) -> None:
+    """Let a function check the changes of members. It is for this package only."""
+    raft._members.check = check
 
 
 def is_only_voter(raft: Raft) -> bool:

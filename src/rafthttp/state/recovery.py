@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+import msgspec
+
 from rafthttp.public_names import accepts_first_release
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ReplicaFailedError
@@ -13,6 +15,7 @@ from rafthttp.raft.offline.recover import Recovered
 from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
 from rafthttp.raft.types import Configuration
 from rafthttp.state.machine import StateMachine
+from rafthttp.state.replica.dispute import Dispute
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.replay import (
     ACCEPT,
@@ -74,19 +77,27 @@ async def recover_cluster(
     # If the log has no envelopes, the snapshot is that of the state machine alone.
     whole = fsm if isinstance(fsm, SessionFSM) else SessionFSM(fsm)
     await convert_first_log(whole, log_store, snapshot_store)
+    stored = Stored()
     if isinstance(whole.inner, TypedFSM):
         stored = Stored.decode(await asyncio.to_thread(log_store.get, CHECKPOINTS))
         _check_majority(config.local_id, stored)
         whole.inner.replay = ReplayCheck(stored.points, _refuse)
-    return await recover.recover_cluster(config, whole, log_store, snapshot_store, configuration)
+    result = await recover.recover_cluster(config, whole, log_store, snapshot_store, configuration)
+    settled = msgspec.structs.replace(stored, differs_since=0, dispute=Dispute(), refuted_since=0)
+    if settled != stored:  # the operator has chosen this copy for the new cluster
+        await asyncio.to_thread(log_store.set, {CHECKPOINTS: msgspec.msgpack.encode(settled)})
+    return result
 
 
 def _check_majority(name: str, stored: Stored) -> None:
-    """Refuse a copy that was outvoted, unless the operator has accepted that or its replay."""
-    since = stored.differs_since
+    """Refuse a copy that is in doubt, unless the operator has accepted that or its replay."""
+    since = stored.differs_since or stored.refuted_since
+    if not since and any(name in pair for pair in stored.dispute.pairs):
+        since = stored.dispute.index
+    others = "a majority" if stored.differs_since else "another member"
     if since and read_accepted_index() not in (since, *(one.index for one in stored.points)):
         raise ReplicaFailedError(
-            f"the state of {name} differs from that of a majority since log index {since}, and may"
+            f"the state of {name} differs from that of {others} since log index {since}, and may"
             " lack acknowledged writes. If the data of another member are left, recover those."
             f" To recover this state, set {ACCEPT}={since}"
         )

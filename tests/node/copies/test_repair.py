@@ -351,8 +351,8 @@ async def test_a_snapshot_that_replaces_an_outvoted_copy_is_logged(
         )
         return await publish(*arguments)
 
-    def note(guard, verdict):
-        follow(guard, verdict)
+    def note(guard, verdict, **options):
+        follow(guard, verdict, **options)
         if guard._control.is_held and verdict.condition is Condition.USABLE:
             cleared.append(guard.condition)
 

@@ -89,6 +89,8 @@ async def test_the_probes_report_a_worker_that_cannot_work(monkeypatch, caplog) 
 
 async def test_errors_of_the_member_arrive_with_their_types_and_attributes(tmp_path: Path) -> None:
     async with outsider(tmp_path) as node:
+        with pytest.raises(MembershipError, match="belongs to no cluster yet"):
+            await node.leave(force=True)
         with pytest.raises(MembershipError, match="belongs to no cluster yet") as raised:
             await node.leave()
         assert raised.value.server_id == node.id

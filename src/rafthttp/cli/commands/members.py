@@ -33,6 +33,8 @@ _T = TypeVar("_T")
 
 _CHANGE_SECONDS: Final = 15.0
 
+_FORCE_HELP: Final = "also while copies of the state differ; acknowledged writes may be lost"
+
 SNAPSHOT_SECONDS: Final = 600.0
 """Enough for a member to write a state of 30 GB at 50 MB a second."""
 
@@ -54,6 +56,7 @@ def transfer(options: Namespace) -> None:
 def leave_options(parser: Parser) -> None:
     """Add the options. A default URL would remove a member that the user has not named."""
     parser.option("--url", "URL", "the member, http[s]://HOST:PORT", required=True)
+    parser.switch("--force", _FORCE_HELP)
     _add_request_options(parser, _CHANGE_SECONDS)
 
 
@@ -62,8 +65,8 @@ def leave(options: Namespace) -> None:
 
     async def request(admin: Administrator, member: str) -> str:
         overview = await admin.overview(member, options.timeout)
-        _check_removal(overview, overview["asked"])
-        return await admin.leave(member, options.timeout)
+        _check_removal(overview, overview["asked"], force=options.force)
+        return await admin.leave(member, options.timeout, force=options.force)
 
     left = administer(options, request)
     out(f"{left} has left its cluster")
@@ -72,6 +75,7 @@ def leave(options: Namespace) -> None:
 def remove_options(parser: Parser) -> None:
     """Add the options."""
     parser.argument("id", "ID", "the server to remove. For one that runs, use `rafthttp leave`")
+    parser.switch("--force", _FORCE_HELP)
     add_member_options(parser)
 
 
@@ -79,14 +83,15 @@ def remove(options: Namespace) -> None:
     """Ask a member, which knows the leader."""
 
     async def request(admin: Administrator, member: str) -> None:
-        _check_removal(await admin.overview(member, options.timeout), options.id)
-        await admin.remove(member, options.id, options.timeout)
+        overview = await admin.overview(member, options.timeout)
+        _check_removal(overview, options.id, force=options.force)
+        await admin.remove(member, options.id, options.timeout, force=options.force)
 
     administer(options, request)
     out(f"{options.id} is not a member of the cluster any more")
 
 
-def _check_removal(overview: dict[str, Any], server_id: str) -> None:
+def _check_removal(overview: dict[str, Any], server_id: str, *, force: bool = False) -> None:
     """Refuse a mistyped id, and a removal after which the healthy voters are no quorum."""
     servers = {server["id"]: server for server in overview["servers"]}
     if overview["leader"] is None:
@@ -94,6 +99,8 @@ def _check_removal(overview: dict[str, Any], server_id: str) -> None:
         raise CommandFailedError(text, ExitCode.NOT_HEALTHY)
     if server_id not in servers:
         raise CommandFailedError(f"{server_id} is no member; the members are {', '.join(servers)}")
+    if not force and _reported(servers.get(overview["leader"], {}), "version").startswith("0.6."):
+        _check_copies(servers, server_id)
     removed = servers.pop(server_id)
     voters = [server for server in servers.values() if server["suffrage"] == "voter"]
     lost = [one["id"] for one in voters if one["healthy"] is False and not one["answers"]]
@@ -103,6 +110,24 @@ def _check_removal(overview: dict[str, Any], server_id: str) -> None:
             f" {', '.join(lost)}",
             ExitCode.NOT_HEALTHY,
         )
+
+
+def _check_copies(servers: dict[str, dict[str, Any]], server_id: str) -> None:
+    """Refuse to remove a usable copy while copies differ, which a leader of 0.6 would do."""
+    if _reported(servers[server_id], "withheld"):
+        return
+    for name, server in servers.items():
+        if _reported(server, "withheld") or "its state differs" in (server["reason"] or ""):
+            raise CommandFailedError(
+                f"{server_id} was not removed: the copy of {name} differs, and {server_id} may have"
+                " the right one. First run `rafthttp repair`, or insist with --force",
+                ExitCode.NOT_HEALTHY,
+            )
+
+
+def _reported(server: dict[str, Any], field: str) -> str:
+    """Return a text from a server's own report, or an empty one."""
+    return (server.get("report") or {}).get(field) or ""
 
 
 def snapshot_options(parser: Parser) -> None:
@@ -132,6 +157,9 @@ def repair(options: Namespace) -> None:
     name, backup = administer(
         options, lambda admin, member: admin.repair(member, source, options.timeout)
     )
+    if name == source:
+        out(f"{name} uses its own state again, which is also the backup {backup} on its host")
+        return
     out(f"{name} has the state of {source}. Its earlier state is the backup {backup} on its host")
 
 

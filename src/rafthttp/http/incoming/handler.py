@@ -456,6 +456,9 @@ class Handler:
             )
         except ValueError as error:
             raise RequestRefusedError(400, str(error)) from None
+        force = fields.get("force", "false").lower()
+        if force not in ("true", "1", "false", "0"):
+            raise RequestRefusedError(400, "force must be true or false")
         signature = request.signature
         if kind is not ChangeKind.LEAVE and signature and signature.server_id != server_id:
             raise RequestRefusedError(403, f"{signature.server_id} cannot join as {server_id}")
@@ -464,7 +467,9 @@ class Handler:
             raise RequestRefusedError(403, self.join_refusal)
         deadline = asyncio.get_running_loop().time() + self.timeout
         run_id = None if signature is None else sender_run_id(signature)
-        change = ChangeRequest(kind, server_id, address, deadline=deadline, run_id=run_id)
+        change = ChangeRequest(
+            kind, server_id, address, deadline=deadline, run_id=run_id, force=force in ("true", "1")
+        )
         if not self._requests.put(change):
             raise self._busy("too many membership changes are waiting")
         self._unanswered.add(change)

@@ -51,6 +51,9 @@ PAUSE_SECONDS: Final = (0.05, 2.0)
 RESPONSE_SIZE_BYTES_MAX: Final = 64 << 10
 """Largest response: a line of text, or a proxy's error page."""
 
+_REASON_LENGTH_MAX: Final = 400
+"""Of a refusal, which may name four members before its advice."""
+
 # For Go, a readmission is a plain leave. That is enough: it removes the server with this id.
 _METHODS: Final = {
     ChangeKind.JOIN: "POST",
@@ -138,6 +141,7 @@ async def request_change(
     timeout: Duration,
     *,
     scheme: str = "http",
+    force: bool = False,
 ) -> Changed:
     """Do the same as `change_membership` with a given client; return the whole result."""
     timeout = seconds_of(timeout, "timeout")
@@ -150,6 +154,8 @@ async def request_change(
         query = f"id={quote(parse_id(server_id), safe='')}"
         if kind is not ChangeKind.LEAVE:
             query += f"&address={quote(parse_address(address), safe='')}"
+        if force:
+            query += "&force=true"
         members = [parse_address(member) for member in targets]
     except ValueError as error:
         raise ConfigError(str(error)) from None
@@ -212,7 +218,7 @@ class _RequestedChange:
             response = await self._call(member, deadline)
             if response.status == 200:
                 return self._changed(response, member)
-            reason = printable(response.body)
+            reason = printable(response.body, _REASON_LENGTH_MAX)
             text = f"{member} answered {response.status}{': ' if reason else ''}{reason}"
             if response.status in _RETRIED:
                 raise _RetryError(text, member, response.status, _retry_after(response))

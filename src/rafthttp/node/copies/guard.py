@@ -19,6 +19,7 @@ from rafthttp.node.given_state import TypedState, Withheld
 from rafthttp.raft.errors import ReplicaFailedError, ShutdownError
 from rafthttp.raft.raft import Raft, applied_reader, copy_control, is_only_voter
 from rafthttp.raft.types import Index
+from rafthttp.state.replica.dispute import Dispute, voter_ids
 from rafthttp.state.replica.replay import CHECKPOINTS, Checkpoint, Difference, ReplayCheck, Stored
 
 _log: Final = logging.getLogger("rafthttp.node")
@@ -75,8 +76,12 @@ class CopyGuard:
         control.take_no_snapshot_before(self._check.until)
         if keeps_data:
             control.store_with_commit(self._values)
-        if self._stored.differs_since and not self._is_only_voter:
+        voters_changed = self.dispute.predates(raft.get_configuration().configuration)
+        if self._stored.differs_since:
             self._differ(self._stored.differs_since)
+        elif self._stored.refuted_since and (self._is_only_voter or voters_changed):
+            # The member whose copy could show the difference again may be gone.
+            self._refute(self._stored.refuted_since, "an earlier replay of the log has differed")
 
     async def check_alone(self) -> None:
         """If no other voter can repair this copy, wait for the replay.
@@ -99,6 +104,25 @@ class CopyGuard:
     def condition(self) -> Condition:
         """Whether the copy is usable. It is again once a snapshot has replaced it."""
         return Condition.USABLE if self._control.withheld is None else self._condition
+
+    @property
+    def dispute(self) -> Dispute:
+        """What this member knows of copies that differ."""
+        return self._stored.dispute
+
+    @property
+    def can_accept(self) -> bool:
+        """Whether a verdict withholds the copy, and no other voter is left to repair it."""
+        is_refuted = self.condition is Condition.REPLAY_DIFFERS and self._difference is None
+        return (is_refuted or self.condition is Condition.DIFFERS) and is_only_voter(self._raft)
+
+    def accept(self) -> None:
+        """Use the copy again, as an operator has decided. See `can_accept`."""
+        _log.warning("%s answers reads: an operator has accepted its state", self._raft.id)
+        self._is_confirmed = True
+        self._withhold(Condition.USABLE, None, 0)
+        self._control.store_soon()
+        self._fsm.cluster_waiters.wake()
 
     @property
     def awaits_repair(self) -> bool:
@@ -166,8 +190,11 @@ class CopyGuard:
         if question.after and self._start.late_until is None:  # only a leader asks for results
             late_until = max(question.index, self._raft.last_index)
             self._start = msgspec.structs.replace(self._start, late_until=late_until)
+        if question.dispute is not None:
+            self._stored.dispute = question.dispute
+            self._control.store_soon()
         if question.verdict is not None and question.verdict.checksum == checksum:
-            self._follow(question.verdict)
+            self._follow(question.verdict, knows_disputes=question.knows_disputes)
         return StateReport(
             digest,
             checksum,
@@ -178,6 +205,7 @@ class CopyGuard:
             0 if self.is_confirmed else self._check.until,
             self._replayed_checksum,
             self._start,
+            self.dispute,
         )
 
     @contextmanager
@@ -193,12 +221,15 @@ class CopyGuard:
                 self._withhold(*before)
             control.store_soon()
 
-    def _follow(self, verdict: Verdict) -> None:
+    def _follow(self, verdict: Verdict, *, knows_disputes: bool) -> None:
         name, condition = self._raft.id, self.condition
         self._is_confirmed = self._is_confirmed or verdict.is_confirmed
         if condition is Condition.DIFFERS and verdict.condition is Condition.USABLE:
             if self._control.is_held:  # the checksum may be of a snapshot that is not stored yet
                 return
+            configuration = self._raft.get_configuration().configuration
+            if not knows_disputes and self.dispute.predates(configuration):
+                return  # a leader of 0.6 counts only the present voters
             _log.warning("%s has the state of a majority again, and answers reads", name)
             self._withhold(Condition.USABLE, None, 0)
         elif condition is Condition.USABLE and verdict.condition is Condition.DIFFERS:
@@ -206,7 +237,7 @@ class CopyGuard:
             self._differ(verdict.since)
         elif condition is Condition.USABLE and verdict.first_run is not None:
             self.is_news, self._first_run = True, verdict.first_run
-            self._await_repair(
+            self._refute(
                 verdict.since,
                 f"it has applied the commands from log index {verdict.since} on only after its"
                 " start, with another outcome than the member that has answered their callers. A"
@@ -215,7 +246,7 @@ class CopyGuard:
             )
         elif condition is Condition.USABLE and verdict.condition is Condition.REPLAY_DIFFERS:
             self.is_news = True
-            self._await_repair(
+            self._refute(
                 self._check.first,
                 f"after the replay of {self._check.whole()}, the state differs from that of a"
                 " member without a replay. A release has changed what one of them does. Keep the"
@@ -230,10 +261,26 @@ class CopyGuard:
         text = (
             f"{self._raft.id} answers no reads, because its state differs from that of a majority"
             f" since log index {since}, or a later one. It {answers} callers from that state."
-            f" {REPAIR_ADVICE}"
+            f" {REPAIR_ADVICE}. {self._advice_if_alone}"
         )
+        if not self.dispute:  # the verdict is from a leader of 0.6
+            configuration = self._raft.get_configuration().configuration
+            voters = frozenset() if is_only_voter(self._raft) else voter_ids(configuration)
+            withheld = frozenset({self._raft.id})
+            self._stored.dispute = Dispute(voters, configuration.quorum_size, withheld)
         _log.error("%s", text)
         self._withhold(Condition.DIFFERS, text, since)
+
+    def _refute(self, since: Index, cause: str) -> None:
+        self._stored.refuted_since = since
+        self._await_repair(since, f"{cause}. {self._advice_if_alone}")
+
+    @property
+    def _advice_if_alone(self) -> str:
+        return (
+            f"If no other voter is left, `rafthttp repair --url MEMBER --from {self._raft.id}`"
+            " accepts this state"
+        )
 
     def _replay_differs(self, difference: Difference) -> None:
         self._difference = difference
@@ -268,7 +315,7 @@ class CopyGuard:
         control, history, rules = self._control, self._fsm.history, self._fsm.rules
         is_replaying = max(history.index, control.snapshot_index) < self._check.until
         if is_replaying or not rules.is_checked or self.condition > Condition.DIFFERS:
-            return {}
+            return self._values_without_checkpoint()
         if control.is_held:  # a thread may be replacing the state
             control.store_soon()
             return {}
@@ -283,6 +330,8 @@ class CopyGuard:
                 self._raft.id,
             )
         self._stored.differs_since = self._since if self.condition is Condition.DIFFERS else 0
+        if self.is_confirmed:
+            self._stored.refuted_since = 0
         self._stored.answered = max(self._stored.answered, control.answered_index)
         known, late_until = self._start.known, self._start.late_until or history.index
         if 0 < known < min(late_until, history.index):
@@ -290,3 +339,14 @@ class CopyGuard:
         data, before = msgspec.msgpack.encode(self._stored), self._written
         self._written = data
         return {} if data == before else {CHECKPOINTS: data}
+
+    def _values_without_checkpoint(self) -> dict[bytes, bytes | None]:
+        """Return what the leader has found, if it has changed, with the checkpoints as stored."""
+        written = Stored.decode(self._written)
+        stored = msgspec.structs.replace(
+            written, dispute=self.dispute, refuted_since=self._stored.refuted_since
+        )
+        if stored == written:
+            return {}
+        self._written = msgspec.msgpack.encode(stored)
+        return {CHECKPOINTS: self._written}

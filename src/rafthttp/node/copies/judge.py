@@ -6,7 +6,8 @@ finds it. In each round, three rules apply in this order:
 1. A copy that has left the others since its replay yields to those that had no replay, however many
    others have replayed alike; unless a later command has had another result there. Likewise, a
    copy that has applied entries late yields to the member that has answered their callers.
-2. A copy that differs from equal copies on a majority of voters is withheld.
+2. A copy that differs from equal copies on a majority of voters is withheld. They must also have
+   been a majority when the difference was found (`disputes.py`).
 3. Other differences are only reported. Different results start a comparison of the whole state.
 
 Until `CHECKED_REPLAYS` is active, harmless results change the checksums, so only rule 3 applies.
@@ -27,6 +28,7 @@ from rafthttp.node.copies.guard import REPAIR_ADVICE
 from rafthttp.node.copies.reports import Condition, Question, StateReport, Verdict
 from rafthttp.raft.raft import Raft, applied_reader
 from rafthttp.raft.types import Index, ServerID
+from rafthttp.state.replica.dispute import Dispute
 from rafthttp.state.replica.fsm import TypedFSM
 
 _log: Final = logging.getLogger("rafthttp.node")
@@ -71,12 +73,14 @@ class Judge:
         """The members with another result before this index, until a sweep has cleared them."""
         self._warn_at: dict[ServerID, float] = {}
         self._transfer_at = -math.inf
+        self._dispute = Dispute()
         self._replacements = applied_reader(raft).replacements
         self._restored: Index = 0
         """The index of the last restore. Members may have different commands at an earlier one."""
 
     async def compare(self, question: Question, reports: Reports, sweep: Sweep) -> None:
         """Judge the answers to one question. `reports` has this member's own, too."""
+        self._dispute = reports[self._raft.id].dispute or Dispute()
         if self._replacements != (count := applied_reader(self._raft).replacements):
             self._replacements, self._restored = count, self._raft.applied_index
         if question.index < self._restored and not any(one.condition for one in reports.values()):
@@ -211,7 +215,7 @@ class Judge:
 
     def _is_majority(self, names: set[ServerID]) -> bool:
         configuration = self._raft.get_configuration().configuration
-        return sum(one.id in names for one in configuration.voters) >= configuration.quorum_size
+        return self._dispute.is_majority(names, configuration)
 
     def _since(self, name: ServerID, equal: set[ServerID]) -> Index:
         """Return the last index at which a member was known to have the usual state."""

@@ -9,7 +9,6 @@ import asyncio
 import logging
 import os
 import tempfile
-from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import closing
 from pathlib import Path
@@ -168,6 +167,8 @@ class Repairs:
 
     async def _repair(self, source: str) -> Path:
         raft = self._raft
+        if source == raft.id and self._guard.can_accept:
+            return await self._accept()
         member = raft.get_configuration().configuration.get(ServerID(source))
         if member is None or member.id == raft.id:
             others = ", ".join(one.id for one in self._others()) or "none"
@@ -183,6 +184,14 @@ class Repairs:
                     await self._take(member, by_operator=True)
         finally:
             self._chosen = None
+        return backup
+
+    async def _accept(self) -> Path:
+        async with self._one_at_a_time:
+            backup = await self._back_up()
+            if not self._guard.can_accept:
+                raise SnapshotError("its state or the voters have just changed; see its status")
+            self._guard.accept()
         return backup
 
     async def _repair_replay(self, *, has_backup: bool) -> None:
@@ -239,10 +248,11 @@ class Repairs:
     def _majority(self, checksums: dict[Server, int | None]) -> list[Server]:
         """Return the members that have the same checksum as a majority of the voters."""
         configuration = self._raft.get_configuration().configuration
-        counts = Counter(checksums.get(one) for one in configuration.voters)
-        quorum = configuration.quorum_size
-        usual = [one for one in counts if one is not None and counts[one] >= quorum]
-        return [member for member, checksum in checksums.items() if checksum in usual]
+        for checksum in set(checksums.values()) - {None}:
+            equal = [member for member in checksums if checksums[member] == checksum]
+            if self._guard.dispute.is_majority({one.id for one in equal}, configuration):
+                return equal
+        return []
 
     async def _take_unasked(self, member: Server, *, has_majority: bool) -> None:
         async with self._one_at_a_time:

@@ -7,6 +7,8 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from rafthttp.state.replica.dispute import Dispute
+
 STATE: Final = "state"
 """The operation that asks a member for its `StateReport`. The body is a log index in decimal
 digits, an encoded `Question`, or a word of `agreement`."""
@@ -53,11 +55,15 @@ class Question(msgspec.Struct, array_like=True):
         index: of the command whose checksum to report.
         after: report the results behind this command, up to that one.
         verdict: on the member's earlier report for `index`.
+        dispute: for the member to store in place of its own.
+        knows_disputes: whether the sender can read `StateReport.dispute`, which 0.6 cannot.
     """
 
     index: int
     after: int = 0
     verdict: Verdict | None = None
+    dispute: Dispute | None = None
+    knows_disputes: bool = False
 
     def encode(self) -> bytes:
         """Return the body of the request."""
@@ -113,6 +119,7 @@ class StateReport(NamedTuple):
         replayed: the last checkpoint of its replay, until a verdict confirms it; otherwise 0.
         replayed_checksum: of that checkpoint.
         start: of its process.
+        dispute: that it has stored. None from release 0.6, which stores none.
     """
 
     digest: bytes
@@ -124,3 +131,4 @@ class StateReport(NamedTuple):
     replayed: int = 0
     replayed_checksum: int = 0
     start: Start = Start()
+    dispute: Dispute | None = None

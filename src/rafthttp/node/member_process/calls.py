@@ -77,6 +77,7 @@ _ANSWERS: Final[dict[str, Callable[[NodeParts, Question], Awaitable[object]]]] =
     questions.STATUS_PAGE: lambda parts, _: parts.status_page(),
     questions.PROBE: lambda parts, asked: parts.obstacle(must_be_ready=asked.must_be_ready),
     questions.LEAVE: lambda parts, asked: parts.leave(asked.seconds or 0.0),
+    questions.FORCED_LEAVE: lambda parts, asked: parts.leave(asked.seconds or 0.0, force=True),
     questions.TRANSFER: lambda parts, asked: parts.transfer_leadership(asked.to, asked.seconds),
     questions.REPORT: lambda _, __: asyncio.sleep(0),
     questions.METRICS: _metrics,

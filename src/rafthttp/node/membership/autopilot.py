@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, fields
@@ -26,6 +26,7 @@ from rafthttp.node.membership.health import (
 )
 from rafthttp.raft.errors import (
     ConfigError,
+    ConfigurationChangeError,
     NotLeaderError,
     Outcome,
     RaftHttpError,
@@ -44,6 +45,7 @@ from rafthttp.raft.support.durations import (
     seconds_of,
 )
 from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.transport.repeats import Repeats
 from rafthttp.raft.types import (
     Configuration,
     Index,
@@ -216,6 +218,7 @@ class Autopilot:
         """How much of the log a joining server must have before it gets its vote."""
         self._answering: set[ServerID] = set()
         """Silent servers that answered when they were dialled. Each is logged once."""
+        self._refusals: defaultdict[ServerID, Repeats] = defaultdict(Repeats)
 
     def start(self, tasks: Supervisor) -> None:
         """Manage the members until `tasks` is closed or the server is shut down.
@@ -323,7 +326,7 @@ class Autopilot:
     async def _remove(self, server: ServerHealth, prev_index: Index) -> bool:
         """Remove a dead server, and return whether that was possible.
 
-        It stays if it answers after all, or if this server no longer leads.
+        It stays if it answers after all, if copies differ, or if this server no longer leads.
         """
         if await self._answers(server):
             if server.id not in self._answering:
@@ -341,13 +344,20 @@ class Autopilot:
         decisions = decide(self._config, self._servers())
         if not any(isinstance(d, Remove) and d.server.id == server.id for d in decisions):
             return False  # some server was heard meanwhile
+        try:
+            await self._raft.remove_server(server.id, prev_index, timeout=_CHANGE_SECONDS)
+        except ConfigurationChangeError as error:
+            text = f"autopilot does not remove {server.id}: {error}"
+            if self._refusals[server.id].is_due(text):
+                _log.warning("%s: %s", self._raft.id, text)
+            return False
+        self._refusals.pop(server.id, None)
         _log.warning(
             "%s: autopilot removes %s, which has been silent for %.0f s",
             self._raft.id,
             server.id,
             server.silent_for,
         )
-        await self._raft.remove_server(server.id, prev_index, timeout=_CHANGE_SECONDS)
         return True
 
     async def _answers(self, server: ServerHealth) -> bool:

@@ -427,7 +427,7 @@ class Membership:
 
     # -- leaving
 
-    async def leave(self, timeout: float) -> None:
+    async def leave(self, timeout: float, *, force: bool = False) -> None:
         """Ask the cluster to remove this node.
 
         Raises:
@@ -446,7 +446,7 @@ class Membership:
             servers = list(raft.get_configuration().configuration)
             servers.sort(key=lambda server: leader is None or server.id != leader.id)
             members = [self._transport.address_of(server) for server in servers]
-            await layer.leave(self._id, members or [layer.address], timeout)
+            await layer.leave(self._id, members or [layer.address], timeout, force=force)
         await self.notes.leave(raft.get_configuration())
 
     async def _stop_joining(self) -> Sequence[ServerAddress]:

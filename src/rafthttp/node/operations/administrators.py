@@ -52,12 +52,11 @@ async def overview(node: NodeOfParts, body: str) -> ForwardResponse:
 
 async def leave(node: NodeOfParts, body: str) -> ForwardResponse:
     """Leave the cluster, unless this node is its last voter."""
-    del body
     voters = node.raft.get_configuration().configuration.voters
     if [server.id for server in voters] == [node.id]:
         text = f"{node.id} is the last voter of its cluster; stop it instead"
         return ForwardResponse(409, text.encode())
-    await node.leave()
+    await node.leave(force=body == "force")
     return ForwardResponse(200, node.id.encode())
 
 

@@ -24,6 +24,7 @@ OVERVIEW: Final = "overview"
 STATUS_PAGE: Final = "status_page"
 PROBE: Final = "probe"
 LEAVE: Final = "leave"
+FORCED_LEAVE: Final = "forced_leave"
 TRANSFER: Final = "transfer"
 REPORT: Final = "report"
 METRICS: Final = "metrics"
@@ -56,7 +57,7 @@ class Question(msgspec.Struct, frozen=True):
     """The arguments of all questions. The member first adds what the worker reports.
 
     Attributes:
-        seconds: the timeout of `LEAVE`, `TRANSFER` or `RELEASE`.
+        seconds: the timeout of `LEAVE`, `FORCED_LEAVE`, `TRANSFER` or `RELEASE`.
         to: the next leader, for `TRANSFER`.
         must_be_ready: for `PROBE`.
         commands: how many commands the worker has called since its last report.

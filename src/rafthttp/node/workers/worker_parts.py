@@ -146,10 +146,11 @@ class WorkerParts:
             return f"{self.name} cannot serve, and tries again: {error}"
         return obstacle
 
-    async def leave(self, seconds: float) -> None:
+    async def leave(self, seconds: float, *, force: bool = False) -> None:
         """Ask the cluster to remove the member."""
+        name = questions.FORCED_LEAVE if force else questions.LEAVE
         # It may first have to end a join, which has the same timeout.
-        await self._ask(questions.LEAVE, Question(seconds), 2 * seconds)
+        await self._ask(name, Question(seconds), 2 * seconds)
 
     async def transfer_leadership(self, to: str | None, seconds: float | None) -> Leader:
         """Let another member lead; see `Node.leadership_transfer`."""

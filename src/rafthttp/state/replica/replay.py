@@ -21,6 +21,7 @@ from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.inputs import unquoted
 from rafthttp.raft.types import Index
 from rafthttp.state.replica.active_rules import ActiveRules
+from rafthttp.state.replica.dispute import Dispute
 from rafthttp.state.replica.history import History
 
 _log: Final = logging.getLogger("rafthttp.node")
@@ -68,12 +69,16 @@ class Stored(msgspec.Struct, array_like=True):
         answered: the last index whose result a caller has had from this member.
         late: the first and the last index of the entries that it has applied only after one of its
             last starts, perhaps with another release than the other members.
+        dispute: as the leader has last given it.
+        refuted_since: the first index at which the leader has found the replay to differ, or 0.
     """
 
     points: list[Checkpoint] = []
     differs_since: int = 0
     answered: int = 0
     late: list[tuple[int, int]] = []
+    dispute: Dispute = Dispute()
+    refuted_since: int = 0
 
     @classmethod
     def decode(cls, data: bytes | None) -> Stored:

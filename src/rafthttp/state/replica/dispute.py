@@ -1,0 +1,45 @@
+"""`Dispute`: what every member stores while copies of the state differ."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import msgspec
+
+from rafthttp.raft.types import Configuration
+
+
+class Dispute(msgspec.Struct, array_like=True, frozen=True):
+    """Which copies differ, and which voters may outvote one. It is false if none differs.
+
+    Attributes:
+        voters: the members that have had a vote ever since the difference was found.
+        quorum: how many voters were a majority then.
+        withheld: the members that withhold their copy.
+        pairs: two members each, whose usable copies differ.
+        index: equal checksums of an earlier command settle nothing.
+    """
+
+    voters: frozenset[str] = frozenset()
+    quorum: int = 0
+    withheld: frozenset[str] = frozenset()
+    pairs: frozenset[tuple[str, str]] = frozenset()
+    index: int = 0
+
+    def __bool__(self) -> bool:
+        return bool(self.withheld or self.pairs)
+
+    def is_majority(self, names: Iterable[str], configuration: Configuration) -> bool:
+        """Return whether members are a majority, and were one when the difference was found."""
+        voters = voter_ids(configuration).intersection(names)
+        return len(voters) >= configuration.quorum_size and len(voters & self.voters) >= self.quorum
+
+    def predates(self, configuration: Configuration) -> bool:
+        """Return whether the voters have changed since the difference was found."""
+        present = (voter_ids(configuration), configuration.quorum_size)
+        return bool(self) and (self.voters, self.quorum) != present
+
+
+def voter_ids(configuration: Configuration) -> frozenset[str]:
+    """Return the ids of the voters."""
+    return frozenset(voter.id for voter in configuration.voters)

@@ -151,9 +151,11 @@ async def _repair(shops: Shops) -> None:
         one, other = (copies[peer] for peer in hosts if peer is not host)
         if one == other != copies[host]:
             shops.seen[WRONG_MAJORITY] += host is source
-            await _check_withheld(shops, host, copies[host])
+            if not any(peer.has_rejoined for peer in hosts if peer is not host):
+                await _check_withheld(shops, host, copies[host])
     for host in hosts:
         host.forbidden = None
+        host.has_rejoined = False
     for host in hosts:
         if copies[host] != copies[source] or host in waiting:
             await _give_state(shops, host, source)

@@ -42,6 +42,7 @@ class ShopHost(Host):
         shop: the class of the running process.
         answered_at: when the last read began that the running process has answered.
         forbidden: effects with which its copy must not answer, because it is known to differ.
+        has_rejoined: whether it has lost its disk while copies differed, and so outvotes nobody.
     """
 
     ledger: Ledger
@@ -49,6 +50,7 @@ class ShopHost(Host):
     shop: Any
     answered_at = 0.0
     forbidden: dict[int, Effect] | None = None
+    has_rejoined = False
     _stopped_with: frozenset[int] = frozenset()
 
     async def _open(self) -> None:
@@ -150,6 +152,7 @@ class Shops(Hosts):
             if stop.done():
                 stop.result()
         if way == "empty":
+            host.has_rejoined = bool(self.ledger.disputed)
             host.wipe()
         host.crash()
         self.seen[f"way: {way}"] += 1

@@ -3,6 +3,7 @@
 By default, the simulator of the consensus core runs; with `--servers`, the simulator of whole
 servers. Each failing seed is printed with the smallest schedule that still fails, as a test.
 `--releases` deploys random releases on whole servers, and prints how often each limit applied.
+`--site` combines releases with other operations, all kinds of work and all faults.
 Each failure names a file in `build/failed-runs` that explains it.
 """
 
@@ -26,6 +27,7 @@ from harness import failed_runs
 from harness.seeds import Failure, Report, run_many
 from harness.server_simulator import shrink_server_seed, simulate_server_seeds
 from harness.server_simulator.releases import LIMITS, UNDER_A_LIMIT, simulate_release_seeds
+from harness.server_simulator.site import simulate_site_seeds
 from harness.simulator import shrink_seed, simulate_seeds
 
 _PROGRESS_SECONDS: Final = 2.0
@@ -57,6 +59,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     kinds = parser.add_mutually_exclusive_group()
     kinds.add_argument("--servers", action="store_true", help="simulate whole servers")
     kinds.add_argument("--releases", action="store_true", help="simulate releases on whole servers")
+    kinds.add_argument("--site", action="store_true", help="simulate a whole site")
     given = parser.parse_args(arguments)
     if given.seeds is None and given.minutes is None:
         given.seeds = _SEEDS_DEFAULT
@@ -93,8 +96,8 @@ def _simulate(given: argparse.Namespace, folder: Path) -> int:
         print("A worker process died. The seeds that were running or had failed are saved in:")
         for path in sorted(folder.glob("*.log")):
             print(f"  {path}")
-    if given.releases:
-        _print_releases(report, folder)
+    if given.releases or given.site:
+        _print_releases(report, folder, "simulate_site" if given.site else "simulate_releases")
     else:
         for number, failure in enumerate(sorted(report.failures)):
             shrink = number < _SHRUNK_MAX and not failure.text.startswith(_ABORTED)
@@ -112,6 +115,9 @@ def _run_batch(given: argparse.Namespace, folder: Path, seeds: range) -> Report:
     elif given.releases:
         run = simulate_release_seeds
         command.append("--releases")
+    elif given.site:
+        run = simulate_site_seeds
+        command.append("--site")
     report = Report()
     for seed in seeds:
         repeat = shlex.join([*command, "--first", str(seed)])
@@ -157,12 +163,12 @@ def _summary(report: Report, began: float) -> str:
     )
 
 
-def _print_releases(report: Report, folder: Path) -> None:
+def _print_releases(report: Report, folder: Path, call: str) -> None:
     for name in (UNDER_A_LIMIT, *LIMITS):
         print(f"{report.seen[name]:6} {name}")
     for failure in sorted(report.failures):
         print(f"\nseed {failure.seed}: {failure.text}")
-        print(f"  to repeat it: simulate_releases({failure.seed})")
+        print(f"  to repeat it: {call}({failure.seed})")
         print(f"  saved in {_path_of(folder, failure.seed)}")
 
 

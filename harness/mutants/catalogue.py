@@ -14,6 +14,7 @@ from harness.mutants import (
     releases,
     replication,
     sessions,
+    site,
     storage,
     transport,
 )
@@ -41,6 +42,7 @@ MUTANTS: Final = (
     ),
     *(Mutant(plant.__name__, plant, failing_test=test) for plant, test in found_by_tests.BUGS),
     *(Mutant(plant.__name__, plant, expected_release=found) for plant, found in releases.BUGS),
+    *(Mutant(plant.__name__, plant, expected_site=found) for plant, found in site.BUGS),
     *(
         Mutant(plant.__name__, plant, lease_seed=seed, explorer_scenario=scenario)
         for plant, seed, scenario in host_leases.BUGS

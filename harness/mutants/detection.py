@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from harness.cores.dialogue import run_dialogue
@@ -20,6 +20,7 @@ from harness.mutants.sessions import count_in_sessions, repeated_commands
 from harness.seeds import Failure
 from harness.server_simulator import simulate_servers
 from harness.server_simulator.releases import simulate_releases
+from harness.server_simulator.site import simulate_site
 from harness.simulator.cluster import Cluster
 from harness.simulator.lease_cluster import LeaseCluster
 from harness.simulator.schedule import EVENTS
@@ -118,24 +119,28 @@ def caught_by_servers(mutant: Mutant) -> Failure | None:
     """Return the first seed of whole servers that breaks the expected invariant, or None."""
     assert mutant.expected_failure is not None
     invariant, faults, kind = mutant.expected_failure
-    with planted(mutant):
-        for seed in range(_SERVER_SEEDS_MAX):
-            try:
-                simulate_servers(seed, faults, kind=kind)
-            except AssertionError as error:
-                if str(error).startswith(f"{invariant}: "):
-                    return Failure(seed, str(error))
-    return None
+    return _first_failure(mutant, invariant, lambda seed: simulate_servers(seed, faults, kind=kind))
 
 
 def caught_by_releases(mutant: Mutant) -> Failure | None:
     """Return the first seed of simulated releases that breaks the expected invariant, or None."""
     assert mutant.expected_release is not None
     invariant, step = mutant.expected_release
+    return _first_failure(mutant, invariant, lambda seed: simulate_releases(seed, [step]))
+
+
+def caught_by_site(mutant: Mutant) -> Failure | None:
+    """Return the first seed of a whole site that breaks the expected invariant, or None."""
+    assert mutant.expected_site is not None
+    invariant, plan = mutant.expected_site
+    return _first_failure(mutant, invariant, lambda seed: simulate_site(seed, plan))
+
+
+def _first_failure(mutant: Mutant, invariant: str, run: Callable[[int], object]) -> Failure | None:
     with planted(mutant):
         for seed in range(_SERVER_SEEDS_MAX):
             try:
-                simulate_releases(seed, [step])
+                run(seed)
             except AssertionError as error:
                 if str(error).startswith(f"{invariant}: "):
                     return Failure(seed, str(error))

@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from typing import Any, NamedTuple
 
 from harness.server_simulator.releases import Step
+from harness.server_simulator.site import Plan
 from harness.simulator.faults import Faults
 
 
@@ -44,6 +45,13 @@ class ExpectedRelease(NamedTuple):
     step: Step
 
 
+class ExpectedSite(NamedTuple):
+    """The invariant that the simulated site must see broken, and the plan that this takes."""
+
+    invariant: str
+    plan: Plan
+
+
 class Mutant(NamedTuple):
     """One bug. The docstring of `plant` says which rule it breaks.
 
@@ -60,6 +68,7 @@ class Mutant(NamedTuple):
         expected_failure: what `harness.server_simulator` must report.
         failing_test: a test, by its pytest ID.
         expected_release: what `harness.server_simulator.releases` must report.
+        expected_site: what `harness.server_simulator.site` must report.
         lease_seed: the seed from which on `LeaseCluster` must soon find a stale read.
     """
 
@@ -73,6 +82,7 @@ class Mutant(NamedTuple):
     expected_failure: ExpectedFailure | None = None
     failing_test: str | None = None
     expected_release: ExpectedRelease | None = None
+    expected_site: ExpectedSite | None = None
     lease_seed: int | None = None
 
     @property

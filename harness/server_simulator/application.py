@@ -44,6 +44,12 @@ class Host(NodeMember):
     date_error = 0
     """By how many seconds the date of this host is wrong."""
 
+    def set_date_error(self, seconds: int) -> None:
+        """Change the date, also for the running process."""
+        self.date_error = seconds
+        if self.process is not None:
+            self.process.date_error = seconds
+
     def _program(self) -> Node:
         assert self.process is not None
         self.process.date_error = self.date_error
@@ -83,6 +89,8 @@ class Hosts:
     timeout = TIMEOUT
     commit_timeout = 0.005
     rate_error_max = RATE_ERROR_MAX
+    pause_factor = 1
+    """Lengthens the pauses of the busiest kinds of work, so that a long run stays quick."""
 
     def __init__(
         self,
@@ -123,15 +131,23 @@ class Hosts:
 
     def inject(self, faults: Faults, pause_seconds_min: float) -> FaultInjector:
         """Inject faults until the result is stopped."""
-        watch = Watch(self.all, self.network.health)
+        watch = self._watch_for_faults()
         return FaultInjector(
             self.loop, self.rng, self.network, self.all, faults, self.seen, pause_seconds_min, watch
         )
+
+    def _watch_for_faults(self) -> Watch:
+        return Watch(self.all, self.network.health)
 
     def cut_off(self, *hosts: Host) -> None:
         """Let nothing through between these servers and the others, and mend all other links."""
         links = {(one.host, two.host) for one in hosts for two in self.all if two not in hosts}
         self.network.block(links | {(two, one) for one, two in links}, 0.0)
+
+    def look(self) -> None:
+        """Raise the first failure so far."""
+        if self.loop.unhandled_errors:
+            raise InvariantError(f"errors: unhandled: {self.loop.unhandled_errors[0]}")
 
     async def until(self, condition: Callable[[], _T | None], what: str) -> _T:
         """Wait in virtual time until a condition is true, and return its value.
@@ -141,8 +157,7 @@ class Hosts:
         """
         deadline = self.loop.now + HEAL_SECONDS
         while self.loop.now < deadline:
-            if self.loop.unhandled_errors:
-                raise InvariantError(f"errors: unhandled: {self.loop.unhandled_errors[0]}")
+            self.look()
             if found := condition():
                 return found
             await asyncio.sleep(0.01)
@@ -192,6 +207,10 @@ class Hosts:
             await asyncio.sleep(self.timeout / 10)
         raise InvariantError(f"healed: {host.id} cannot be made the leader")
 
+    def portray(self, state: Any) -> Any:
+        """Return what must be equal in all copies."""
+        return portrait(vars(state))
+
     async def equal_state(self, state_of: Callable[[Node], Any] = attrgetter("state")) -> Any:
         """Wait until all servers have applied a new entry, and return the state that all have.
 
@@ -207,7 +226,7 @@ class Hosts:
         await self.until(have_applied, "all servers have applied the same entries")
         states = [state_of(host.node) for host in self.all if host.node]
         for state in states[1:]:
-            if text := difference(portrait(vars(state)), portrait(vars(states[0]))):
+            if text := difference(self.portray(state), self.portray(states[0])):
                 raise InvariantError(f"states: they differ {text}")
         return states[0]
 

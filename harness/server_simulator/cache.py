@@ -27,6 +27,7 @@ from harness.server_simulator.cache_ledger import SLACK_SECONDS, Key, Read
 from harness.server_simulator.changing_leaders import Nothing
 from harness.server_simulator.loop import VirtualLoop
 from harness.server_simulator.runs import simulated
+from harness.server_simulator.work import CALL_ERRORS, Work
 from harness.simulator.faults import Faults
 from rafthttp import Node, RaftError
 
@@ -78,27 +79,27 @@ def _keys(node: Node) -> Any:
     return node.cache.namespace("keys", size_max=_SIZE_BYTES_MAX)
 
 
-class _Run:
-    """The application, its faults and its checks."""
+class Cache(Work):
+    """Keys with a ttl, amid large values."""
 
-    def __init__(self, loop: VirtualLoop, rng: random.Random, clock: str) -> None:
-        self.hosts = SlowHosts(loop, rng, lambda host: host.new_node(Nothing), self._work)
-        self._loop, self._rng, self._clock = loop, rng, clock
-        self._wrong = rng.choice(self.hosts.all)
+    quiet_seconds = max(_TTLS_SECONDS) + 2 * SLACK_SECONDS
+
+    def __init__(self, hosts: Hosts) -> None:
+        super().__init__(hosts)
         self._written: list[Key] = []
-        self._is_busy = False
-        self._failure: InvariantError | None = None
+        self._backup_began = 0.0
 
-    async def _work(self, host: Host, node: Node) -> None:
+    async def use(self, host: Host, node: Node) -> None:
+        """See `Work`."""
         process, steps = f"{host.id}/{host.starts}", (self._write, self._read, self._fill)
         try:
             while True:
                 await asyncio.sleep(self._rng.uniform(0, 0.3))
-                if self._is_busy:
-                    with suppress(RaftError):
+                if self.is_busy:
+                    with suppress(*CALL_ERRORS):
                         await self._rng.choices(steps, (2, 3, 2))[0](process, node)
         except InvariantError as error:
-            self._failure = self._failure or error
+            self._fail(str(error))
 
     async def _write(self, process: str, node: Node) -> None:
         ttl = self._rng.choice((*_TTLS_SECONDS, _LASTING_SECONDS))
@@ -141,17 +142,47 @@ class _Run:
         if size > _POOL_BYTES_MAX:
             raise InvariantError(f"pool: the prefixes have {size} bytes together")
 
+    def on_backup(self) -> None:
+        """See `Work`."""
+        self._backup_began = self._loop.now
+
+    def on_restored(self, index: int) -> None:
+        """See `Work`."""
+        for key in self._written:
+            key.forget_since(self._backup_began)
+
+    async def check_end(self) -> None:
+        """See `Work`."""
+        hosts = self.hosts
+        ending = {key.name for key in self._written if key.ttl < _LASTING_SECONDS}
+        leader = await hosts.start()
+        assert leader.node is not None
+        space = cluster_state(leader.node).namespaces["keys"]
+        if kept := ending & space.records.keys():
+            raise InvariantError(f"removal: {sorted(kept)} are still stored")
+        hosts.seen["eviction"] += space.evictions
+        for host in hosts.all:
+            await self._read_all(host)
+        leader.spawn(leader.node.cache.set("last", 1))
+        await hosts.equal_state(cluster_state)
+
+
+class _Run(Cache):
+    """The cache alone, with its faults."""
+
+    def __init__(self, loop: VirtualLoop, rng: random.Random, clock: str) -> None:
+        super().__init__(SlowHosts(loop, rng, lambda host: host.new_node(Nothing), self.use))
+        self._clock = clock
+        self._wrong = rng.choice(self.hosts.all)
+
     def _set_clock(self) -> None:
-        self._wrong.date_error = self._rng.choice(CLOCKS[self._clock])
-        if self._wrong.process is not None:
-            self._wrong.process.date_error = self._wrong.date_error
+        self._wrong.set_date_error(self._rng.choice(CLOCKS[self._clock]))
 
     async def _pass(self, seconds: float, *, is_busy: bool) -> None:
-        self._is_busy, ends = is_busy, self._loop.now + seconds
+        self.is_busy, ends = is_busy, self._loop.now + seconds
         while self._loop.now < ends:
             await asyncio.sleep(0.25)
-            if self._failure is not None:
-                raise self._failure
+            self.look()
             if self._clock == "jumping" and self._rng.random() < 0.3:
                 self._set_clock()
 
@@ -187,21 +218,6 @@ class _Run:
                     await self._read_all(self._rng.choice(hosts.all))
             await self._pass(_BUSY_SECONDS, is_busy=True)
 
-    async def _check_end(self) -> None:
-        hosts = self.hosts
-        await self._pass(max(_TTLS_SECONDS) + 2 * SLACK_SECONDS, is_busy=False)
-        ending = {key.name for key in self._written if key.ttl < _LASTING_SECONDS}
-        leader = await hosts.start()
-        assert leader.node is not None
-        space = cluster_state(leader.node).namespaces["keys"]
-        if kept := ending & space.records.keys():
-            raise InvariantError(f"removal: {sorted(kept)} are still stored")
-        hosts.seen["eviction"] += space.evictions
-        for host in hosts.all:
-            await self._read_all(host)
-        leader.spawn(leader.node.cache.set("last", 1))
-        await hosts.equal_state(cluster_state)
-
     async def run(self, events: tuple[str, ...], *, is_new: bool) -> None:
         """Let each event happen once, in a random order."""
         if is_new:
@@ -215,7 +231,8 @@ class _Run:
         for event in self._rng.sample(events, len(events)):
             await self._happen(event)
             await self._serve()
-        await self._check_end()
+        await self._pass(self.quiet_seconds, is_busy=False)
+        await self.check_end()
 
 
 def simulate_cache(

@@ -61,6 +61,12 @@ class Key:
         self.acknowledged = now
         self.known_since.setdefault(process, now)
 
+    def forget_since(self, time: float) -> None:
+        """Forget the answers that a restored backup of that time may have undone."""
+        if self.acknowledged >= time:
+            self.acknowledged = math.inf
+        self.misses = [miss for miss in self.misses if miss.ended < time]
+
     def on_read(self, read: Read, seen: Counter[str]) -> None:
         """Check an answer, and count it.
 

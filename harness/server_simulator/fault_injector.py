@@ -13,7 +13,7 @@ from typing import Any
 
 from harness import failed_runs
 from harness.invariants import InvariantError
-from harness.server_simulator.disk import DiskStore
+from harness.server_simulator.disk import Disk, DiskStore
 from harness.server_simulator.loop import Process, VirtualLoop
 from harness.server_simulator.member import Member, NodeMember
 from harness.server_simulator.network import VirtualNetwork
@@ -24,6 +24,23 @@ from rafthttp.raft.raft import Raft
 from rafthttp.raft.types import ServerID, State
 
 _CALL_SECONDS = 0.3
+_MEMBERS_MIN = {"clog": 2, "split": 2, "cut_one_way": 2, "reset": 2, "bridge": 3}
+
+
+def impair_network(network: VirtualNetwork, faults: Faults) -> None:
+    """Set the faults that may hit any message."""
+    network.latency_max = faults.latency_ns_max / 1e9
+    network.delay_chance = faults.delay_chance
+    network.reset_chance = faults.drop_chance / 10
+    network.refuse_chance = faults.drop_chance
+
+
+def impair_disk(disk: Disk, faults: Faults) -> None:
+    """Set the faults that may hit any write."""
+    disk.busy_max = faults.fsync_ns_max / 1e9
+    disk.slow_chance = faults.slow_fsync_chance
+    disk.torn_chance = faults.torn_write_chance
+    disk.snapshot_failure_chance = faults.snapshot_failure_chance
 
 
 class FaultInjector:
@@ -107,7 +124,8 @@ class FaultInjector:
         for name, rate, action in self._actions:
             at -= rate
             if at < 0:
-                if action() and name:
+                is_possible = len(self._members) >= _MEMBERS_MIN.get(name, 1)
+                if is_possible and action() and name:
                     self._seen[name] += 1
                     failed_runs.record(self._loop.now, "injected", name)
                 break

@@ -14,8 +14,8 @@ import io
 import random
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Generator
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from itertools import count
 from typing import Any, Final
@@ -26,6 +26,7 @@ from harness.server_simulator.cache import CLOCKS, cluster_state
 from harness.server_simulator.local_reads_ledger import BUSY, CALM, KEYS, NAMESPACES, SMALL, Ledger
 from harness.server_simulator.loop import PROCESS, VirtualLoop
 from harness.server_simulator.runs import simulated
+from harness.server_simulator.work import CALL_ERRORS, Work
 from harness.simulator.faults import Faults
 from rafthttp import Node, RaftError, StateMachine, command
 from rafthttp.features.cache.handles import AsyncCache
@@ -105,30 +106,60 @@ async def _call(node: Node, function: Callable[..., None], *args: object) -> Non
     await node._typed.cluster.call_within(1.0, function, *args)
 
 
-class _Run:
-    """The application and its faults."""
+class LocalReads(Work):
+    """A few keys that every process reads from its host's table, and writes."""
 
-    def __init__(self, loop: VirtualLoop, rng: random.Random, clock: str, servers: int) -> None:
-        self.hosts = _DriftingHosts(loop, rng, self._program, self._work, servers)
-        self.ledger = Ledger(loop, self.hosts.seen)
-        self._loop, self._rng, self._clock = loop, rng, clock
-        self._wrong = rng.choice(self.hosts.all)
+    def __init__(self, hosts: Hosts) -> None:
+        super().__init__(hosts)
+        self.ledger = Ledger(hosts.loop, hosts.seen)
         self._numbers = count(1)
-        self._is_writing = False
-        for host in self.hosts.all:
-            host.config = replace(host.config, trailing_logs=0)
 
-    # -- the application
+    @contextmanager
+    def observe(self) -> Generator[None]:
+        """Read all tables after each entry, and at short intervals."""
+        apply = applier.Applier._apply
 
-    def _program(self, host: Host) -> Node:
-        node = self.ledger.nodes[PROCESS.get()] = host.new_node(Tally)
-        return node
+        def apply_and_check(applying: applier.Applier, ends: float) -> None:
+            apply(applying, ends)
+            if self._loop.running_process in self.ledger.nodes:  # not in a separate cluster
+                self.ledger.on_applied(applying.applied)
 
-    async def _work(self, _host: Host, node: Node) -> None:
+        self._keep_reading_tables()
+        with (
+            mock.patch.object(applier, "_BATCH_ENTRIES", 1),
+            mock.patch.object(applier.Applier, "_apply", apply_and_check),
+        ):
+            yield
+
+    def look(self) -> None:
+        """See `Work`."""
+        if self.ledger.failure is not None:
+            raise self.ledger.failure
+
+    async def prepare(self) -> None:
+        """Let all hosts have a lease and a full table."""
+        await self._overwrite(await self.hosts.start())
+        await self._fill_tables()
+
+    def on_restored(self, index: int) -> None:
+        """See `Work`."""
+        self.ledger.restore(index)
+
+    async def check_end(self) -> None:
+        """Check that all hosts get a lease again."""
+        await self._fill_tables()
+
+    def declare(self, host: Host, node: Node) -> None:
+        """See `Work`."""
+        self.ledger.nodes[PROCESS.get()] = node
+
+    async def use(self, host: Host, node: Node) -> None:
+        """See `Work`."""
+
         async def repeat(step: Callable[[Node], Awaitable[None]], seconds_max: float) -> None:
             while True:
-                await asyncio.sleep(self._rng.uniform(0, seconds_max))
-                with suppress(RaftError):
+                await asyncio.sleep(self._rng.uniform(0, seconds_max * self.hosts.pause_factor))
+                with suppress(*CALL_ERRORS):
                     await step(node)
 
         reader = node._reader()
@@ -161,7 +192,7 @@ class _Run:
             cache.clear: 1,
             lambda: self._move_clock(node): 4,
         }
-        if self._is_writing:
+        if self.is_busy:
             await rng.choices(list(steps), list(steps.values()))[0]()
             self.hosts.seen["write"] += 1
 
@@ -173,13 +204,11 @@ class _Run:
 
     async def _move_clock(self, node: Node) -> None:
         """Write an entry that names no shared key."""
-        await (node.cache.incr("counter") if self._rng.random() < 0.5 else node.publish("news", 1))
+        await (node.cache.incr("counter") if self._rng.random() < 0.5 else node.publish("time", 1))
 
     def _keep_reading_tables(self) -> None:
         self.ledger.read_tables()
-        self._loop.at(self._loop.now + 0.02, self._keep_reading_tables)
-
-    # -- parts of events
+        self._loop.at(self._loop.now + 0.02 * self.hosts.pause_factor, self._keep_reading_tables)
 
     async def _try(self, host: Host, work: Callable[[Node], Awaitable[object]]) -> bool:
         async def attempt(node: Node) -> bool:
@@ -195,11 +224,28 @@ class _Run:
 
     async def _fill_tables(self) -> None:
         def are_full() -> bool:
-            if self.ledger.failure is not None:
-                raise self.ledger.failure
+            self.look()
             return all(has_hit(self._loop, host, CALM, KEYS) for host in self.hosts.all)
 
         await self.hosts.until(are_full, "all hosts read their tables")
+
+
+class _Run(LocalReads):
+    """Local reads alone, with their faults."""
+
+    def __init__(self, loop: VirtualLoop, rng: random.Random, clock: str, servers: int) -> None:
+        super().__init__(_DriftingHosts(loop, rng, self._program, self.use, servers))
+        self._clock = clock
+        self._wrong = rng.choice(self.hosts.all)
+        for host in self.hosts.all:
+            host.config = replace(host.config, trailing_logs=0)
+
+    def _program(self, host: Host) -> Node:
+        node = host.new_node(Tally)
+        self.declare(host, node)
+        return node
+
+    # -- parts of events
 
     async def _back_up(self, host: Host) -> tuple[Any, bytes]:
         await self._try(host, lambda node: node.raft.snapshot())
@@ -343,22 +389,18 @@ class _Run:
         """Let each event happen once, in a random order."""
         hosts, wrong = self.hosts, self._wrong
         right = wrong.date_error
-        self._keep_reading_tables()
         await hosts.start()
         for event in self._rng.sample(events, len(events)):
-            assert wrong.process is not None
-            error = right + self._rng.choice(CLOCKS[self._clock])
-            wrong.date_error = wrong.process.date_error = error
-            await self._overwrite(await hosts.start())
-            await self._fill_tables()
-            self._is_writing = True
+            wrong.set_date_error(right + self._rng.choice(CLOCKS[self._clock]))
+            await self.prepare()
+            self.is_busy = True
             await asyncio.sleep(0.3)
             await self._fill_tables()
             # Other writes can hide a bug: the event's entry would wait behind theirs.
-            self._is_writing = event == "faults" or self._rng.random() < 0.5
+            self.is_busy = event == "faults" or self._rng.random() < 0.5
             leader = await hosts.start()
             await getattr(self, event)(leader, self._other(leader))
-            self._is_writing = False
+            self.is_busy = False
             hosts.cut_off()
             await hosts.start()
             await self._fill_tables()
@@ -366,7 +408,7 @@ class _Run:
         assert leader.node is not None
         leader.spawn(leader.node.call(Tally.add))
         await hosts.equal_state(cluster_state)
-        await self._fill_tables()
+        await self.check_end()
 
 
 def simulate_local_reads(
@@ -384,18 +426,9 @@ def simulate_local_reads(
         InvariantError: a promise of local reads is broken.
     """
     rng = random.Random(seed)  # noqa: S311 - histories must repeat
-    apply = applier.Applier._apply
-
-    def apply_and_check(self: applier.Applier, ends: float) -> None:
-        apply(self, ends)
-        run.ledger.on_applied(self.applied)
-
     call = f"local_reads.simulate_local_reads({seed}, {clock!r}, {events}, {servers})"
-    with (
-        simulated(rng, call) as loop,
-        mock.patch.object(applier, "_BATCH_ENTRIES", 1),
-        mock.patch.object(applier.Applier, "_apply", apply_and_check),
-    ):
+    with simulated(rng, call) as loop:
         run = _Run(loop, rng, clock, servers)
-        loop.run(run.run(events))
+        with run.observe():
+            loop.run(run.run(events))
     return run.hosts.seen

@@ -23,7 +23,7 @@ from typing import Final, NamedTuple
 from harness.invariants import InvariantError
 from harness.server_simulator.cache import cluster_state
 from harness.server_simulator.cache_ledger import SLACK_SECONDS
-from harness.server_simulator.loop import PROCESS, Process, VirtualLoop
+from harness.server_simulator.loop import Process, VirtualLoop
 from rafthttp import Node
 from rafthttp.features.cache.arguments import decode_value
 from rafthttp.features.cache.local import table
@@ -69,7 +69,7 @@ class Ledger:
 
     def on_applied(self, index: int) -> None:
         """Note that the running process has applied one entry."""
-        process = PROCESS.get()
+        process = self._loop.running_process
         self._applied[process] = index
         if index <= self.versions[-1].log_index:
             return
@@ -82,6 +82,11 @@ class Ledger:
                     self._deadlines_ns[value] = deadline_of(record)
         self.versions.append(version)
         self.read_tables()
+
+    def restore(self, index: int) -> None:
+        """Forget the versions behind a backup, and the old cluster, whose workers have stopped."""
+        self.versions = [version for version in self.versions if version.log_index <= index]
+        self.readers.clear()
 
     def read_tables(self) -> None:
         """Read each key on each host, as a worker would."""

@@ -18,9 +18,10 @@ from harness.server_simulator.application import RATE_ERROR_MAX, Host, Hosts
 from harness.server_simulator.loop import VirtualLoop
 from harness.server_simulator.run import TIMEOUT
 from harness.server_simulator.runs import simulated
-from harness.server_simulator.task_faults import InjectedError, TaskFaults
+from harness.server_simulator.task_faults import TaskFaults
+from harness.server_simulator.work import CALL_ERRORS, Work
 from harness.simulator.faults import Faults
-from rafthttp import Lock, Node, RaftError, StateMachine, command
+from rafthttp import Lock, Node, StateMachine, command
 
 _TTL_SECONDS: Final = 1.0
 _USE_SECONDS: Final = 0.01
@@ -61,25 +62,41 @@ class _Use(NamedTuple):
     time: float
 
 
-class _Run:
-    """The application, its faults and its checks."""
+class _Holding(Work):
+    """Work that holds locks, each of which must have one holder."""
 
-    def __init__(self, loop: VirtualLoop, rng: random.Random) -> None:
-        self.hosts = Hosts(loop, rng, self._program, self._compete)
-        self._loop, self._rng = loop, rng
-        self._task_faults = TaskFaults(loop, rng, self.hosts.all, self.hosts.seen)
+    def __init__(self, hosts: Hosts) -> None:
+        super().__init__(hosts)
         self._last: dict[str, _Use] = {}
-        self._holders: set[str] = set()
-        self._is_long = False
-        """Whether the next block must outlast its ttl."""
-        self._overlaps: list[str] = []
+
+    async def _use(self, host: Host, lock: Lock, seconds: float) -> None:
+        """Use a lock. After a pause, one use may come too late, and `lock.lost` must say so."""
+        late = 0
+        for _ in range(round(seconds / _USE_SECONDS)):
+            last = self._last.get(lock.name)
+            if last is None or lock.fence > last.fence or (lock.fence, host) == last[:2]:
+                self._last[lock.name] = _Use(lock.fence, host, self._loop.now)
+            elif (late := late + 1) > 1 or not lock.lost:
+                self._fail(f"two holders: {host.id} uses {lock} after {last.host.id} took it")
+            await asyncio.sleep(_USE_SECONDS)
+
+
+class Jobs(_Holding):
+    """A job that is retried, one that is not, and one that runs once."""
+
+    def __init__(self, hosts: Hosts) -> None:
+        super().__init__(hosts)
         self._written: set[str] = set()
         self._reminders: Counter[datetime] = Counter()
         self._imports = 0
-        self._has_wrong_dates = rng.random() < 0.5
+        self.on_backup()
 
-    def _program(self, host: Host) -> Node:
-        node = host.new_node(Reports)
+    def state_class(self, host: Host) -> type[StateMachine]:
+        """See `Work`."""
+        return Reports
+
+    def declare(self, host: Host, node: Node) -> None:
+        """See `Work`."""
 
         async def report(lock: Lock, due: datetime) -> None:
             await node.call_once(str(due), Reports.write, str(due))
@@ -96,29 +113,81 @@ class _Run:
         node.job(every=2, ttl=_TTL_SECONDS)(report)
         node.job(every=2, ttl=_TTL_SECONDS, retry=False)(remind)
         node.job(once=True, ttl=_TTL_SECONDS)(import_data)
-        return node
 
-    async def _compete(self, host: Host, node: Node) -> None:
+    async def prepare(self) -> None:
+        """Let the job run that runs once, because a fault would rightly repeat it."""
+        await self.hosts.until(lambda: self._imports, "the job runs that runs once")
+
+    def on_backup(self) -> None:
+        """See `Work`."""
+        self._written_at_backup = self._written.copy()
+        self._reminders_at_backup = self._reminders.copy()
+
+    def on_restored(self, index: int) -> None:
+        """See `Work`."""
+        self._written = self._written_at_backup.copy()
+        self._reminders = self._reminders_at_backup.copy()
+
+    async def check_end(self) -> None:
+        """See `Work`."""
+        acknowledged = set(self._written)
+        await self.hosts.until(lambda: self._written - acknowledged, "the scheduled job runs again")
+        state = await self.hosts.equal_state()
+        if not acknowledged <= set(state.written) or set(state.written.values()) != {1}:
+            raise InvariantError(f"jobs: not each run had its effect once: {state.written}")
+        if self._imports != 1:
+            raise InvariantError(f"jobs: a job with once=True ran {self._imports} times")
+        if any(count > 1 for count in self._reminders.values()):
+            raise InvariantError(f"jobs: a run with retry=False was repeated: {self._reminders}")
+
+
+class Locks(_Holding):
+    """All servers compete for one lock. Its fences must also rise across a restore."""
+
+    def __init__(self, hosts: Hosts) -> None:
+        super().__init__(hosts)
+        self._holders: set[str] = set()
+        self._is_long = False
+        """Whether the next block must outlast its ttl."""
+
+    async def use(self, host: Host, node: Node) -> None:
+        """See `Work`."""
         while True:
             try:
                 async with node.lock("x", ttl=_TTL_SECONDS) as lock:
                     self._holders.add(host.id)
-                    seconds = self._rng.choice((0.05, 0.5, 3.0))
+                    seconds = self._rng.choice((0.05, 0.5, 3.0)) if self.is_busy else 0.05
                     await self._use(host, lock, 4.0 if self._is_long else seconds)
-            except (RaftError, InjectedError) as error:  # a task may pass its error to a caller
+            except CALL_ERRORS as error:
                 self.hosts.seen[type(error).__name__] += 1
-                await asyncio.sleep(_USE_SECONDS)
+                await asyncio.sleep(_USE_SECONDS * self.hosts.pause_factor)
 
-    async def _use(self, host: Host, lock: Lock, seconds: float) -> None:
-        """Use a lock. After a pause, one use may come too late, and `lock.lost` must say so."""
-        late = 0
-        for _ in range(round(seconds / _USE_SECONDS)):
-            last = self._last.get(lock.name)
-            if last is None or lock.fence > last.fence or (lock.fence, host) == last[:2]:
-                self._last[lock.name] = _Use(lock.fence, host, self._loop.now)
-            elif (late := late + 1) > 1 or not lock.lost:
-                self._overlaps.append(f"{host.id} uses {lock} after {last.host.id} took it")
-            await asyncio.sleep(_USE_SECONDS)
+    async def check_end(self) -> None:
+        """Check that each server gets the lock again."""
+        self._holders.clear()
+        await self.hosts.until(
+            lambda: len(self._holders) == len(self.hosts.all), "each server has taken the lock"
+        )
+
+
+class _Run(Locks):
+    """Locks and jobs alone, with their faults."""
+
+    def __init__(self, loop: VirtualLoop, rng: random.Random) -> None:
+        super().__init__(Hosts(loop, rng, self._program, self.use))
+        self.is_busy = True
+        self._jobs = Jobs(self.hosts)
+        self._task_faults = TaskFaults(loop, rng, self.hosts.all, self.hosts.seen)
+        self._has_wrong_dates = rng.random() < 0.5
+
+    def _program(self, host: Host) -> Node:
+        node = host.new_node(Reports)
+        self._jobs.declare(host, node)
+        return node
+
+    def look(self) -> None:
+        super().look()
+        self._jobs.look()
 
     async def _next_use(self, but: Host | None = None) -> _Use:
         begin = self._loop.now
@@ -161,16 +230,8 @@ class _Run:
         kinds = [kind for kind in self._task_faults.kinds(holder) if "lock" in kind.lower()]
         assert kinds, "a task renews the lock"
         await self._task_faults.again_and_again(holder, kinds, 3 * _TTL_SECONDS)
-        self._check_holders()
+        self.look()
         await self._task_faults.restart_unhealthy()
-
-    async def _check_recovered(self) -> None:
-        """Check that each server, once it passes its probes, gets the lock again."""
-        await self._task_faults.restart_unhealthy()
-        self._holders.clear()
-        await self.hosts.until(
-            lambda: len(self._holders) == len(self.hosts.all), "each server has taken the lock"
-        )
 
     async def run(self) -> None:
         """Run all phases."""
@@ -178,30 +239,17 @@ class _Run:
         for host, years in zip(hosts.all, self._rng.sample((-1, 0, 1), 3), strict=True):
             host.date_error += years * _YEAR_SECONDS * self._has_wrong_dates
             host.start()
-        await hosts.until(lambda: self._imports, "the job runs that runs once")
+        await self._jobs.prepare()
         for fault in self._rng.sample(("kill", "pause", "partition"), 3):
             await self._lose_holder(fault)
         await self._break_tasks_of_holder()
         faults = hosts.inject(_FAULTS, pause_seconds_min=_TTL_SECONDS / 2)
         await self._task_faults.at_random(_FAULTS_SECONDS, _TASK_FAULT_RATE)
         faults.stop()
-        await self._check_recovered()
-        written = set(self._written)
-        await hosts.until(lambda: self._written - written, "the scheduled job runs again")
-        self._check(await hosts.equal_state(), written)
-
-    def _check_holders(self) -> None:
-        if self._overlaps:
-            raise InvariantError(f"two holders: {self._overlaps[0]}")
-
-    def _check(self, state: Reports, acknowledged: set[str]) -> None:
-        self._check_holders()
-        if not acknowledged <= set(state.written) or set(state.written.values()) != {1}:
-            raise InvariantError(f"jobs: not each run had its effect once: {state.written}")
-        if self._imports != 1:
-            raise InvariantError(f"jobs: a job with once=True ran {self._imports} times")
-        if any(count > 1 for count in self._reminders.values()):
-            raise InvariantError(f"jobs: a run with retry=False was repeated: {self._reminders}")
+        await self._task_faults.restart_unhealthy()
+        await self.check_end()
+        await self._jobs.check_end()
+        self.look()
 
 
 def simulate_locks(seed: int) -> Counter[str]:

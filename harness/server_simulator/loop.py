@@ -168,6 +168,11 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         finally:
             self._current = current
 
+    @property
+    def running_process(self) -> Process:
+        """The process whose callback runs, also if a command has scheduled it."""
+        return self._process_of(None)
+
     def _process_of(self, context: Context | None) -> Process:
         """Return the owner of a new callback. Commands run in a context without `PROCESS`."""
         current = self._current

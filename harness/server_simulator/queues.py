@@ -2,17 +2,16 @@
 
 Every process enqueues tasks, directly and from a command, runs them, publishes and subscribes.
 Servers are killed, paused and cut off for longer than a lease, and then at random. At last, a task
-kills each process that runs it. Times are the true ones.
+kills each process that runs it. Times are the true ones. `broadcasts` has further rules.
 
 | name | rule |
 |---|---|
 | lost | Each accepted task runs to its end. |
-| lease | Apart from retries, a message is handed out again only after its consumer's lease. |
+| lease | Apart from retries and stops, a message is handed out again only after its lease. |
+| again | No replay puts a message that has run into another queue. |
 | together | The tasks that commands have enqueued are those of the changes in the state. |
 | early | With right clocks, no task begins earlier than the clocks are apart. |
 | dead letters | The task that kills its process is the only dead letter. |
-| order | Subscribers get broadcasts in one order, and none twice. |
-| gap | A subscriber gets each broadcast, or a notice of the gap that has it. |
 | idle | A consumer without messages writes only its renewals. |
 | states | All copies are equal. |
 """
@@ -21,26 +20,31 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
+from dataclasses import dataclass
 from itertools import count
-from typing import Final
+from typing import Final, NamedTuple
 from unittest import mock
 
 from harness.invariants import InvariantError
-from harness.server_simulator.application import Host
+from harness.server_simulator.application import Host, Hosts
+from harness.server_simulator.broadcasts import Broadcasts
 from harness.server_simulator.cache import CLOCKS, SlowHosts, cluster_state
-from harness.server_simulator.loop import PROCESS, Process, VirtualLoop
+from harness.server_simulator.loop import Process, VirtualLoop
+from harness.server_simulator.outages import cause_outage
 from harness.server_simulator.runs import simulated
+from harness.server_simulator.work import CALL_ERRORS, Work
 from harness.simulator.faults import Faults
-from rafthttp import MissedBroadcastsError, Node, RaftError, StateMachine, command
+from rafthttp import Node, StateMachine, command
 from rafthttp.features.locks.claims import read_clock
 from rafthttp.features.locks.leases import RENEWALS
 from rafthttp.features.queues import runner
 from rafthttp.features.queues.consumer import Consumer, Delivery
 
 EVENTS: Final = ("kill", "pause", "partition", "faults", "restart of all")
+TASK: Final = "work"
 _TTL_SECONDS: Final = 2.0
 _FAULTS_SECONDS: Final = 4.0
 _POISON: Final = "poison"
@@ -56,68 +60,116 @@ _FAULTS: Final = Faults(
 )
 
 
-class Shop(StateMachine):
+@dataclass(frozen=True)
+class Tax:
+    """A constant. Lines share it, until a snapshot gives the older ones an object of their own."""
+
+    percent: int
+
+
+@dataclass
+class Line:
+    """An order in the state."""
+
+    text: str
+    tax: Tax = Tax(19)
+
+
+class Cart(StateMachine):
     """Orders, each of which has a task."""
 
-    orders: list[str]
+    lines: list[Line]
 
     @command
-    def order(self, texts: list[str], delay: float) -> None:
+    def add_lines(self, texts: list[str], delay: float, passes_objects: bool) -> None:
         """Add orders, and enqueue their tasks."""
         for text in texts:
-            self.orders.append(text)
-            self.enqueue("work", text, delay=delay)
+            self.lines.append(Line(text))
+            lines = [self.lines[0], self.lines[-1]] if passes_objects else []
+            self.enqueue(self.task_for(text), text, lines, delay=delay)
+
+    def task_for(self, text: str) -> str:
+        """Return the name of an order's task, which a release may change."""
+        return TASK
 
 
-class _Run:
-    """The application, its faults and its checks."""
+class _Holder(NamedTuple):
+    """The last delivery of a message."""
 
-    def __init__(self, loop: VirtualLoop, rng: random.Random, clock: str) -> None:
-        self.hosts = SlowHosts(loop, rng, self._program, self._use)
-        self._loop, self._rng, self._clock = loop, rng, clock
-        self._wrong = rng.choice(self.hosts.all)
+    delivery: Delivery
+    consumer: Consumer
+    process: Process
+
+
+class Tasks(Work):
+    """Tasks that every process enqueues and runs.
+
+    Attributes:
+        kinds: how processes enqueue: an `order` by a command, and a `task` directly.
+        passes_objects: whether a command gives its task objects of the state.
+        has_right_clocks: whether all dates are right throughout the run.
+    """
+
+    def __init__(self, hosts: Hosts) -> None:
+        super().__init__(hosts)
+        self.kinds = ["order", "task"]
+        self.passes_objects = False
+        self.has_right_clocks = True
+        self._began = self._loop.now
         self._numbers = count()
-        self._is_busy = False
         self._due: dict[str, float] = {}
         self._accepted: set[str] = set()
+        self._backed_up: set[str] = set()
+        self._maybe_undone: set[str] = set()
         self._begun: Counter[str] = Counter()
         self._done: set[str] = set()
-        self._holders: dict[int, tuple[Delivery, Process]] = {}
-        self._published: set[tuple[int, str]] = set()
-        self._starts: dict[Host, int] = {}
-        self._heard: defaultdict[Host, list[tuple[int, str | None]]] = defaultdict(list)
-        self._failure: InvariantError | None = None
+        self._holders: dict[int, _Holder] = {}
 
-    def _fail(self, text: str) -> None:
-        """Keep a failure, which a server would take for an error of its task."""
-        self._failure = self._failure or InvariantError(text)
+    def observe(self) -> AbstractContextManager[object]:
+        """See `Work`."""
+        return mock.patch.object(runner, "Consumer", self._consumer)
 
-    # -- the application
-
-    def consumer(self, take: Callable[[Delivery], object]) -> Consumer:
+    def _consumer(self, take: Callable[[Delivery], object]) -> Consumer:
         """Return a consumer with a short lease, whose deliveries are checked."""
 
         def checked(delivery: Delivery) -> None:
             if delivery.message in self._holders:
-                before, process = self._holders[delivery.message]
-                is_retry = delivery.attempts > before.attempts
-                self.hosts.seen["retry" if is_retry else "repetition"] += 1
-                has_lease = process.context.copy().run(read_clock) < before.life.valid_until
-                if not is_retry and (has_lease or delivery.losses <= before.losses):
-                    self._fail(f"lease: {process.name} has {before}, and another has {delivery}")
-            self._holders[delivery.message] = delivery, PROCESS.get()
+                self._check_handed_again(self._holders[delivery.message], delivery)
+            holder = _Holder(delivery, consumer, self._loop.running_process)
+            self._holders[delivery.message] = holder
             take(delivery)
 
-        return Consumer(checked, ttl=_TTL_SECONDS)
+        consumer = Consumer(checked, ttl=_TTL_SECONDS)
+        return consumer
 
-    def _program(self, host: Host) -> Node:
-        node = host.new_node(Shop)
+    def _check_handed_again(self, holder: _Holder, delivery: Delivery) -> None:
+        before, consumer, process = holder
+        if delivery.queue != before.queue:
+            self._fail(
+                f"again: {before.body!r} has run in {before.queue}, and now in {delivery.queue}"
+            )
+        is_retry = delivery.attempts > before.attempts
+        self.hosts.seen["retry" if is_retry else "repetition"] += 1
+        is_stopping = not consumer._wish[1]
+        has_left = consumer._leaves or before.life.deaf_seconds >= _TTL_SECONDS
+        has_returned = is_stopping and before.number not in before.life.held
+        if is_retry or has_left or has_returned:
+            return
+        has_lease = self._loop.with_clock_of(process, read_clock) < before.life.valid_until
+        if has_lease or (delivery.losses <= before.losses and not is_stopping):
+            self._fail(f"lease: {process.name} has {before}, and another has {delivery}")
 
-        async def work(text: str) -> None:
-            self._begun[text] += 1
-            early = self._due[text] - self._loop.now
-            if self._clock == "right" and early > self._skew():
-                self._fail(f"early: {text} begins {early:.3f} s before its time")
+    def state_class(self, host: Host) -> type[StateMachine]:
+        """See `Work`."""
+        return Cart
+
+    def declare(self, host: Host, node: Node) -> None:
+        """See `Work`."""
+        self._declare(host, node, TASK)
+
+    def _declare(self, host: Host, node: Node, name: str) -> None:
+        async def work(text: str, lines: list[Line]) -> None:
+            self._on_begun(name, text, lines)
             if text.endswith(_POISON):
                 self._loop.at(self._loop.now + 0.05, host.crash)
                 await asyncio.Event().wait()
@@ -126,99 +178,54 @@ class _Run:
                 raise RuntimeError("the first attempt fails")
             self._done.add(text)
 
-        node.task(name="work", concurrency=30)(work)
-        return node
+        node.task(name=name, concurrency=30)(work)
 
-    async def _use(self, host: Host, node: Node) -> None:
-        await asyncio.gather(self._produce(node), self._subscribe(host, node))
+    def _on_begun(self, name: str, text: str, lines: list[Line]) -> None:
+        self._begun[text] += 1
+        early = self._due[text] - self._loop.now
+        if self.has_right_clocks and early > self._skew():
+            self._fail(f"early: {text} begins {early:.3f} s before its time")
+        if lines and lines[-1] != Line(text):
+            self._fail(f"together: {name} gets {lines} for {text}")
 
-    async def _produce(self, node: Node) -> None:
+    async def use(self, host: Host, node: Node) -> None:
+        """See `Work`."""
         while True:
-            await asyncio.sleep(self._rng.uniform(0, 0.8))
-            kind = self._rng.choice(("order", "task", "broadcast"))
-            text, delay = f"{kind} {next(self._numbers)}", self._rng.choice((0, 0, 0.4, 2.5))
-            if not self._is_busy:
+            await asyncio.sleep(self._rng.uniform(0, 1.2))
+            if not self.is_busy or not self.kinds:
                 continue
+            kind = self._rng.choice(self.kinds)
+            text = f"{kind} {next(self._numbers)}"
+            delay = self._rng.choice((0, 0, 0.4, 2.5))
             self._due[text] = self._loop.now + delay
-            with suppress(RaftError):
-                if kind == "broadcast":
-                    self._published.add((await node.publish("news", text), text))
-                    continue
+            with suppress(*CALL_ERRORS):
                 if kind == "order":
-                    await node.call(Shop.order, [text], delay)
+                    await node.call(Cart.add_lines, [text], delay, self.passes_objects)
                 else:
-                    await node.enqueue("work", text, delay=delay)
+                    await node.enqueue(TASK, text, [], delay=delay)
                 self._accepted.add(text)
 
-    async def _subscribe(self, host: Host, node: Node) -> None:
-        """Go on where the last process of this host has ended."""
-        heard = self._heard[host]
-        while True:
-            after = heard[-1][0] if heard else self._starts.get(host)
-            with suppress(RaftError):
-                async with node.subscribe("news", str, after=after) as news:
-                    self._starts.setdefault(host, news.index)
-                    while True:
-                        try:
-                            text = await anext(news)
-                        except MissedBroadcastsError:
-                            text = None
-                        self.hosts.seen["broadcast" if text else "gap"] += 1
-                        heard.append((news.index, text))
-            await asyncio.sleep(0.1)
+    def on_backup(self) -> None:
+        """See `Work`."""
+        self._backed_up = set(self._accepted)
 
-    # -- faults
+    def on_restored(self, index: int) -> None:
+        """See `Work`."""
+        self._accepted = set(self._backed_up)
+        self._maybe_undone |= self._due.keys() - self._accepted
+        self._holders.clear()
 
     def _skew(self) -> float:
-        """Return how far the times of day are apart. Even right ones are, by under a second."""
+        """Return how far the times of day may have been apart. Even right ones differ a little."""
         dates = [self._loop.now * one._rate + one.date_error for one in self.hosts.all]
-        return max(dates) - min(dates) + 0.001
-
-    def _set_clock(self) -> None:
-        self._wrong.date_error = self._rng.choice(CLOCKS[self._clock])
-        if self._wrong.process is not None:
-            self._wrong.process.date_error = self._wrong.date_error
+        drift = 2 * self.hosts.rate_error_max * (self._loop.now - self._began)
+        return max(dates) - min(dates) + drift + 0.001
 
     async def _pass(self, seconds: float) -> None:
-        ends = self._loop.now + seconds
-        while self._loop.now < ends:
-            await asyncio.sleep(0.25)
-            if self._failure is not None:
-                raise self._failure
-            if self._clock == "jumping" and self._rng.random() < 0.3:
-                self._set_clock()
+        await asyncio.sleep(seconds)
+        self.look()
 
-    async def _happen(self, event: str) -> None:
-        hosts = self.hosts
-        if event == "faults":
-            faults = hosts.inject(_FAULTS, pause_seconds_min=_TTL_SECONDS / 2)
-            await self._pass(_FAULTS_SECONDS)
-            faults.stop()
-            return
-        if event == "restart of all":
-            for host in hosts.all:
-                host.crash()
-            await self._pass(2 * _TTL_SECONDS)
-            return
-        victim = self._rng.choice(hosts.all)
-        others, process = [one for one in hosts.all if one is not victim], victim.process
-        assert process is not None
-        if event == "kill":
-            victim.crash(silent=self._rng.random() < 0.5)
-        elif event == "pause":
-            self._loop.pause(process)
-        else:
-            hosts.cut_off(victim)
-        await self._pass(2 * _TTL_SECONDS)
-        for host in others:  # so the victim may get a snapshot in place of broadcasts
-            assert host.raft is not None
-            with suppress(RaftError):
-                await hosts.run_in(host, host.raft.snapshot())
-        hosts.cut_off()
-        if process.paused:
-            self._loop.resume(process)
-
-    async def _drain(self) -> Node:
+    async def drain(self) -> Node:
         """Wait until no message waits, is delayed or is held, and return the leader's node."""
         for _ in range(60):
             await self._pass(1)
@@ -228,64 +235,96 @@ class _Run:
                 return node
         raise InvariantError(f"lost: these never end: {cluster_state(node).message_queues}")
 
-    async def _poison(self, node: Node) -> None:
-        """Enqueue the task that kills its process, amid others that share its consumers."""
+    async def poison(self) -> None:
+        """Run the task that kills its process, amid others that share its consumers."""
+        self.is_busy = False
+        node = await self.drain()
         texts = [f"order beside {number}" for number in range(12)]
         texts.insert(self._rng.randrange(len(texts)), f"order {_POISON}")
         self._due |= dict.fromkeys(texts, 0.0)
         self._accepted.update(texts)
         (host,) = (one for one in self.hosts.all if one.node is node)
-        host.spawn(node.call(Shop.order, texts, 0.0))
+        host.spawn(node.call(Cart.add_lines, texts, 0.0, False))
+        await self.drain()
+
+    async def check_end(self) -> None:
+        """See `Work`."""
+        node = await self.drain()
+        poisons = self._accepted & {f"order {_POISON}"}
+        dead = list(cluster_state(node).dead_letters.values())
+        if [_POISON.encode() in one.body for one in dead] != [True] * len(poisons):
+            raise InvariantError(f"dead letters: they are {dead}")
+        orders = sorted(line.text for line in node.state.lines)
+        undone = self._maybe_undone - set(orders)
+        tasks = sorted(text for text in self._begun.keys() - undone if text.startswith("order"))
+        if tasks != orders:
+            raise InvariantError(f"together: {tasks} ran for the orders {orders}")
+        if missing := self._accepted - self._done - poisons:
+            raise InvariantError(f"lost: {sorted(missing)} did not run")
+
+
+class _Run(Tasks):
+    """Tasks and broadcasts alone, with their faults."""
+
+    def __init__(self, loop: VirtualLoop, rng: random.Random, clock: str) -> None:
+        super().__init__(SlowHosts(loop, rng, self._program, self._use_both))
+        self.has_right_clocks = clock == "right"
+        self._broadcasts = Broadcasts(self.hosts)
+        self._clock = clock
+        self._wrong = rng.choice(self.hosts.all)
+
+    def _program(self, host: Host) -> Node:
+        node = host.new_node(Cart)
+        self.declare(host, node)
+        return node
+
+    async def _use_both(self, host: Host, node: Node) -> None:
+        await asyncio.gather(self.use(host, node), self._broadcasts.use(host, node))
+
+    def _set_clock(self) -> None:
+        self._wrong.set_date_error(self._rng.choice(CLOCKS[self._clock]))
+
+    async def _pass(self, seconds: float) -> None:
+        ends = self._loop.now + seconds
+        while self._loop.now < ends:
+            await super()._pass(0.25)
+            if self._clock == "jumping" and self._rng.random() < 0.3:
+                self._set_clock()
+
+    async def _happen(self, event: str) -> None:
+        if event == "faults":
+            faults = self.hosts.inject(_FAULTS, pause_seconds_min=_TTL_SECONDS / 2)
+            await self._pass(_FAULTS_SECONDS)
+            faults.stop()
+        else:
+            await cause_outage(self.hosts, event, lambda: self._pass(2 * _TTL_SECONDS))
 
     async def run(self, events: tuple[str, ...]) -> None:
         """Let each event happen once, in a random order."""
         hosts = self.hosts
         self._set_clock()
         await hosts.start()
-        self._is_busy = True
+        self.is_busy = True
+        self._broadcasts.is_busy = True
         for event in self._rng.sample(events, len(events)):
             await hosts.lead(self._rng.choice((self._wrong, *hosts.all)))
             await self._pass(1.5)
             await self._happen(event)
             await hosts.start()
-        self._is_busy = False
-        await self._poison(await self._drain())
-        self._check_tasks(node := await self._drain())
-        await self._check_idle(node)
-        self._check_broadcasts()
+        self._broadcasts.is_busy = False
+        await self.poison()
+        await self.check_end()
+        await self._check_idle(await self.drain())
+        await self._broadcasts.check_end()
         await hosts.equal_state(cluster_state)
 
-    # -- checks
-
-    def _check_tasks(self, node: Node) -> None:
-        dead = list(cluster_state(node).dead_letters.values())
-        if [_POISON.encode() in one.body for one in dead] != [True]:
-            raise InvariantError(f"dead letters: they are {dead}")
-        tasks = sorted(text for text in self._begun if text.startswith("order"))
-        if tasks != sorted(node.state.orders):
-            raise InvariantError(f"together: {tasks} ran for the orders {node.state.orders}")
-        if missing := self._accepted - self._done - {f"order {_POISON}"}:
-            raise InvariantError(f"lost: {sorted(missing)} did not run")
-
     async def _check_idle(self, node: Node) -> None:
-        await self._pass(_TTL_SECONDS)  # for the claims of dead processes to end
+        """Count entries while no clock jumps, because the members answer a jump with a poll."""
+        await asyncio.sleep(_TTL_SECONDS)  # for the claims of dead processes to end
         before = node.raft.last_index
-        await self._pass(_TTL_SECONDS)
+        await asyncio.sleep(_TTL_SECONDS)
         if (entries := node.raft.last_index - before) > len(self.hosts.all) * (RENEWALS + 1):
             raise InvariantError(f"idle: {entries} entries within one lease")
-
-    def _check_broadcasts(self) -> None:
-        known = self._published | {one for own in self._heard.values() for one in own if one[1]}
-        if not len(known) == len(dict(known)) == len({text for _, text in known}):
-            raise InvariantError(f"order: indexes and broadcasts do not match: {sorted(known)}")
-        for host, start in self._starts.items():
-            position = start
-            for index, text in [*self._heard[host], (1 << 62, "the end")]:
-                if index <= position:
-                    raise InvariantError(f"order: {host.id} got {index} after {position}")
-                if text and (missed := [one for one in known if position < one[0] < index]):
-                    raise InvariantError(f"gap: {host.id} has no notice of {sorted(missed)}")
-                position = index
 
 
 def simulate_queues(
@@ -304,6 +343,6 @@ def simulate_queues(
     rng = random.Random(seed)  # noqa: S311 - histories must repeat
     with simulated(rng, f"queues.simulate_queues({seed}, {clock!r}, {events})") as loop:
         run = _Run(loop, rng, clock)
-        with mock.patch.object(runner, "Consumer", run.consumer):
+        with run.observe():
             loop.run(run.run(events))
     return run.hosts.seen

@@ -14,7 +14,7 @@ from harness.invariants import InvariantError
 from harness.invariants.linearizable import check_clients
 from harness.server_simulator.clients import Clients
 from harness.server_simulator.disk import Disk
-from harness.server_simulator.fault_injector import FaultInjector
+from harness.server_simulator.fault_injector import FaultInjector, impair_disk, impair_network
 from harness.server_simulator.health import DISK, SLOW_SECONDS
 from harness.server_simulator.loop import VirtualLoop
 from harness.server_simulator.machine import COMMAND, Registers
@@ -49,6 +49,25 @@ _TERMS_PER_SECOND: Final = 150
 _SNAPSHOTS_PER_SECOND: Final = 600
 
 
+def draw_config(number: int, rng: random.Random, faults: Faults, timeout: float) -> Config:
+    """Return the settings of a server, which differ from those of others as `faults` allow."""
+    return Config(
+        server_id(number),
+        heartbeat_timeout=timeout,
+        election_timeout=timeout * (1 + rng.random() * faults.mixed_timeouts),
+        commit_timeout=0.005,
+        leader_lease_timeout=timeout * 0.6,
+        disk_timeout=timeout,
+        pre_vote=not (faults.mixed_pre_vote and rng.random() < 0.5),
+        fast_failover=not faults.lease_reads
+        and not (faults.mixed_fast_failover and rng.random() < 0.5),
+        lease_reads=faults.lease_reads,
+        trailing_logs=0 if faults.compact_to_tip else rng.choice((3, 20, 1000)),
+        append_entries_max=rng.choice((1, 2, 64)) if faults.mixed_batches else 8192,
+        inflight_appends_max=rng.choice((1, 2, 16)) if faults.mixed_batches else 64,
+    )
+
+
 class SimulatedCluster:
     """The servers, clients and faults of one run, made from one seed."""
 
@@ -74,26 +93,9 @@ class SimulatedCluster:
 
     def _member(self, number: int) -> Member:
         rng, faults = self.rng, self.faults
-        config = Config(
-            server_id(number),
-            heartbeat_timeout=TIMEOUT,
-            election_timeout=TIMEOUT * (1 + rng.random() * faults.mixed_timeouts),
-            commit_timeout=0.005,
-            leader_lease_timeout=TIMEOUT * 0.6,
-            disk_timeout=TIMEOUT,
-            pre_vote=not (faults.mixed_pre_vote and rng.random() < 0.5),
-            fast_failover=not faults.lease_reads
-            and not (faults.mixed_fast_failover and rng.random() < 0.5),
-            lease_reads=faults.lease_reads,
-            trailing_logs=0 if faults.compact_to_tip else rng.choice((3, 20, 1000)),
-            append_entries_max=rng.choice((1, 2, 64)) if faults.mixed_batches else 8192,
-            inflight_appends_max=rng.choice((1, 2, 16)) if faults.mixed_batches else 64,
-        )
+        config = draw_config(number, rng, faults, TIMEOUT)
         disk = Disk(self.loop, rng, self.seen)
-        disk.busy_max = faults.fsync_ns_max / 1e9
-        disk.slow_chance = faults.slow_fsync_chance
-        disk.torn_chance = faults.torn_write_chance
-        disk.snapshot_failure_chance = faults.snapshot_failure_chance
+        impair_disk(disk, faults)
         disk.on_busy = partial(self._on_disk_busy, f"10.0.0.{number + 1}")
         rate = 1 + (2 * rng.random() - 1) * faults.skew_ppm_max / 1e6
         member = NodeMember if self.kind == "node" else RaftMember
@@ -163,10 +165,7 @@ class SimulatedCluster:
         await self._settle("began")
         self.cluster_id = self.members[0].cluster_id
         faults, network = self.faults, self.network
-        network.latency_max = faults.latency_ns_max / 1e9
-        network.delay_chance = faults.delay_chance
-        network.reset_chance = faults.drop_chance / 10
-        network.refuse_chance = faults.drop_chance
+        impair_network(network, faults)
         heavy = self.ballast_bytes or self.clients.padding
         network.cuts = self.rng.choice(("whole", "mixed", "mixed" if heavy else "pieces"))
         network.window_bytes = self.rng.choice((4 << 10, 64 << 10))

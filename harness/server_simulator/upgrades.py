@@ -12,10 +12,11 @@ import asyncio
 import itertools
 import random
 from collections import Counter, deque
+from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import datetime
 from decimal import Decimal
-from typing import Final
+from typing import Any, Final
 from zoneinfo import ZoneInfo
 
 import pydantic
@@ -25,6 +26,8 @@ from harness.portraits import difference, portrait
 from harness.server_simulator.application import Host, Hosts
 from harness.server_simulator.loop import VirtualLoop
 from harness.server_simulator.runs import simulated
+from harness.server_simulator.task_faults import InjectedError
+from harness.server_simulator.work import Work
 from harness.simulator.faults import Faults
 from rafthttp import Node, Outcome, RaftError, StateMachine, command
 
@@ -112,30 +115,35 @@ class NewSeats(StateMachine):
         return 0
 
 
-class _Run:
-    """The application, its operator and its checks."""
+class Bookings(Work):
+    """Commands with users' types. `is_upgraded` returns whether a server has the new release."""
 
-    def __init__(self, loop: VirtualLoop, rng: random.Random) -> None:
-        self.hosts = Hosts(loop, rng, self._program, self._book_seats)
-        self._rng = rng
-        self._upgraded: set[str] = set()
+    def __init__(self, hosts: Hosts, is_upgraded: Callable[[Any], bool]) -> None:
+        super().__init__(hosts)
+        self._is_upgraded = is_upgraded
         self._seats = itertools.count()
         self._acknowledged: list[Booking] = []
+        self._backed_up: list[Booking] = []
         self._refused: set[int] = set()
 
-    def _program(self, host: Host) -> Node:
-        return host.new_node(NewSeats if host.id in self._upgraded else OldSeats)
+    def state_class(self, host: Host) -> type[StateMachine]:
+        """See `Work`."""
+        return NewSeats if self._is_upgraded(host) else OldSeats
 
-    async def _book_seats(self, _: Host, node: Node) -> None:
+    async def use(self, host: Host, node: Node) -> None:
+        """See `Work`."""
         while True:
             seat = next(self._seats)
             try:
-                self._acknowledged.append(await self._book(node, seat))
+                if self.is_busy:
+                    self._acknowledged.append(await self._book(node, seat))
+            except InjectedError:
+                pass  # the outcome is unknown
             except RaftError as error:
                 self.hosts.seen[type(error).__name__] += 1
                 if error.outcome is Outcome.DEFINITE:
                     self._refused.add(seat)
-            await asyncio.sleep(self._rng.uniform(0.01, 0.1))
+            await asyncio.sleep(self._rng.uniform(0.01, 0.1) * self.hosts.pause_factor)
 
     async def _book(self, node: Node, seat: int) -> Booking:
         at = datetime(2024, 10, 27, 2, seat % 60, fold=seat % 2, tzinfo=ZoneInfo("Europe/Berlin"))
@@ -150,6 +158,48 @@ class _Run:
         note = self._rng.choice(("", "", "window"))
         price = await node.call(NewSeats.book, seat, payment, at, note)
         return Booking(seat, price, payment, at, note)
+
+    def on_backup(self) -> None:
+        """See `Work`."""
+        self._backed_up = list(self._acknowledged)
+
+    def on_restored(self, index: int) -> None:
+        """See `Work`."""
+        self._acknowledged = list(self._backed_up)
+
+    async def check_end(self) -> None:
+        """See `Work`."""
+        acknowledged = list(self._acknowledged)
+        self._check(await self.hosts.equal_state(), acknowledged)
+
+    def _check(self, state: Any, acknowledged: list[Booking]) -> None:
+        self.hosts.seen["acknowledged"] = len(acknowledged)
+        booked = {booking.seat: booking for booking in state.bookings}
+        if len(booked) < len(state.bookings):
+            raise InvariantError("bookings: a command was applied twice")
+        for one in acknowledged:
+            expected: Booking | OldBooking = one
+            if isinstance(state, OldSeats):
+                expected = OldBooking(one.seat, one.price, one.payment, one.at)
+            if text := difference(portrait(booked.get(one.seat)), portrait(expected)):
+                raise InvariantError(f"bookings: {one} was acknowledged, but is changed {text}")
+        shared = [state.bookings, booked, deque(state.bookings, _RECENT_MAX)]
+        if text := difference(
+            portrait([state.bookings, state.by_seat, state.recent]), portrait(shared)
+        ):
+            raise InvariantError(f"bookings: the fields do not share them: {text}")
+        if applied := self._refused & set(booked):
+            raise InvariantError(f"bookings: refused, but applied: {applied}")
+
+
+class _Run(Bookings):
+    """The bookings alone, with their operator."""
+
+    def __init__(self, loop: VirtualLoop, rng: random.Random) -> None:
+        hosts = Hosts(loop, rng, lambda host: host.new_node(self.state_class(host)), self.use)
+        super().__init__(hosts, lambda host: host.id in self._upgraded)
+        self.is_busy = True
+        self._upgraded: set[str] = set()
 
     async def _change_release(self, host: Host) -> None:
         """Stop or kill a server, and start it with the other release."""
@@ -180,24 +230,7 @@ class _Run:
             lambda: {booking.price for booking in self._acknowledged} == {0, 10, 12},
             "the new rule and the new command are active",
         )
-        acknowledged = list(self._acknowledged)
-        self._check(await hosts.equal_state(), acknowledged)
-
-    def _check(self, state: NewSeats, acknowledged: list[Booking]) -> None:
-        self.hosts.seen["acknowledged"] = len(acknowledged)
-        booked = {booking.seat: booking for booking in state.bookings}
-        if len(booked) < len(state.bookings):
-            raise InvariantError("bookings: a command was applied twice")
-        for one in acknowledged:
-            if text := difference(portrait(booked.get(one.seat)), portrait(one)):
-                raise InvariantError(f"bookings: {one} was acknowledged, but is changed {text}")
-        shared = [state.bookings, booked, deque(state.bookings, _RECENT_MAX)]
-        if text := difference(
-            portrait([state.bookings, state.by_seat, state.recent]), portrait(shared)
-        ):
-            raise InvariantError(f"bookings: the fields do not share them: {text}")
-        if applied := self._refused & set(booked):
-            raise InvariantError(f"bookings: refused, but applied: {applied}")
+        await self.check_end()
 
 
 def simulate_upgrade(seed: int) -> Counter[str]:

@@ -55,6 +55,12 @@ class _Seen(NamedTuple):
 class Watch:
     """The invariant checks of one history of real servers.
 
+    Args:
+        members: all servers that may run.
+        health: the recent faults.
+        has_operator: whether servers are also stopped, removed and repaired. Then leaders change
+            without a fault, and copies apply entries again.
+
     Attributes:
         failure: the first broken invariant.
         commit_index: the highest commit index of any server so far.
@@ -62,7 +68,10 @@ class Watch:
         members: the committed configurations and their indexes, ascending.
     """
 
-    def __init__(self, members: Sequence[Member], health: Health) -> None:
+    def __init__(
+        self, members: Sequence[Member], health: Health, *, has_operator: bool = False
+    ) -> None:
+        self._has_operator = has_operator
         self.failure: Exception | None = None
         self.commit_index: Index = 0
         self.states = StateMachineSafety()
@@ -198,10 +207,11 @@ class Watch:
         if driver.applier.waits:
             # The state machine may already be restoring the snapshot that the log starts with.
             applied = max(applied, core.snapshot_index)
-        self.steady.on_turn(core)
+        if not self._has_operator:
+            self.steady.on_turn(core)
         machine = next(m.machine for m in self._members if m.id == server)
         # A state machine that has lost its state applies entries again.
-        checked = commit if machine.has_lost_state else applied
+        checked = commit if machine.has_lost_state or self._has_operator else applied
         self._monotonic.on_step(server, seen.life, term, commit, checked)
         check_order(server, core.first_index - 1, core.snapshot_index, applied, commit, last)
         self.bounded.on_term(term)

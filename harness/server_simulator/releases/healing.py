@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from harness.invariants import InvariantError
-from harness.portraits import difference, portrait
+from harness.portraits import difference
 from harness.server_simulator.patches import SECRET
 from harness.server_simulator.releases.ledger import STORED_SECONDS, WRONG_MAJORITY
 from harness.server_simulator.releases.shop import Effect, Release, effects_in
@@ -34,7 +34,8 @@ ADMINISTER_SECONDS: Final = 3.0
 _REPLAY_DIFFERS: Final = re.compile("until it has the state of|does not repair itself")
 
 
-def _administrator() -> Administrator:
+def new_administrator() -> Administrator:
+    """Return a client for the requests of an operator."""
     return Administrator([SECRET], dial_tcp())
 
 
@@ -45,7 +46,7 @@ async def administer(shops: Shops, request: Callable[[Administrator], Awaitable[
         InvariantError: it does not.
     """
     deadline = shops.loop.now + HEAL_SECONDS
-    async with _administrator() as administrator:
+    async with new_administrator() as administrator:
         while True:
             try:
                 return await request(administrator)
@@ -55,7 +56,9 @@ async def administer(shops: Shops, request: Callable[[Administrator], Awaitable[
             await shops.wait(0.5)
 
 
-async def heal(shops: Shops, earlier: Release) -> None:
+async def heal(
+    shops: Shops, earlier: Release, on_outvoted: Callable[[list[ShopHost]], Awaitable[None]]
+) -> None:
     """Wait until all copies are equal and answer, and help if there is a reason.
 
     All servers have the same release, and there are no faults.
@@ -63,6 +66,7 @@ async def heal(shops: Shops, earlier: Release) -> None:
     Args:
         shops: the servers.
         earlier: the release to which the operator may go back.
+        on_outvoted: what the operator does before a repair. It gets the withheld servers.
 
     Raises:
         InvariantError: the copies stay different or do not answer, or a check has failed.
@@ -72,7 +76,7 @@ async def heal(shops: Shops, earlier: Release) -> None:
     if not any(host.answered_at > shops.loop.now - 1 for host in hosts):
         await _take_way_out(shops, earlier)
     if ledger.disputed:
-        await _repair(shops)
+        await _repair(shops, on_outvoted)
     await _check_all_answer(shops)
     await _activate(shops)
     await _check_all_answer(shops)
@@ -96,7 +100,8 @@ async def _take_way_out(shops: Shops, earlier: Release) -> None:
             asked[host] = found[1]
     if not asked:
         return
-    if not ledger.disputed and shops.rng.random() < 0.6:
+    would_repeat_tasks = hosts[0].release.task != earlier.task
+    if would_repeat_tasks or (not ledger.disputed and shops.rng.random() < 0.6):
         shops.seen["went back"] += 1
         for host in hosts:
             await shops.end(host, shops.rng.choice(("stop", "stop", "crash")))
@@ -130,12 +135,12 @@ async def check_replays_yield(shops: Shops) -> None:
     shops.seen["repaired after a whole comparison"] += 1
 
 
-async def _repair(shops: Shops) -> None:
+async def _repair(shops: Shops, on_outvoted: Callable[[list[ShopHost]], Awaitable[None]]) -> None:
     """Check that an outvoted copy is withheld, and give all servers the best state."""
     hosts, ledger = shops.all, shops.ledger
     if ledger.needs_whole_comparison:  # the leader begins one after a snapshot
         for host in hosts:
-            async with _administrator() as administrator:
+            async with new_administrator() as administrator:
                 with suppress(RaftHttpError):  # its copy may be known to differ
                     await administrator.snapshot(host.address, ADMINISTER_SECONDS)
     await shops.wait(KNOWN_SECONDS)
@@ -144,15 +149,20 @@ async def _repair(shops: Shops) -> None:
     def wrong_effects(host: ShopHost) -> int:
         return sum(effect != ledger.effect_of(n) for n, effect in copies[host].items())
 
+    def is_outvoted(host: ShopHost, voters: list[ShopHost]) -> bool:
+        others = [copies[voter] for voter in voters if copies[voter] != copies[host]]
+        return any(others.count(copy) > len(hosts) / 2 for copy in others)
+
     # A replay that differs is no vote, and waits for the operator while the other copies disagree.
     waiting = [host for host in hosts if _REPLAY_DIFFERS.search(await shops.why_not_ready(host))]
     source = min((host for host in hosts if host not in waiting), key=wrong_effects)
     for host in () if waiting else hosts:
-        one, other = (copies[peer] for peer in hosts if peer is not host)
-        if one == other != copies[host]:
+        if is_outvoted(host, hosts):
             shops.seen[WRONG_MAJORITY] += host is source
-            if not any(peer.has_rejoined for peer in hosts if peer is not host):
-                await _check_withheld(shops, host, copies[host])
+        if is_outvoted(host, [peer for peer in hosts if not peer.has_rejoined]):
+            await _check_withheld(shops, host, copies[host])
+    if outvoted := [host for host in hosts if host.forbidden]:
+        await on_outvoted(outvoted)
     for host in hosts:
         host.forbidden = None
         host.has_rejoined = False
@@ -203,17 +213,10 @@ async def _activate(shops: Shops) -> None:
 
 async def _check_equal(shops: Shops) -> None:
     hosts = shops.all
-    await shops.until(
-        lambda: len({host.raft and host.raft.applied_index for host in hosts}) == 1,
-        "all servers have applied the same entries",
-    )
+    await shops.catch_up()
     states = [host.node.state for host in hosts if host.node]
-    plain = [
-        vars(state) | {"orders": {n: vars(order) for n, order in state.orders.items()}}
-        for state in states
-    ]
-    for other in plain[1:]:
-        if text := difference(portrait(other), portrait(plain[0])):
+    for other in states[1:]:
+        if text := difference(shops.portray(other), shops.portray(states[0])):
             raise InvariantError(f"states: they differ {text}")
     shops.ledger.settle(effects_in(states[0]))
     for host in hosts:

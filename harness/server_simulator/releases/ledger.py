@@ -72,6 +72,7 @@ class _Copy:
         has_answered: whether it has answered since it last applied a command differently.
         rewritten: what it has applied differently under no limit, and so must not answer.
         has_excused: whether it has applied a command differently under a limit.
+        has_renamed: whether it has enqueued a task under another name, and not answered since.
     """
 
     emptied_at: float = -math.inf
@@ -82,6 +83,7 @@ class _Copy:
     has_answered: bool = False
     rewritten: dict[int, Effect] = field(default_factory=dict)
     has_excused: bool = False
+    has_renamed: bool = False
 
 
 class Ledger:
@@ -122,7 +124,8 @@ class Ledger:
 
     def has_rewritten(self, server: str) -> bool:
         """Return whether a process has applied a command differently, and not answered since."""
-        return bool(self._copy(server).rewritten)
+        copy = self._copy(server)
+        return bool(copy.rewritten) or copy.has_renamed
 
     # -- what processes do
 
@@ -150,6 +153,11 @@ class Ledger:
         copy.applied.add(call.number)
         if copy.has_answered:
             copy.held_since.setdefault(call.number, now)
+
+    def on_renamed(self, server: str) -> None:
+        """Note that a process has enqueued a command's task under another name than at first."""
+        self._seen["replay with a renamed task"] += not self._copy(server).has_renamed
+        self._copy(server).has_renamed = True
 
     def _limit(self, copy: _Copy, command: _Command, effect: Effect) -> str | None:
         number = command.call.number
@@ -179,6 +187,7 @@ class Ledger:
         copy.stopped_with |= stopped_with
         copy.held_since, copy.rewritten = {}, {}
         copy.has_answered = copy.has_excused = False
+        copy.has_renamed = False
 
     def on_emptied(self, server: str) -> None:
         """Note that a server has lost its disk."""
@@ -225,6 +234,7 @@ class Ledger:
         self._seen[EXCUSED_ANSWERS] += is_excused
         self._seen["answer after a differing replay"] += bool(copy.rewritten)
         copy.has_answered, copy.rewritten = True, {}
+        copy.has_renamed = False
 
     # -- what the operator decides
 

@@ -59,6 +59,7 @@ class Release:
         fee: it changes without `version`, and only a comparison of the whole state shows it.
         rates: the price of an item under each `version`.
         parts: the fields and attributes that releases have added.
+        task: numbers the name of the task that a command enqueues in a whole site.
     """
 
     limit: int = 16
@@ -66,6 +67,7 @@ class Release:
     fee: int = 1
     rates: tuple[int, ...] = (10,)
     parts: tuple[Part, ...] = ()
+    task: int = 0
 
     def changed(self, changes: Collection[str], number: int, rng: random.Random) -> "Release":
         """Return a successor. No two successors with different `number` have the same values."""
@@ -77,6 +79,7 @@ class Release:
             "fee": {"fee": 1 + number},
             "version": {"rates": (*self.rates, 10 + number)},
             "field": {"parts": (*self.parts, part)},
+            "task": {"task": number},
         }
         return replace(self, **{k: v for change in changes for k, v in values[change].items()})
 
@@ -102,7 +105,11 @@ def effects_in(shop: Any) -> dict[int, int]:
     return {number: order.price for number, order in shop.orders.items()} | dict(fees)
 
 
-def shop_class(release: Release, on_applied: Callable[[Call, Entry, Effect], None]) -> Any:
+def shop_class(
+    release: Release,
+    on_applied: Callable[[Call, Entry, Effect], None],
+    bases: tuple[type, ...] = (),
+) -> Any:
     """Return the `StateMachine` of a release. It reports each command that it applies."""
     marks: dict[str, Any] = {part.attribute: (int, part.default) for part in release.parts}
     model = pydantic.create_model(
@@ -142,7 +149,7 @@ def shop_class(release: Release, on_applied: Callable[[Call, Entry, Effect], Non
         **{part.field: part.default for part in release.parts},
         **{name: command(_does_nothing(name)) for name in release.new_commands},
     }
-    return type("Shop", (StateMachine,), namespace)
+    return type("Shop", (*bases, StateMachine), namespace)
 
 
 def _does_nothing(name: str) -> Callable[[Any], None]:

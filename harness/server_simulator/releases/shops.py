@@ -1,4 +1,4 @@
-"""Three servers that run releases of the shop, and the clients in their processes."""
+"""Servers that run releases of the shop, and the clients in their processes."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from typing import Any, Final, TypeVar, cast
 from unittest import mock
 
 from harness.invariants import InvariantError
+from harness.portraits import portrait
 from harness.server_simulator.application import Host, Hosts
 from harness.server_simulator.loop import VirtualLoop
 from harness.server_simulator.member import NodeMember
@@ -24,7 +25,9 @@ from harness.server_simulator.releases.shop import (
     effects_in,
     shop_class,
 )
+from harness.server_simulator.task_faults import InjectedError
 from rafthttp import Node, Outcome, RaftError
+from rafthttp.raft.errors import ReplicaFailedError, StorageError
 
 _T = TypeVar("_T")
 
@@ -43,6 +46,8 @@ class ShopHost(Host):
         answered_at: when the last read began that the running process has answered.
         forbidden: effects with which its copy must not answer, because it is known to differ.
         has_rejoined: whether it has lost its disk while copies differed, and so outvotes nobody.
+        refusal: why the running process has refused to start.
+        may_be_too_old: whether it has gone back from a release that all members have had.
     """
 
     ledger: Ledger
@@ -51,17 +56,38 @@ class ShopHost(Host):
     answered_at = 0.0
     forbidden: dict[int, Effect] | None = None
     has_rejoined = False
+    refusal = ""
+    may_be_too_old = False
     _stopped_with: frozenset[int] = frozenset()
 
     async def _open(self) -> None:
+        damage = self.disk.damage
         try:
-            await NodeMember._open(self)  # no release of a run may refuse to start
-            assert self.node is not None
+            await NodeMember._open(self)
+        except Exception as error:
+            is_faulty = damage or self.disk.store.is_poisoned
+            if isinstance(error, StorageError) and is_faulty:
+                raise
+            self._on_refused(error)
+            return
+        if damage or self.is_separate:  # the caller reports a start with damage
+            return
+        assert self.node is not None
+        try:
             await self.work(self, self.node)
         except InvariantError as error:
             self.ledger.failure = self.ledger.failure or error
         except Exception as error:  # noqa: BLE001 - it ends the run
             self._world.loop.unhandled_errors.append(f"{self.id}: {error!r}")
+
+    def _on_refused(self, error: Exception) -> None:
+        self.disk.seen["refused start"] += 1
+        self.refusal = str(error)
+        may_differ = self.ledger.has_rewritten(self.id) or self.ledger.disputed
+        has_reason = self.may_be_too_old or (may_differ and len(self.members) == 1)
+        if not (has_reason and isinstance(error, ReplicaFailedError)):
+            failure = InvariantError(f"false alarm: {self.id} refuses to start: {error!r}")
+            self.ledger.failure = self.ledger.failure or failure
 
     async def stop(self) -> None:
         """See `Member`."""
@@ -71,6 +97,7 @@ class ShopHost(Host):
 
     def _gone(self) -> None:
         super()._gone()
+        self.refusal = ""
         self.ledger.on_ended(self.id, set(self._stopped_with))
         self.answered_at, self._stopped_with = 0.0, frozenset()
 
@@ -96,8 +123,8 @@ class Shops(Hosts):
     commit_timeout = 0.05
     rate_error_max = 0.0
 
-    def __init__(self, loop: VirtualLoop, rng: random.Random) -> None:
-        super().__init__(loop, rng, cast("Any", self._program), cast("Any", self._work))
+    def __init__(self, loop: VirtualLoop, rng: random.Random, count: int = 3) -> None:
+        super().__init__(loop, rng, cast("Any", self._program), cast("Any", self._work), count)
         self.ledger = Ledger(lambda: loop.now, self.seen)
         self.agreeing: list[Release] = []
         self._numbers = itertools.count()
@@ -105,6 +132,38 @@ class Shops(Hosts):
             host.ledger = self.ledger
 
     # -- for the operator
+
+    def look(self) -> None:
+        """See `Hosts`."""
+        if self.ledger.failure is not None:
+            raise self.ledger.failure
+        super().look()
+
+    def portray(self, state: Any) -> Any:
+        """See `Hosts`. Each process has its own class of orders."""
+        return portrait(self._plain_fields(state))
+
+    def _plain_fields(self, state: Any) -> dict[str, Any]:
+        fields = dict(vars(state))
+        if "orders" in fields:
+            fields["orders"] = {number: vars(order) for number, order in state.orders.items()}
+        return fields
+
+    async def catch_up(self) -> None:
+        """Wait until all servers have applied the same entries."""
+        await self.until(
+            lambda: len({host.raft and host.raft.applied_index for host in self.all}) == 1,
+            "all servers have applied the same entries",
+        )
+
+    def all_vote(self) -> bool:
+        """Return whether each server runs, and knows all as voters."""
+        return all(
+            host.raft is not None
+            and host.serves
+            and len(host.raft.get_configuration().configuration.voters) == len(self.all)
+            for host in self.all
+        )
 
     async def wait(self, seconds: float, condition: Callable[[], object] = lambda: False) -> bool:
         """Wait for some time, or until a condition is true. Return whether it is.
@@ -114,10 +173,7 @@ class Shops(Hosts):
         """
         deadline = self.loop.now + seconds
         while True:
-            if self.ledger.failure is not None:
-                raise self.ledger.failure
-            if self.loop.unhandled_errors:
-                raise InvariantError(f"errors: unhandled: {self.loop.unhandled_errors[0]}")
+            self.look()
             if condition():
                 return True
             if self.loop.now >= deadline:
@@ -140,7 +196,7 @@ class Shops(Hosts):
         """Return what a failed readiness probe tells an operator, or an empty text."""
         serving = None if host.node is None else host.node._runner.serving
         if serving is None:
-            return "it does not run"
+            return host.refusal or "it does not run"
         return await self.run_in(host, serving.obstacle(must_be_ready=True)) or ""
 
     async def end(self, host: ShopHost, way: str) -> None:
@@ -165,6 +221,10 @@ class Shops(Hosts):
             host.start()
             await self.wait(_STOP_SECONDS, lambda: host.is_up)
         self.ledger.accept_replay(host.id)
+
+    def on_restored(self, index: int) -> None:
+        """Note that all servers are empty, and will begin with a backup that ends at an index."""
+        self.ledger.restore(index)
 
     # -- in the processes
 
@@ -195,6 +255,8 @@ class Shops(Hosts):
                 self.seen[type(error).__name__] += 1
                 if error.outcome is Outcome.DEFINITE:
                     self.ledger.on_refused(call)
+            except InjectedError:
+                pass  # the outcome is unknown
             except ValueError:  # the model's
                 self.ledger.on_acknowledged(call, None)
             else:
@@ -210,13 +272,15 @@ class Shops(Hosts):
                 else:
                     effects = effects_in(await node.read())
                     check_parts(host.id, release, node.state)
+            except InjectedError:
+                self.seen["refused read"] += 1
             except RaftError as error:
                 self.seen["refused read"] += 1
                 if error.outcome is not Outcome.DEFINITE:
                     raise InvariantError(f"errors: a read has raised {error!r}") from error
                 has_reason = self.ledger.disputed or self.ledger.has_rewritten(host.id)
                 if "differs" in str(error) and not has_reason:
-                    raise InvariantError(f"withheld: without a reason: {error}") from error
+                    raise InvariantError(f"false alarm: {error}") from error
             else:
                 self.ledger.check_answer(host.id, effects, acknowledged)
                 if host.forbidden and all(effects.get(n) == e for n, e in host.forbidden.items()):

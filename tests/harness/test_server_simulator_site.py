@@ -1,0 +1,87 @@
+"""A whole simulated site keeps the promises of all its features, and the checks find bugs."""
+
+import random
+
+import pytest
+
+from harness.invariants import InvariantError
+from harness.mutants import MUTANTS
+from harness.mutants.detection import caught_by_site
+from harness.server_simulator.releases import Step
+from harness.server_simulator.site import Plan, simulate_site
+from harness.server_simulator.site.plan import OPERATIONS, WORK, draw_plan
+from harness.simulate import main
+from rafthttp.node.copies.guard import CopyGuard
+from rafthttp.raft.errors import ReplicaFailedError
+from rafthttp.state.replica.replay import Difference
+
+pytestmark = pytest.mark.interpreted
+
+
+def rename_a_task_until_a_start_is_refused():
+    """In some runs, a snapshot leaves no task to replay."""
+    plan = Plan(1, ("enqueue",), (Step(("task",), "together", "crash"),))
+    runs = (simulate_site(seed, plan).seen for seed in range(40))
+    return next(seen for seen in runs if seen["refused start"])
+
+
+def test_seeds_combine_each_kind_of_work_with_each_operation():
+    plans = [draw_plan(random.Random(seed)) for seed in range(200)]
+    pairs = {
+        (work, "release" if isinstance(step, Step) else step)
+        for plan in plans
+        for work in plan.work
+        for step in plan.steps
+    }
+    assert pairs >= {(work, step) for work in WORK for step in ("release", *OPERATIONS)}
+    assert {plan.members for plan in plans} == {1, 2, 3, 4, 5}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [8, 19, 21, 101, 115])
+def test_a_site_keeps_all_promises(seed):
+    assert simulate_site(seed).acknowledged > 10
+
+
+@pytest.mark.slow
+def test_all_kinds_of_work_go_on_through_all_operations():
+    seen = simulate_site(0, Plan(1, WORK, ("poison", *OPERATIONS))).seen
+    exercised = ("acknowledged", "retry", "broadcast", "local read", "stale hit", "task_fault")
+    assert [name for name in exercised if not seen[name]] == []
+
+
+@pytest.mark.slow
+def test_a_sole_member_whose_replay_differs_serves_again_with_its_previous_release():
+    assert rename_a_task_until_a_start_is_refused()["went back"]
+
+
+@pytest.mark.slow
+def test_a_refusal_that_names_no_way_out_is_found(monkeypatch):
+    monkeypatch.setattr(Difference, "explain", lambda _: "the replay differs")
+    with pytest.raises(InvariantError, match=r"^healed: .*the replay differs"):
+        rename_a_task_until_a_start_is_refused()
+
+
+def test_a_start_that_is_refused_without_a_reason_is_found(monkeypatch):
+    async def refuse(_guard):
+        raise ReplicaFailedError("the replay differs")
+
+    monkeypatch.setattr(CopyGuard, "check_alone", refuse)
+    with pytest.raises(InvariantError, match=r"^false alarm: a refuses to start"):
+        simulate_site(0, Plan(1, (), ()))
+
+
+@pytest.mark.slow
+def test_a_seed_always_gives_the_same_run(capsys):
+    report = simulate_site(6)
+    assert simulate_site(6) == report
+    assert main(["--site", "--first", "6", "--seeds", "1", "--jobs", "1"]) == 0
+    assert f" {report.events} events, 0 failures" in capsys.readouterr().out
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mutant", [m for m in MUTANTS if m.expected_site], ids=lambda m: m.name)
+def test_a_planted_bug_is_found(mutant):
+    failure = caught_by_site(mutant)
+    assert failure is not None
+    simulate_site(failure.seed, mutant.expected_site.plan)  # passes without the bug

@@ -254,7 +254,14 @@ class Member:
         """Return the entries `first..last` of its log, as far as it has them."""
         entries: list[dict[str, Any]] = []
         while last is None or first <= last:
-            page = self.get("log", first=first, last=first + 9999 if last is None else last)
+            begin = self.wait_serving()["first_index"]
+            try:
+                page = self.get("log", first=first, last=first + 9999 if last is None else last)
+            except RefusedError:
+                if self.wait_serving()["first_index"] == begin:
+                    raise
+                entries.clear()  # it has compacted its log while it read the page
+                continue
             if not page["entries"]:
                 break
             entries += page["entries"]

@@ -48,6 +48,21 @@ def ask_while_the_leader_is_killed(hosts):
     return replies
 
 
+def wait_until_the_page_is_cached(host):
+    """It may be a new page: a request that missed the cache in an outage can store it later."""
+    wait_until(
+        lambda: len({host.request("GET", "/page").value() for _ in range(20)}) == 1,
+        "the page comes from the cache",
+    )
+
+
+def read_in_two_workers(host):
+    """Return the pids that answered. One request at a time may always reach the same worker."""
+    with ThreadPoolExecutor(2) as pool:
+        replies = pool.map(host.request, ["GET"] * 2, ["/read?hold=0.1"] * 2)
+    return [reply.value() for reply in replies]
+
+
 def test_twelve_workers_share_a_limit_and_sessions_while_the_leader_is_killed(tmp_path):
     server = gunicorn("--preload", app="limited_wsgi:application", workers=4)
     with Hosts(tmp_path, server, variables=DJANGO) as hosts:
@@ -104,7 +119,7 @@ def test_a_site_that_loses_its_quorum_computes_its_cached_pages(tmp_path):
         assert len(set(pages)) >= 200
         for other in others:
             other.start()
-        wait_until(lambda: host.request("GET", "/page").value() == cached)
+        wait_until_the_page_is_cached(host)
 
 
 def test_the_member_counts_the_errors_that_all_workers_have_ignored(tmp_path):
@@ -142,6 +157,6 @@ def test_a_new_worker_fails_at_once_in_an_outage_that_another_has_found(tmp_path
         wait_until(lambda: host.request("GET", "/page").value() != cached)
         (first,) = host.workers()
         host.send(signal.SIGTTIN)
-        wait_until(lambda: host.request("GET", "/read").value() != first)
+        wait_until(lambda: set(read_in_two_workers(host)) - {first}, "the new worker answers")
         other.start()
-        wait_until(lambda: all(host.request("GET", "/page").value() == cached for _ in range(20)))
+        wait_until_the_page_is_cached(host)

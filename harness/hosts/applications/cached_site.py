@@ -41,8 +41,9 @@ def metrics(_):
     return HttpResponse(generate_latest(node.collector))
 
 
-def read(_):
+def read(request):
     cache.get("key")
+    time.sleep(float(request.GET.get("hold", 0)))
     return JsonResponse(os.getpid(), safe=False)
 
 

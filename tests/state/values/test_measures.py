@@ -14,7 +14,7 @@ from pydantic import BaseModel, PlainSerializer, PlainValidator
 
 from harness.typed_members import Members
 from rafthttp import StateMachine
-from rafthttp.state.values.measures import SIZE_BYTES_MAX, measure
+from rafthttp.state.values.measures import measure
 from rafthttp.state.values.reader import load
 from rafthttp.state.values.writer import dump
 
@@ -41,30 +41,39 @@ def table():
 
 
 MAKERS = {
-    "text": lambda: "é" * 50,
-    "lists": lambda: [1, [2]],
-    "dict": lambda: {"a": 1.5},
-    "object": lambda: Part("a", (Decimal("1.50"), UUID(int=7))),
-    "time": lambda: datetime(2026, 1, 1, microsecond=1, tzinfo=UTC),
-    "containers": lambda: deque([bytearray(100), defaultdict(int, a=1)]),
-    "custom": lambda: Series(numbers=range(100)),
+    "text": lambda number: "é" * (50 + number),
+    "lists": lambda number: [1, [number]],
+    "dict": lambda number: {"a": number + 0.5},
+    "small object": lambda number: Part("", number),
+    "object": lambda number: Part("a", (Decimal(number) / 4, UUID(int=number))),
+    "time": lambda number: datetime(2026, 1, 1, microsecond=number + 1, tzinfo=UTC),
+    "containers": lambda number: deque([bytearray(100 + number), defaultdict(int, a=number + 1)]),
+    "custom": lambda number: Series(numbers=range(100 + number)),
 }
 
 
 @pytest.mark.parametrize("name", MAKERS)
-def test_the_size_is_near_that_of_the_bytes_without_shared_objects(table, name):
-    values = [MAKERS[name]() for _ in range(20)]
+def test_the_size_is_a_little_less_than_that_of_the_bytes(table, name):
+    values = [MAKERS[name](number) for number in range(20)]
     data = dump(table, values)
     found = measure(table, values)
-    assert 0.7 < found.size_bytes / len(data) < 1.1
-    assert found == measure(table, [values[0]] * 20) == measure(table, load(table, data))
+    assert 0.6 < found.size_bytes / len(data) <= 1
+    assert found == measure(table, load(table, data))
+
+
+@pytest.mark.parametrize("name", MAKERS)
+def test_equal_objects_count_as_one_that_is_shared(table, name):
+    equal = [MAKERS[name](1) for _ in range(20)]
+    shared = [equal[0]] * 20
+    assert measure(table, equal) == measure(table, shared)
+    assert 20 < measure(table, shared).size_bytes <= len(dump(table, shared))
 
 
 def test_measures_keep_their_numbers_because_snapshots_have_them(table):
-    values = [make() for make in MAKERS.values()]
-    assert measure(table, values) == (4111875702, 649)
+    values = [make(1) for make in MAKERS.values()]
+    assert measure(table, values) == (2412058141, 667)
     values.append(Part("cycle", values))
-    assert measure(table, values) == (3896673628, 677)
+    assert measure(table, values) == (860330079, 690)
 
 
 def test_a_field_that_only_pydantic_can_write_counts(table):
@@ -79,11 +88,11 @@ def test_reads_of_a_large_defaultdict_do_not_count(table):
     assert measure(table, [read]) != measure(table, [defaultdict(int, filled)])
 
 
-def test_a_size_that_doubles_at_each_level_is_bounded(table):
+def test_the_size_does_not_double_at_each_level_of_shared_objects(table):
     values = []
     for _ in range(90):
         values = [values, values]
-    assert measure(table, values).size_bytes == SIZE_BYTES_MAX
+    assert measure(table, values).size_bytes == 2 * 90 + 1
 
 
 @pytest.mark.parametrize("seed", range(30))

@@ -25,11 +25,11 @@ from rafthttp.state.values.packing import SCALARS, RefusedError, pack
 from rafthttp.state.values.table import Table
 from rafthttp.state.values.writer import Writer
 
-SIZE_BYTES_MAX: Final = 32 << 20
-"""No value counts as more. With shared objects, each level could double the size."""
+_TIMESTAMP_SIZE_BYTES: Final = 6
+"""Of a datetime in UTC without microseconds, as msgpack has it."""
 
-_TIMESTAMP_SIZE_BYTES: Final = 10
-"""Of a datetime in UTC, as msgpack has it."""
+_LABEL_FRAME_BYTES: Final = 3
+"""What a packed label has around its names, and the written object has not."""
 
 
 class Measure(NamedTuple):
@@ -37,8 +37,8 @@ class Measure(NamedTuple):
 
     Attributes:
         checksum: of the values.
-        size_bytes: about that of their bytes if no object were shared. Of equal objects that lead
-            to a cycle, only one counts.
+        size_bytes: about that of their bytes if all equal objects were shared. It errs on the
+            small side, so that a limit does not refuse values whose bytes are within it.
     """
 
     checksum: int
@@ -50,30 +50,31 @@ def measure(table: Table, values: list[Any]) -> Measure:
     return _Measurer(table).measure(values)
 
 
+class _Content(NamedTuple):
+    """The size of an object without the objects in it, and the number of those."""
+
+    size_bytes: int
+    objects: int
+
+
 class _Measurer(Checksums):
     """Notes the size of each object while it takes one checksum."""
 
     def __init__(self, table: Table) -> None:
         super().__init__(table)
-        self._contents: dict[int, tuple[int, list[int]]] = {}
-        """By the id of an object: its size without the objects in it, and the ids of those."""
-        self._sizes: dict[int, int] = {}
+        self._contents: dict[int, _Content] = {}
+        """By the ids of the objects."""
 
     def measure(self, values: list[Any]) -> Measure:
         cyclic = self._read(values)
         checksum = self._checksum(values, cyclic)
-        for key in self._known:  # each object follows those that it holds
-            self._sizes[key] = self._size(key)
-        if not cyclic:
-            return Measure(checksum, self._sizes[id(values)])
-        distinct = {(crc32(pack(one.tree)), self._size(key)) for key, one in cyclic.items()}
-        return Measure(checksum, min(sum(size for _, size in distinct), SIZE_BYTES_MAX))
-
-    def _size(self, key: int) -> int:
-        size_bytes, inner_keys = self._contents[key]
-        for inner_key in inner_keys:
-            size_bytes += self._sizes.get(inner_key, 1)  # one that leads to a cycle counts apart
-        return min(size_bytes, SIZE_BYTES_MAX)
+        contents = self._contents
+        distinct = {(own, contents[key]) for key, (_, own) in self._known.items()}
+        distinct.update((crc32(pack(one.tree)), contents[key]) for key, one in cyclic.items())
+        size_bytes = sum(content.size_bytes for _, content in distinct)
+        places = 1 + sum(content.objects for _, content in distinct)
+        repeats = max(places - len(distinct), 0)  # each needs at least a byte
+        return Measure(checksum, size_bytes + repeats)
 
     def _open(self, value: Any) -> Opened:
         table = self._table
@@ -86,18 +87,19 @@ class _Measurer(Checksums):
                 for name, item in zip(label[1], items, strict=True)
             ]
         if isinstance(value, datetime) and value.utcoffset() == timedelta(0):
-            self._contents[id(value)] = _TIMESTAMP_SIZE_BYTES, []
+            self._contents[id(value)] = _Content(_TIMESTAMP_SIZE_BYTES, 0)
         else:
             self._contents[id(value)] = self._content(label, [*(keys or ()), *items])
         return label, keys, items
 
-    def _content(self, label: Any, values: Collection[Any]) -> tuple[int, list[int]]:
+    def _content(self, label: Any, values: Collection[Any]) -> _Content:
         if self._table.is_tolerant:
             values = [as_compared(self._table, value) for value in values]
         scalars = [value for value in values if type(value) in SCALARS]
+        size_bytes = len(pack(scalars))
         if label[0] not in (".list", ".dict"):  # msgpack needs no name for these
-            scalars.append(label)
-        return len(pack(scalars)), [id(value) for value in values if type(value) not in SCALARS]
+            size_bytes += len(pack(label)) - _LABEL_FRAME_BYTES
+        return _Content(size_bytes, len(values) - len(scalars))
 
     def _as_written(self, model: type, name: str, value: Any) -> Any:
         """Return the value of a model's field, or its JSON if only pydantic can write it."""

@@ -45,6 +45,10 @@ _PIECE: Final = struct.Struct(">BHQ")
 _END: Final = _PIECE.pack(0xFF, 0, 0)
 
 
+class _LaterFormatError(ReplicaFailedError, ValueError):
+    """A later release wrote the snapshot. Callers of `restore` expect a `ValueError` for it."""
+
+
 class Snapshot:
     """An `FSMSnapshot` of fields in pieces.
 
@@ -128,7 +132,7 @@ def read_snapshot(source: BinaryIO, machines: Sequence[StateMachine]) -> Snapsho
     """
     magic = read_up_to(source, len(_MAGIC))
     if magic[:-1] == _CHECKED_MAGIC[:-1] and magic > _CHECKED_MAGIC:
-        raise ReplicaFailedError(library_refusal(f"the snapshot has the later format {magic[-1]}"))
+        raise _LaterFormatError(library_refusal(f"the snapshot has the later format {magic[-1]}"))
     if magic not in (_CHECKED_MAGIC, _MAGIC, _OLD_MAGIC):
         raise ValueError("the snapshot is not of a StateMachine")
     history = History.read(source)

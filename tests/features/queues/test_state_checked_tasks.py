@@ -11,7 +11,8 @@ from pydantic import BaseModel
 
 from harness.sizes import some_quick
 from harness.typed_members import Members
-from rafthttp import QueueFullError, StateMachine, command
+from harness.waiting import until
+from rafthttp import Node, QueueFullError, StateMachine, command
 from rafthttp.features.queues import calls, records
 from rafthttp.features.queues.arguments import Signature
 from rafthttp.features.queues.operations import Join, Work
@@ -118,11 +119,18 @@ def check_totals(state):
 
 
 @pytest.mark.parametrize("version", [9, 10])
-def test_copies_with_other_bytes_for_equal_values_agree_from_version_10_on(version):
+def test_copies_with_other_bytes_for_equal_values_agree(version):
     members = shops(version)
     members.call(Shop.check_out)
     assert len({waiting(member)[0].body for member in members.members}) == 2
-    assert agree(members) == (version == 10)
+    assert agree(members)
+
+
+def test_a_comparison_before_version_10_finds_other_differences_in_the_librarys_state():
+    for name in ("last_message", "last_broadcast", "clock_ns", "queued_bytes_max"):
+        members = shops(9)
+        setattr(members.first.fsm.cluster, name, 2**62)
+        assert not agree(members), name
 
 
 def test_a_task_gets_exactly_what_the_comparison_leaves_out():
@@ -145,9 +153,13 @@ def test_a_limit_between_the_sizes_of_two_bodies_has_one_effect(monkeypatch):
     members.call(Shop.check_out)
     smaller = len(waiting(members.first)[0].body)
     ask(members, calls.limit(QUEUE, 2 * records.MESSAGE_COST_BYTES + smaller))
+    ask(members, calls.put(QUEUE, b""))
     with pytest.raises(QueueFullError):
         ask(members, calls.put(QUEUE, b""))
     monkeypatch.setattr(records, "BODY_SIZE_BYTES_MAX", smaller)
+    members.call(Shop.check_out)
+    assert [len(member.fsm.cluster.dead_letters) for member in members.members] == [0, 0]
+    monkeypatch.setattr(records, "BODY_SIZE_BYTES_MAX", smaller // 2)
     members.call(Shop.check_out)
     assert [len(member.fsm.cluster.dead_letters) for member in members.members] == [1, 1]
     assert agree(members)
@@ -175,6 +187,7 @@ def test_copies_agree_after_any_history_with_an_upgrade(seed):
     for _ in range(2):
         for step in rng.choices(steps, [3, 2, 4, 1, 6, 1], k=20):
             step()
+        assert agree(members)
         members.apply(members.first.fsm.activation())
     members.members.append(members.replayed())
     assert agree(members)
@@ -280,6 +293,30 @@ def test_a_cluster_from_format_1_takes_what_its_snapshots_replace():
     members.members.append(members.first.restarted())
     members.call(Names.add)
     assert agree(members)
+
+
+class Campaign(StateMachine):
+    lines: list[Line]
+
+    @command
+    def send(self, is_shared: bool) -> None:
+        tax = Tax("x" * 45_000)
+        lines = [Line(str(number), tax if is_shared else Tax(tax.name)) for number in range(200)]
+        self.enqueue("count", lines)
+
+
+@pytest.mark.parametrize("is_shared", [True, False])
+async def test_a_task_runs_whose_arguments_repeat_a_large_object(is_shared):
+    node = Node(Campaign)
+    sizes = []
+
+    @node.task()
+    async def count(lines: list[Line]) -> None:
+        sizes.append(sum(len(line.tax.name) for line in lines))
+
+    async with node:
+        await node.call(Campaign.send, is_shared)
+        assert await until(lambda: sizes) == [200 * 45_000]
 
 
 def mailer(enqueue, raises):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Final
 
 from rafthttp.features.cache.records import LEAP_NS
 from rafthttp.features.locks.claims import CLAIMS_MAX, too_many_claims
@@ -27,6 +27,11 @@ from rafthttp.state.values.table import Table
 
 ANY_TOPIC = ("topic",)
 """With a topic added, the key in `Turns` for the broadcasts of that topic."""
+
+_BY_BODIES: Final = frozenset(
+    {"message_queues", "consumers", "timers", "dead_letters", "dead_bytes", "queued_bytes"}
+)
+"""The fields that hold the bodies of messages, or depend on their sizes."""
 
 
 class QueueState(Dispatch):
@@ -115,6 +120,11 @@ class QueueState(Dispatch):
             key = stored_key(earlier_key)
             message.key = key if queue.keys.setdefault(key, number) == number else ""
             self._resize(queue, len(message.key) - len(earlier_key))
+
+    def uncompared_fields(self) -> frozenset[str]:
+        """Name what depends on bodies, until `CHECKED_TASKS` (`FeatureState.uncompared_fields`)."""
+        inherited = super().uncompared_fields()
+        return inherited if self._active_version >= CHECKED_TASKS else inherited | _BY_BODIES
 
     # -- reads
 

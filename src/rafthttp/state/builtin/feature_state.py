@@ -47,6 +47,10 @@ class FeatureState(StateMachine):
             table: the application's, with the classes that were active until this entry.
         """
 
+    def uncompared_fields(self) -> frozenset[str]:
+        """Return the fields in which equal copies may differ now. An override calls `super()`."""
+        return frozenset()
+
     def wake_all(self) -> None:
         """Wake the feature's own waiters, on any thread. An override calls `super()`.
 

@@ -29,6 +29,7 @@ from itertools import islice
 from typing import Any, Final, TypeAlias
 
 from rafthttp.raft.support.object_graphs import discard
+from rafthttp.state.builtin.feature_state import FeatureState
 from rafthttp.state.replica.active_rules import ActiveRules
 from rafthttp.state.replica.rules import Rules
 from rafthttp.state.values.checksums import (
@@ -344,6 +345,15 @@ class _Objects:
         return id(value) in self._tables[id(value) >> 18]
 
 
+def _uncompared_positions(rules: ActiveRules, number: int) -> Collection[int]:
+    """Return the positions of a state machine's fields that the leader must not name."""
+    own = list(rules.of.values())[number]
+    if not isinstance(own.machine, FeatureState):
+        return ()
+    names = own.machine.uncompared_fields()
+    return {position for position, name in enumerate(own.fields) if name in names}
+
+
 class StateDivider:
     """Divides the state into parts, on the leader. Commands go on between two calls.
 
@@ -396,11 +406,15 @@ class StateDivider:
                 now = time.perf_counter()
                 end = now + max(seconds, (now - began) / _SKIP_SHARE)
             waiting.popleft()
-            start = stop = min(stop, container.size)
+            stop = min(stop, container.size)
+            left_out = () if path else _uncompared_positions(rules, number)
+            while stop - 1 in left_out:
+                stop -= 1
+            start = stop
             while start and reader.work < reader.work_max and not container.is_too_far(start - 1):
                 start -= 1
                 reader.read(container, start)
-                if time.perf_counter() >= end:
+                if time.perf_counter() >= end or start - 1 in left_out:
                     break
             parts.append([number, start, stop, *path])
             if start:

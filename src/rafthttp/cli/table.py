@@ -23,7 +23,7 @@ class Command(NamedTuple):
 
 COMMANDS: Final = {
     "member": Command("commands.member", "Run your application's member, and its web server."),
-    "reload": Command("commands.member", "Give that member and server new code, if it fits."),
+    "reload": Command("commands.member", "Make a running `rafthttp member` load new code."),
     "dev": Command("commands.dev", "Run your application as several processes, to try failures."),
     "secret": Command("commands.secret", "Make a new random secret for the members of a cluster."),
     "status": Command("commands.status", "Show leader, servers, jobs, locks, cache and queues."),

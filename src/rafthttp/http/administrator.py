@@ -239,7 +239,7 @@ class Administrator:
     async def _change_at_leader(
         self, member: str, op: str, body: str, timeout: Duration
     ) -> tuple[ClientResponse, ServerAddress]:
-        """Follow the redirects to the leader. Return the last response, and who gave it."""
+        """Follow the redirects to the leader. Return the last response and its sender."""
         timeout = seconds_of(timeout, "timeout")
         asked = parse_address(member)
         clock = asyncio.get_running_loop().time

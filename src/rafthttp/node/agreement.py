@@ -63,7 +63,7 @@ _EAGER_SECONDS: Final = 5.0
 
 _HOLD_SECONDS: Final = 2.0
 """How long its commands wait if all members run its program, but one is not ready to activate it.
-A member with workers needs about a second for that."""
+A member with workers needs about a second for that. `rafthttp release activate` waits as long."""
 
 _SHORT_PAUSE_SECONDS: Final = 0.2
 """Between two rounds while this program is not active, because some calls wait for that, and new
@@ -105,9 +105,9 @@ class Agreement:
         hold: of this member.
 
     Attributes:
-        hold: see above.
-        deciding: is taken from the questions to the members until the activation, by a round or for
-            an operator. So no round passes on a hold that has ended since its questions.
+        hold: delays activations for this member.
+        deciding: a lock from the request for reports until the activation. Without it, a round
+            could pass on a hold that `rafthttp release activate` has just ended.
     """
 
     def __init__(
@@ -307,7 +307,7 @@ class Agreement:
         return True
 
     async def activation_despite_hold(self) -> tuple[bytes | None, list[str]]:
-        """Ask the members. Return the entry that is due but for a hold, or the obstacles."""
+        """Return the activation that only a hold delays, or the other reasons against one."""
         deadline = time.monotonic() + _HOLD_SECONDS
         while True:
             members, reports = await self._ask_others(Question(0))

@@ -44,7 +44,7 @@ class AppliedReader:
     def watch(self, on_progress: Callable[[], None] | None) -> None:
         """Call one function whenever `index` or `replacements` grows. It must not raise.
 
-        It is also called when the copy is withheld, and when that ends.
+        The server also calls it when it begins or ceases to withhold its copy.
         """
         self._applier.on_progress = on_progress
 

@@ -229,7 +229,7 @@ class RequestReusedError(RaftError):
 class VersionError(RaftError):
     """The command, or one of its arguments, is new, and not all members know it yet.
 
-    This happens while members with different releases of an application run. Nothing was done.
+    This happens while members run different releases, and during a hold. Nothing was done.
     """
 
 

@@ -130,8 +130,8 @@ class FSM(abc.ABC):
         called meanwhile, but readers on the event loop see this object. So build the new state
         separately, then put it in place with one assignment.
 
-        If this raises at the start, the server tries an older snapshot. Only `ReplicaFailedError`,
-        for a snapshot that this program is too old for, ends the start. If it raises later, the
+        If this raises at the start, the server tries an older snapshot. To end the start instead,
+        as in a program that is too old, raise `ReplicaFailedError`. If this raises later, the
         server refuses the snapshot of the leader or user, and restores the previous state: it calls
         this again with its own newest snapshot, and applies the entries behind that once more. If
         the server is shut down meanwhile, the next read of `source` raises.

@@ -143,7 +143,7 @@ class Calls:
         return fsm.encode(function, args, kwargs)
 
     async def activate_if_alone(self, seconds: float) -> None:
-        """Have a sole member activate its program, because a call needs it. A hold comes first.
+        """Have a sole member activate its program, because a call needs it. A hold prevents it.
 
         Raises:
             RaftError: definite.

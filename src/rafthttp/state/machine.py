@@ -284,6 +284,9 @@ class StateMachine:
         refuses it. The arguments are checked against the task only when that runs. A command that
         raises is not undone, so call this after the command's checks and before its changes.
 
+        Members compare the name, arguments and options. Take times and random numbers from
+        `self.entry`, and raise `version` to change the call.
+
         Raises:
             RuntimeError: no command runs.
             TypeError: an argument has a class that no field or command names, or cannot be kept.

@@ -67,8 +67,8 @@ async def recover_cluster(
         ConfigError: the configuration has no voter, lacks this server, or has an address without a
             host.
         ReplicaFailedError: the data belong to another `StateMachine`, or its commands have
-            another outcome than the first time, or this copy has differed from a majority. Nothing
-            was changed.
+            another outcome than the first time, or this copy was outvoted or is in an undecided
+            dispute. Nothing was changed.
         StorageError: the disk failed, no snapshot is intact, or entries are missing. Nothing was
             changed, unless the message says otherwise.
     """

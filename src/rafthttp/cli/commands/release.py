@@ -20,12 +20,12 @@ _ACTIVATE_SECONDS: Final = 200.0
 def hold_options(parser: Parser) -> None:
     """Add the options."""
     add_member_options(parser)
-    text = "ask no member, and put the hold into this directory: before a start, or under 0.6"
+    text = "write the hold into this data directory, for a member that is stopped or runs 0.6"
     parser.option("--data-dir", "DIR", text, file_path)
 
 
 def hold(options: Namespace) -> None:
-    """Ask a member, which tells the others; or write the file."""
+    """Set the hold on all members, or in one data directory."""
     directory: Path | None = options.data_dir
     if directory is not None:
         _store(directory, is_held=True)
@@ -50,12 +50,12 @@ def activate_options(parser: Parser) -> None:
     """Add the options."""
     add_member_options(parser, _ACTIVATE_SECONDS)
     parser.switch("--force", "discard what commands have written into new fields")
-    text = "ask no member, and only take the hold out of this directory. It needs --force"
+    text = "only remove the hold from this data directory; needs --force"
     parser.option("--data-dir", "DIR", text, file_path)
 
 
 def activate(options: Namespace) -> None:
-    """Ask a member, which knows the leader; or remove the file."""
+    """Activate the new release, or remove the hold from one data directory."""
     directory: Path | None = options.data_dir
     if directory is not None:
         if not options.force:
@@ -76,7 +76,7 @@ def activate(options: Namespace) -> None:
 
 
 def _store(directory: Path, *, is_held: bool) -> None:
-    """Write to a directory that has data or is empty. At a mistyped path, a hold holds nothing."""
+    """Create or remove the hold's file. Refuse a directory that is not empty or a member's."""
     try:
         names = {path.name for path in directory.iterdir()} - {HOLD_FILE, "lost+found"}
         if names and DATABASE_FILE not in names:

@@ -61,8 +61,8 @@ class Message(PartlyCompared):
         attempts: how many of those have ended with "retry" or "dead".
         losses: how many have ended with the loss of its consumer.
         measure: counts in place of a body that a command has written, from `CHECKED_TASKS` on.
-            It is a `Measure` as a plain tuple. Release 0.6 would take a snapshot with another
-            class for damaged, before it finds that it is too old.
+            It is a `Measure` as a plain tuple. With a new class here, release 0.6 would report
+            a damaged snapshot, and not that it needs an upgrade.
     """
 
     number: int

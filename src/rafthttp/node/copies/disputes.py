@@ -27,8 +27,8 @@ _PAUSE_SECONDS: Final = 0.02
 """Between two questions to a member that has not applied the last command yet."""
 
 _BRIEF_SECONDS: Final = 0.25
-"""For a member that has been silent, and for all before a change that cannot be refused. A member
-that hangs must not use up the timeout of every change."""
+"""How long to wait for the report of a silent member, and for any report before a promotion or
+a forced change. A member that hangs must not use up the timeout of every change."""
 
 _REFUTED: Final = (Condition.DIFFERS, Condition.REPLAY_DIFFERS)
 
@@ -42,7 +42,7 @@ class Disputes:
         self._ask = ask
 
     async def record(self, index: Index, reports: Reports) -> Dispute:
-        """Give the members, and their reports for an index, the dispute that these reports show."""
+        """Compute the dispute from `reports`, update them, and send it to the members."""
         raft = self._raft
         fsm = self._fsm
         if not fsm.rules.is_checked:  # harmless results change the checksums

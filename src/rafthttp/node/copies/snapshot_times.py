@@ -46,7 +46,7 @@ class SnapshotTimes:
         self._control = copy_control(raft)
         self._tried: Index = 0
         self.shutdown_seconds_min = 0.0
-        """Raises the time of `take_at_shutdown`, for a stop that nothing cuts short."""
+        """The least timeout of `take_at_shutdown`. The reload of a sole voter sets it."""
         self._control.send_fresh_snapshots(self._has_past)
         self._control.stop_if_snapshot_is_refused(lambda: not fsm.history.index)
 

@@ -226,7 +226,7 @@ class _Feed:
             self._status = status_of(self._node)
 
     def _failure(self) -> str | None:
-        """Return why no request can succeed, if this process stays and no other takes its place."""
+        """Return why no request can succeed, or None if this process serves or is about to end."""
         raft = self.raft
         if self._is_stopping():
             return None

@@ -63,7 +63,7 @@ _LOOK_SECONDS: Final = 1.0
 _OTHER_PROCESS_SECONDS: Final = 2.0
 """How long a process that is no member process may take to leave the data directory."""
 _RESTART_PAUSES: Final = (1.0, 30.0)
-"""Seconds for which a stopped member stays, doubled from the first value to the second."""
+"""The first and the longest pause, in seconds, before the process of a failed node ends."""
 
 
 class Member(ABC):
@@ -256,7 +256,7 @@ class Member(ABC):
             await asyncio.sleep(TICK_SECONDS)
 
     async def _note_progress(self, starting: Starting) -> None:
-        """Workers cannot pass a probe on before the node runs, so they answer from this file."""
+        """Write the progress of the start to the file from which workers answer probes."""
         while True:
             await asyncio.sleep(_LOOK_SECONDS)
             starting.note_progress(self._node._runner.start_progress())
@@ -341,7 +341,7 @@ class Member(ABC):
         return parts.tasks.failure
 
     def _spare_replay(self) -> None:
-        """Give the last snapshot of a sole voter time: nobody could repair a successor's replay."""
+        """Extend a sole voter's last snapshot, because no member could repair a wrong replay."""
         parts = self._node._runner.parts()
         if parts.copy is not None and is_only_voter(parts.raft):
             parts.copy.snapshots.shutdown_seconds_min = STOP_SECONDS_MAX / 2

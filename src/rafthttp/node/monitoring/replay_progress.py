@@ -1,4 +1,4 @@
-"""Say how far a member has applied its log, for the probes and for the log of a long start."""
+"""Report the progress of a replay, in probes and in log lines."""
 
 from __future__ import annotations
 

@@ -83,7 +83,7 @@ async def _hold(raft: Raft, hold: Hold) -> ForwardResponse:
 
 
 async def _search_members(raft: Raft, agreement: Agreement) -> set[str]:
-    """Return what is filled in any copy. Each has the new fields since another entry."""
+    """Return the filled new fields of all members, which got the new code at different times."""
     if raft.state is not State.LEADER:
         text = f"nothing was activated: {raft.id} does not lead"
         raise NotLeaderError(text, leader=raft.leader_with_id())

@@ -146,7 +146,7 @@ class Hold:
         return suffix
 
     async def ask_for_release(self, seconds: float) -> None:
-        """Note that a call needs this program. A sole member waits until it has tried it."""
+        """Note that a call needs this release. On a sole member, try to activate it."""
         raft = self._raft
         fsm = self._fsm
         fsm.note_use()

@@ -1,4 +1,4 @@
-"""The empty file in a data directory that holds the active release.
+"""The empty file whose presence in a data directory means that the member has a hold.
 
 It is outside the log and needs no lock. So it can be written while the member is stopped, or runs
 a release of raft-http that ignores it.

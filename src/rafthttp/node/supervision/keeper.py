@@ -108,7 +108,7 @@ class Keeper:
                 member = await self._follow_report(member)
 
     async def reload(self, release: Release) -> str | None:
-        """Replace the member by one with this code. Return why that has failed, or None."""
+        """Replace this supervisor's member, if it has one. Return why that has failed, or None."""
         await self.can_attach.wait()
         if self._member is None:  # another process keeps it
             _log.warning("another process runs the member, which keeps its code. Send HUP there")

@@ -66,7 +66,7 @@ def request_reload(pid: int) -> str | None:
             raise ConfigError(
                 f"process {pid} is no `rafthttp member` that takes requests, and nothing was done."
                 " Give the id of that command, as its user and with its /tmp; under systemd, use"
-                " `systemctl reload`. One of release 0.6 or earlier needs HUP, or a restart"
+                " `systemctl reload`. If it runs raft-http 0.6, send HUP or restart it"
             ) from None
         return read_frame(sock, tuple[str | None])[0]
 

@@ -106,7 +106,7 @@ def _ask_for_report(place: Place) -> _OldMember | None:
 
 
 class _MemberStoppedError(Exception):
-    """The old member serves no more, so its end takes nothing away."""
+    """The old member has failed, so the new one may replace it without a trial."""
 
 
 class _Trial:

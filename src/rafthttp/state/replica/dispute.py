@@ -17,7 +17,7 @@ class Dispute(msgspec.Struct, array_like=True, frozen=True):
         quorum: how many voters were a majority then.
         withheld: the members that withhold their copy.
         pairs: two members each, whose usable copies differ.
-        index: equal checksums of an earlier command settle nothing.
+        index: where the newest difference was found. Earlier checksums cannot end the dispute.
     """
 
     voters: frozenset[str] = frozenset()

@@ -1,4 +1,4 @@
-"""What a program is told if it does not fit the state of its cluster.
+"""The error messages for a program that does not fit the state of its cluster.
 
 The text is the same whether the program finds that in a snapshot, in its log or while it runs.
 """

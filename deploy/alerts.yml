@@ -145,6 +145,14 @@ groups:
           summary: "{{ $labels.instance }} answers no reads, because it withholds its copy of the state"
           description: Read its readiness probe. Keep its data directory, which may have the only copy of a write.
 
+      - alert: RaftReleaseHeld
+        expr: raft_release_held == 1
+        for: 1d
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} has held its release for a day"
+          description: Run `rafthttp release activate`, or no new release takes effect.
+
       - alert: RaftMembersDiffer
         expr: max by (job) (raft_peers) != count by (job) (up)
         for: 15m

@@ -211,6 +211,16 @@ tests:
         eval_time: 1h
         exp_samples: [{labels: '{job="bad"}', value: 1}]
 
+  - name: RaftReleaseHeld
+    interval: 1m
+    input_series:
+      - {series: 'raft_release_held{job="bad"}', values: '1x1500'}
+      - {series: 'raft_release_held{job="good"}', values: '0x1400 1x100'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftReleaseHeld",alertstate="firing"})
+        eval_time: 25h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
   - name: RaftMembersDiffer
     interval: 1m
     input_series:

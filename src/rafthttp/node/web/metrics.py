@@ -106,6 +106,7 @@ def _gauges(running: NodeParts) -> Iterator[Metric]:
     raft, reporter = running.raft, running.monitor.reporter
     metrics, servers = raft.metrics(), list(raft.get_configuration().configuration)
     threshold = raft.reloadable_config().snapshot_threshold
+    held = None if running.agreement is None else int(running.agreement.hold.is_held)
     withheld = None if running.copy is None else int(bool(running.copy.guard.condition))
     for name, text, value in (
         ("is_leader", "1 on the leader, otherwise 0.", int(raft.state is State.LEADER)),
@@ -117,6 +118,7 @@ def _gauges(running: NodeParts) -> Iterator[Metric]:
         ("snapshot_index", "The last entry in the newest snapshot.", metrics.snapshot_index),
         ("snapshot_threshold_entries", "New entries after which a snapshot is due.", threshold),
         ("copy_withheld", "1 while this member withholds its copy.", withheld),
+        ("release_held", "1 while an operator holds the active release.", held),
         ("disk_free_bytes", "Free space for the data directory.", reporter.disk_free_bytes()),
         ("event_loop_delay_seconds", "Longest delay in the last minute.", metrics.event_loop_delay),
     ):

@@ -46,7 +46,7 @@ def _activities(pid: int) -> dict[int, _Activity]:
     return found
 
 
-def _processor_seconds(pids: Collection[int]) -> dict[int, float]:
+def processor_seconds(pids: Collection[int]) -> dict[int, float]:
     """Return the processor time of each running process, but for this one."""
     seconds: dict[int, float] = {}
     for pid in set(pids) - {os.getpid()}:
@@ -60,12 +60,12 @@ def idle_seconds_until(condition: Callable[[], bool], pids: Collection[int]) -> 
     """Wait until a condition holds, and return for how long all these processes slept meanwhile."""
     deadline = time.monotonic() + TIMEOUT_SECONDS
     idle_samples = 0
-    used_before = _processor_seconds(pids)
+    used_before = processor_seconds(pids)
     _samplers.add(threading.get_native_id())
     try:
         while not condition():
             assert time.monotonic() < deadline, f"did not happen within {TIMEOUT_SECONDS:g} s"
-            for pid, used in _processor_seconds(used_before).items():
+            for pid, used in processor_seconds(used_before).items():
                 assert used - used_before[pid] < _PROCESSOR_SECONDS_MAX, f"process {pid} spins"
             threads = [item for pid in pids for item in _activities(pid).items()]
             if {number for number, thread in threads if thread.is_busy} <= _samplers:

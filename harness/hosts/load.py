@@ -16,6 +16,9 @@ PUT: Final = "put"
 GET: Final = "get"
 HOLD: Final = "hold"
 
+LASTING_LOCKS: Final = {"LOCK_TTL_SECONDS": "10"}
+"""The variables of hosts at which no `HOLD` may fail. An election can outlast their usual ttl."""
+
 # Leaves the processor to the workers and members that start meanwhile.
 _PAUSE_SECONDS: Final = 0.03
 # The search for a linearization takes a time that grows with the square of a register's history.

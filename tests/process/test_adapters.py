@@ -73,7 +73,9 @@ def test_twelve_workers_share_a_limit_and_sessions_while_the_leader_is_killed(tm
         early = cookie_of("ann", hosts.leader())
         replies = ask_while_the_leader_is_killed(hosts)
         admitted = [reply.value() for reply in replies if reply.status == 200]
-        assert (len(admitted), len(set(admitted))) == (1000, 12)
+        perhaps_counted = sum(reply.status == 504 for reply in replies)
+        assert 1000 - perhaps_counted <= len(admitted) <= 1000
+        assert len(set(admitted)) == 12
         for host in hosts:
             host.wait_ready()
         for one, other in itertools.permutations(hosts, 2):

@@ -1,6 +1,5 @@
 """Where nodes bind and where they are reached: IPv6, names, an address of its own to advertise."""
 
-import signal
 import socket
 from collections.abc import Iterator
 from pathlib import Path
@@ -65,13 +64,10 @@ def test_a_node_that_comes_back_at_another_address_is_followed(cluster: ServeClu
     """S57: it joins again under its id; the configuration follows, its log stays."""
     leader = cluster.start_all()
     moved = next(node for node in cluster.nodes if node is not leader)
-    moved.send(signal.SIGTERM)
-    assert moved.process is not None
-    moved.process.wait(10)
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        moved.address = f"127.0.0.1:{free.getsockname()[1]}"
+    moved.terminate()
+    moved.address = f"127.0.0.1:{free_ports(1)[0]}"
     cluster.start(moved)
-    cluster.wait_until_whole()
+    leader = cluster.wait_until_whole()
     assert moved.address in addresses(cluster, leader)
     assert cluster.http.put(f"{moved.url}/kv/here", content=b"v").status_code == 204
 

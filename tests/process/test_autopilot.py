@@ -22,9 +22,8 @@ def test_a_dead_server_is_removed_after_its_replacement_has_joined(
     n2, n3 = (node for node in cluster.nodes if node is not leader)
 
     def health() -> dict[str, Any]:
-        status = cluster.status(leader) or {}
-        found: dict[str, Any] = status["health"]
-        return found
+        """Only the leader has it, and on a busy machine that may be another node by now."""
+        return wait_until(lambda: (cluster.status(cluster.leader()) or {}).get("health"))
 
     def silent() -> float:
         return max(float(server["silent_for"]) for server in health()["servers"])
@@ -42,7 +41,7 @@ def test_a_dead_server_is_removed_after_its_replacement_has_joined(
     cluster.start(n4)
     wait_until(lambda: members(cluster, leader) == {leader.id, n2.id, n4.id}, "it is removed")
     assert cluster.http.put(f"{n4.url}/kv/k", content=b"v").status_code == 204
-    assert f"autopilot removes {n3.id}" in leader.output()
+    wait_until(lambda: f"autopilot removes {n3.id}" in cluster.logs(), "the removal is logged")
 
     shutil.rmtree(n3.data_dir)
     cluster.start(n3)

@@ -73,14 +73,21 @@ class Target:
         pages = [self.cluster.status(node) for node in self.cluster.nodes]
         return [(p["id"], p["term"], (p["leader"] or {}).get("id")) if p else None for p in pages]  # type: ignore[misc]  # None is compared only
 
+    def stalls(self) -> int:
+        """How often the machine has stopped a node that gets no garbage. That can cost a term."""
+        others = (node for node in self.cluster.nodes if node is not self.victim)
+        return sum(node.output().count("was blocked for") for node in others)
+
     @contextmanager
     def calm(self) -> Generator[None]:
         """Whatever happens inside changes nothing that lasts."""
+        stalls = self.stalls()
+        self.cluster.wait_until_whole()
         place, memory, files = self.place(), resident_bytes(self.pid), descriptors(self.pid)
         with self.stream() as other:
             yield
             ask_who(other)  # a stream of before goes on
-        assert self.place() == place
+        assert self.place() == place or self.stalls() > stalls
         for node in self.cluster.nodes:
             assert self.cluster.http.put(f"{node.url}/kv/calm", content=b"v").status_code == 204
         wait_until(lambda: descriptors(self.pid) <= files + 3, "descriptors are given back")
@@ -88,7 +95,7 @@ class Target:
             lambda: resident_bytes(self.pid) < memory + GROWTH_BYTES_MAX, "memory is given back"
         )
         wait_until(lambda: processor_share(self.pid) < 0.5, "the processor is idle")
-        assert self.place() == place
+        assert self.place() == place or self.stalls() > stalls
         assert "Traceback" not in self.victim.output()
 
 

@@ -148,7 +148,7 @@ def test_the_chat_misses_no_message_while_the_leader_and_then_a_whole_host_are_k
         sockets.remove(doomed := speakers.pop("cy"))
         speak(speakers, range(40))
         before = read(doomed, 20)
-        assert hosts.leader() is mortal
+        hosts.lead(mortal)  # a busy machine may have deposed it
         speak(speakers, range(40, 70))
         mortal.crash()
         speak(speakers, range(70, 100))

@@ -88,7 +88,7 @@ def test_a_worker_says_why_its_member_cannot_start(tmp_path):
         host.start()
         wait_until(lambda: host.request("GET", "/process").status == 200)
         assert host.try_call("write", "a").status == 503
-        assert "no licence" in host.output()
+        host.wait_for_output("no licence")
 
 
 def test_a_worker_asks_other_hosts_only_while_its_own_member_is_away(tmp_path):

@@ -122,7 +122,8 @@ def test_the_page_follows_a_cluster_through_failures(
         first.kill()
         expect(headline).to_have_text(f"{first.id} is not healthy")
         expect(row(page, first)).to_contain_text("cannot reach it: connection refused")
-        expect(changes.first).to_contain_text(f"Elected because its leader {first.id} ")
+        # A busy machine may have caused a further election since.
+        expect(changes).to_contain_text([f"Elected because its leader {first.id} "])
         expect(changes.last).to_contain_text("Elected because no leader was known")
         expect(detail).to_contain_text("2 of 3 voters healthy; no more may fail")
         expect(row(page, other)).to_contain_text("needed for the quorum")
@@ -271,7 +272,9 @@ def test_the_page_shows_jobs_and_locks_and_their_names_as_text(page: Page, tmp_p
     with Terminal(tmp_path) as terminal:
         (port,) = free_ports(1)
         url = f"http://127.0.0.1:{port}"
-        server = terminal.start(f"DASHBOARD_TOKEN={TOKEN} uvicorn app:app --port {port}")
+        # uvicorn must not close the idle connection of `page.request` just when it is used again.
+        flags = f"--port {port} --timeout-keep-alive 600"
+        server = terminal.start(f"DASHBOARD_TOKEN={TOKEN} uvicorn app:app {flags}")
         server.wait_for("Uvicorn running")
         page.goto(f"{url}/cluster")
         expect(jobs).to_have_count(3)

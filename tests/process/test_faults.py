@@ -15,7 +15,6 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import httpx
-import psutil
 import pytest
 
 from harness.hostile_clients import (
@@ -28,6 +27,7 @@ from harness.hostile_clients import (
     reset_peak,
     resident_bytes,
 )
+from harness.idleness import processor_seconds
 from harness.servers.ports import free_ports
 from harness.servers.processes import ServeCluster, ServeProcess, run_cli
 from harness.waiting import PROMPT_SECONDS_MAX, TIMEOUT_SECONDS, wait_until
@@ -241,18 +241,13 @@ def test_thousands_of_unsigned_upgrades_do_not_depose_the_leader(
     """Its heartbeats stay in time, unless the machine withholds the processor from a member."""
     leader = cluster.leader()
     term = term_of(cluster, leader)
-    process = psutil.Process(pid_of(leader))
-
-    def processor_seconds() -> float:
-        times = process.cpu_times()
-        return times.user + times.system
-
+    pid = pid_of(leader)
     with ThreadPoolExecutor(1) as pool:
         flooding = pool.submit(send_unsigned_upgrades, leader, opens)
         while not wait([flooding], timeout=0.02).done:
-            before = processor_seconds()
+            before = processor_seconds([pid])[pid]
             cluster.http.get(f"{leader.url}/raft/healthz").raise_for_status()
-            assert processor_seconds() - before < Config().heartbeat_timeout
+            assert processor_seconds([pid])[pid] - before < Config().heartbeat_timeout
         flooding.result()
     assert term_of(cluster, cluster.leader()) == term or "was blocked for" in cluster.logs()
 

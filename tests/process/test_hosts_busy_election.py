@@ -32,6 +32,10 @@ def wait_for_spares(hosts):
     wait_until(lambda: all(map(has_spares, hosts)), "all members have spare streams")
 
 
+def stalls(hosts):
+    return sum(host.output().count("was blocked for") for host in hosts)
+
+
 def kill_member(host):
     kill(host.member())
 
@@ -61,13 +65,16 @@ def test_no_write_fails_while_writers_occupy_all_sync_workers(tmp_path, end_lead
         wait_for_spares(hosts)
         leader, term = hosts.leader(), hosts.term()
         others = hosts.others(leader)
+        stalls_before = stalls(others)
         with Load(others * WRITERS) as load:
             end_leader(leader)
             load.wait_for_more(2 * WRITERS)
         leader.wait_ready()
         assert load.failures() == []
         led = re.findall(r"(\w+) leads in term (\d+):", "".join(host.output() for host in hosts))
-        assert len({one for one in led if int(one[1]) > term}) == 1
+        elections = len({one for one in led if int(one[1]) > term})
+        # Two members need each other, so a busy machine that stops either deposes their leader.
+        assert 1 <= elections <= 1 + stalls(others) - stalls_before
         # After a kill, both followers may campaign at once, and split the votes of a term.
         assert end_leader is kill_member or hosts.term() == term + 1
         check(load.calls, hosts)

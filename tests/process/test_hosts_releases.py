@@ -36,8 +36,9 @@ def test_a_killed_host_and_its_workers_get_the_state_back_or_answer_nothing(tmp_
         host = hosts.others(leader)[0]
         leader.write("a long text")
         host.read()
-        index = next(one for one in hosts.overview()["servers"] if one["id"] == host.id)
-        index = index["report"]["applied_index"]
+        # The report of a member that answers slowly is missing, or older than the write.
+        reports = [one["report"] for one in hosts.overview()["servers"]]
+        index = max(report["applied_index"] for report in reports if report)
         wait_until(lambda: leader.write("a") and last_checkpoint(host) > index, "a checkpoint")
         written = leader.read()
         host.crash()

@@ -117,12 +117,9 @@ def test_a_call_waits_for_a_quorum_while_another_worker_is_free(tmp_path):
 
 @soak
 def test_the_only_worker_waits_for_a_held_lock_until_the_quorum_is_lost(tmp_path):
-    with Hosts(tmp_path, ONE, starts=False) as hosts, ThreadPoolExecutor() as pool:
+    variables = {"LOCK_TTL_SECONDS": "600"}
+    with Hosts(tmp_path, ONE, variables=variables) as hosts, ThreadPoolExecutor() as pool:
         holder, waiter, third = hosts
-        for host in hosts:
-            host.edit("shared.py", "LOCK_TTL_SECONDS = 2.0", "LOCK_TTL_SECONDS = 600.0")
-            host.edit("shared.py", "LOCK_WAIT_SECONDS = 5.0", "LOCK_WAIT_SECONDS = 600.0")
-        hosts.start()
         hosts.lead(third)
         pool.submit(holder.request, "POST", "/hold/6")
         wait_until(hosts.holds_file.exists)

@@ -6,7 +6,7 @@ import pytest
 
 from harness.hosts import FASTAPI, Hosts, gunicorn, single, uvicorn
 from harness.hosts.history import check
-from harness.hosts.load import HOLD, Load
+from harness.hosts.load import HOLD, LASTING_LOCKS, Load
 from harness.releases import LAST_WITH_FORMAT_1, build
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
@@ -25,7 +25,7 @@ def test_a_rolling_upgrade_to_workers_fails_no_call_at_the_other_hosts(
     tmp_path: Path, servers, stops_the_leader: bool
 ) -> None:
     release = build(LAST_WITH_FORMAT_1)
-    with Hosts(tmp_path, single(release)) as hosts:
+    with Hosts(tmp_path, single(release), variables=LASTING_LOCKS) as hosts:
         first = hosts[0]
         assert first.request("GET", "/process").value()["package"].startswith(str(release.source))
         with Load(hosts) as load:

@@ -7,7 +7,7 @@ import pytest
 
 from harness.hosts import FASTAPI, Hosts, gunicorn, uvicorn
 from harness.hosts.history import check
-from harness.hosts.load import HOLD, Load
+from harness.hosts.load import HOLD, LASTING_LOCKS, Load
 from harness.hosts.servers import TODAY
 from harness.release_clusters import DIFFERS, format_of
 from harness.releases import LAST_WITH_FORMAT_2, build
@@ -44,7 +44,8 @@ def change(host, library):
 def test_a_rolling_upgrade_of_workers_with_a_rollback_fails_no_call_at_the_other_hosts(tmp_path):
     release = build(LAST_WITH_FORMAT_2)
     servers = [uvicorn(workers=2), gunicorn(workers=2), gunicorn(app=FASTAPI, workers=2)]
-    with Hosts(tmp_path, [replace(one, library=release) for one in servers]) as hosts:
+    old_servers = [replace(one, library=release) for one in servers]
+    with Hosts(tmp_path, old_servers, variables=LASTING_LOCKS) as hosts:
         first, second, third = hosts
         calls = []
 

@@ -24,18 +24,27 @@ def suffrage(node: ServeProcess, of: ServeProcess) -> str | None:
 def test_the_next_leader_promotes_a_server_that_was_joining(clusters: ClusterFactory) -> None:
     """The next leader finds in its log that the server is joining, and promotes it.
 
-    The new server is paused (SIGSTOP) after it was added, so that the leader waits for it to catch
-    up. Then the leader is killed, and the new server continues.
+    The new server is paused (SIGSTOP) after it was added. Then the leader is killed, and the new
+    server continues. Only that leader has a stabilization time, so the pause cannot come too late.
     """
     cluster = clusters(3)
-    leader = cluster.start_all()
+    leader = cluster["n1"]
+    leader.extra = ["--server-stabilization-time", "600"]
+    cluster.start_all()
     # The new server needs some time to copy these megabytes, in which it can be paused.
-    for number in range(24):
+    for number in range(8):
         answer = cluster.http.put(
             f"{leader.url}/kv/big{number}", content=b"x" * (1 << 20), timeout=30
         )
         assert answer.status_code == 204
 
+    def leads() -> bool:
+        if cluster.leader() is leader:
+            return True
+        cluster.administer("transfer", leader, "--to", leader.id)
+        return False
+
+    wait_until(leads, f"{leader.id} leads")
     n4 = cluster.add()
     cluster.start(n4)
     wait_until(lambda: suffrage(leader, n4) is not None or None, "n4 to be added")
@@ -52,4 +61,4 @@ def test_the_next_leader_promotes_a_server_that_was_joining(clusters: ClusterFac
     wait_until(lambda: "n4: a member of cluster" in n4.output() or None, "n4 to know of it")
     cluster.start(leader)
     cluster.wait_until_whole(60)
-    assert cluster.http.get(f"{n4.url}/kv/big23", timeout=30).content == b"x" * (1 << 20)
+    assert cluster.http.get(f"{n4.url}/kv/big7", timeout=30).content == b"x" * (1 << 20)

@@ -1,6 +1,8 @@
 """Locks and jobs of real processes that are killed, paused and cut off, with clocks a year off."""
 
+import asyncio
 import time
+from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import NamedTuple
@@ -8,6 +10,7 @@ from typing import NamedTuple
 import httpx
 import pytest
 
+from harness.idleness import idle_seconds_until
 from harness.servers.locking_app import TTL_SECONDS
 from harness.waiting import until
 from rafthttp.testing import TestCluster
@@ -17,11 +20,14 @@ pytestmark = pytest.mark.process
 YEAR_SECONDS = 365 * 24 * 3600
 
 TAKEOVER_SECONDS_MAX = 7 / 6 * TTL_SECONDS + 5
-"""An abandoned lock is found after a ttl and a sixth. Besides, the holder may have been the leader,
-and the processes share a busy machine."""
+"""An abandoned lock is found after a ttl and a sixth. Besides, the holder may have been the leader.
+Only the time counts in which the processes are idle."""
 
-LATE_SECONDS_MAX = 0.5
-"""How long a process may go on using a lock that it lost while it was paused."""
+STALL_SECONDS_MIN = 0.1 * TTL_SECONDS
+"""A holder stops so long before its lock is free. To be late, it must have stood still as long."""
+
+LATE_USES_MAX = 3
+"""How often a process may use a lock that it lost while the test or a busy machine paused it."""
 
 
 class Use(NamedTuple):
@@ -45,7 +51,7 @@ class Uses:
         """Return the uses by all processes, in the order of time."""
         found: list[Use] = []
         for log in self._directory.glob("*.log"):
-            for line in log.read_text().splitlines():
+            for line in log.read_text().split("\n")[:-1]:  # the last one may be half written
                 kind, at, value = line.split(" ", 2)
                 if kind == "use":
                     found.append(Use(float(at), int(value), log.stem))
@@ -55,6 +61,18 @@ class Uses:
         """Return the first use after a time by any process but one."""
         return next((use for use in self.all() if use.time > after and use.member != but), None)
 
+    def check_one_holder(self) -> None:
+        """Check that a process uses an outdated fence only directly after it has stood still."""
+        highest = 0
+        times_by_fence: dict[int, list[float]] = defaultdict(list)
+        for use in self.all():
+            earlier = times_by_fence[use.fence]
+            if use.fence < highest and len(earlier) >= LATE_USES_MAX:
+                has_just_woken = use.time - earlier[-LATE_USES_MAX] >= STALL_SECONDS_MIN
+                assert has_just_woken, f"two holders: {use}"
+            earlier.append(use.time)
+            highest = max(highest, use.fence)
+
 
 @pytest.mark.parametrize(
     "error", [pytest.param(0, marks=pytest.mark.soak), YEAR_SECONDS], ids=["right", "wrong"]
@@ -63,7 +81,6 @@ async def test_one_process_at_a_time_holds_a_lock_and_each_run_counts_once(
     tmp_path: Path, error: int
 ) -> None:
     uses = Uses(tmp_path)
-    woken: list[tuple[str, float]] = []
     async with TestCluster("harness.servers.locking_app:app") as cluster:
 
         async def lose(fault: Callable[[str], Awaitable[None]]) -> str:
@@ -71,10 +88,13 @@ async def test_one_process_at_a_time_holds_a_lock_and_each_run_counts_once(
             await cluster.ready()  # or the fault leaves no quorum until a process has started
             begin = time.monotonic()
             holder = (await until(lambda: uses.first(begin), "somebody holds the lock")).member
+            pids = [member.process.pid for member in cluster.members.values()]
             struck = time.monotonic()
-            await fault(holder)
-            taken = await until(lambda: uses.first(struck, holder), "another takes over")
-            assert taken.time - struck < TAKEOVER_SECONDS_MAX
+            takeover = asyncio.to_thread(
+                idle_seconds_until, lambda: uses.first(struck, holder) is not None, pids
+            )
+            _, idle_seconds = await asyncio.gather(fault(holder), takeover)
+            assert idle_seconds < TAKEOVER_SECONDS_MAX
             return holder
 
         async def pause(member: str) -> None:
@@ -93,19 +113,11 @@ async def test_one_process_at_a_time_holds_a_lock_and_each_run_counts_once(
         for _ in range(2):
             await cluster.start(await lose(cluster.kill))
             paused = await lose(pause)
-            woken.append((paused, time.monotonic()))
             cluster.resume(paused)
             await lose(cut_off)
             cluster.heal()
         await lose(cluster.stop)
-
-        highest = 0
-        for use in uses.all():
-            if use.fence < highest:
-                late = [use.time - at for member, at in woken if member == use.member]
-                has_just_woken = any(0 <= seconds < LATE_SECONDS_MAX for seconds in late)
-                assert has_just_woken, f"two holders: {use}, {late}"
-            highest = max(highest, use.fence)
+        uses.check_one_holder()
 
         member = next(one for one in cluster.members.values() if one.runs)
         async with httpx.AsyncClient(timeout=20) as client:

@@ -66,7 +66,7 @@ def test_a_wiped_node_joins_again_without_help(patient_cluster: ServeCluster) ->
         lambda: cluster.http.get(f"{wiped.url}/kv/k?consistency=stale").text == "v", "the data"
     )
     assert cluster.leader() is leader
-    assert f"{wiped.id}: a member of cluster" in wiped.output()
+    wait_until(lambda: f"{wiped.id}: a member of cluster" in wiped.output(), "it knows of it")
 
 
 def test_a_second_node_under_a_members_id_is_refused(cluster: ServeCluster) -> None:

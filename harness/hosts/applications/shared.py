@@ -22,8 +22,8 @@ from rafthttp import Lock, Node, StateMachine, command, query
 logging.basicConfig(format="%(asctime)s [%(process)d] %(levelname)s %(name)s: %(message)s")
 logging.getLogger("rafthttp").setLevel(logging.INFO)
 
-LOCK_TTL_SECONDS = 2.0
-LOCK_WAIT_SECONDS = 5.0
+LOCK_TTL_SECONDS = float(os.environ.get("LOCK_TTL_SECONDS", "2"))
+LOCK_WAIT_SECONDS = 2.5 * LOCK_TTL_SECONDS
 NOTE_SECONDS = 0.01
 
 

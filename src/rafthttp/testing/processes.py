@@ -12,8 +12,8 @@ import re
 import socket
 import sys
 import tempfile
-from collections.abc import Callable, Iterable, Mapping
-from contextlib import AsyncExitStack, suppress
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
 from functools import partial
 from http import HTTPStatus
 from pathlib import Path
@@ -105,7 +105,7 @@ class TestCluster:
                 )
             )
             stack.push_async_callback(self._close)
-            ports = _free_ports(2 * self._size)
+            ports = stack.enter_context(_free_ports(2 * self._size))
             relayed = ports[self._size :]
             settings = form_cluster(directory, [f"127.0.0.1:{port}" for port in relayed])
             for own, port, environment in zip(
@@ -372,9 +372,16 @@ def _target(app: str | Callable[[], object]) -> str:
     return app if isinstance(app, str) else f"{app.__module__}:{app.__qualname__}"
 
 
-def _free_ports(count: int) -> list[int]:
-    listeners = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports: list[int] = [listener.getsockname()[1] for listener in listeners]
-    for listener in listeners:
-        listener.close()
-    return ports
+@contextmanager
+def _free_ports(count: int) -> Iterator[list[int]]:
+    """Find ports. On Linux, no other process gets one by chance while a member is down."""
+    with ExitStack() as stack:
+        ports: list[int] = []
+        for _ in range(count):
+            sock = stack.enter_context(socket.socket())
+            sock.bind(("127.0.0.1", 0))
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            ports.append(sock.getsockname()[1])
+        if sys.platform != "linux":  # elsewhere, a server may not share a port that is bound
+            stack.close()
+        yield ports

@@ -6,6 +6,7 @@ from collections import defaultdict, deque
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from decimal import Decimal
+from ipaddress import IPv6Address, IPv6Interface, IPv6Network
 from typing import Annotated, Any
 from uuid import UUID
 
@@ -74,6 +75,18 @@ def test_measures_keep_their_numbers_because_snapshots_have_them(table):
     assert measure(table, values) == (2412058141, 667)
     values.append(Part("cycle", values))
     assert measure(table, values) == (860330079, 690)
+
+
+@pytest.mark.parametrize(
+    ("kind", "end"), [(IPv6Address, ""), (IPv6Interface, "/120"), (IPv6Network, "/128")]
+)
+def test_an_address_has_one_measure_however_python_writes_it(table, monkeypatch, kind, end):
+    value = kind("::ffff:1.2.3.4" + end)
+    expected = measure(table, [value])
+    assert measure(table, [kind("::ffff:1.2.3.5" + end)]) != expected
+    for text in ("::ffff:1.2.3.4", "::ffff:102:304"):
+        monkeypatch.setattr(kind, "__str__", lambda _, text=text: text + end)
+        assert measure(table, [value]) == expected
 
 
 def test_a_field_that_only_pydantic_can_write_counts(table):

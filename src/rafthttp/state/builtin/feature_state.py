@@ -10,7 +10,7 @@ from rafthttp.state.values.table import Table
 
 CHECKED_TASKS: Final = 10
 """From this version of `ClusterState` on, checksums cover what a command enqueues, its message has
-a `Measure`, and `Table.sorts_extra` holds."""
+a `Measure`, and `Table.is_canonical` holds."""
 
 
 class FeatureState(StateMachine):

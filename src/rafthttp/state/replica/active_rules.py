@@ -95,7 +95,7 @@ class ActiveRules:
         for rules in self.of.values():
             if self.is_checked and isinstance(rules, ExactRules):
                 rules.compared.is_checked = rules.answers.is_checked = True
-                rules.compared.sorts_extra = self.checks_tasks
+                rules.compared.is_canonical = self.checks_tasks
         own = self.of[machines[0]._prefix]
         has_other_decimals = own.decimals not in (None, own.machine._decimals.settings())
         self.differ = has_other_decimals or any(rules.differ for rules in self.of.values())
@@ -164,7 +164,7 @@ class ActiveRules:
     def compared_as(self, other: ActiveRules) -> Table:
         """Return the application's `Rules.compared`, for the library's version in other rules."""
         table = copy.copy(next(iter(self.of.values())).compared)
-        table.sorts_extra = other.checks_tasks
+        table.is_canonical = other.checks_tasks
         return table
 
     def sample(self, index: int, before: ActiveRules) -> bytes:

@@ -12,6 +12,7 @@ from collections.abc import Collection, Iterator
 from contextlib import suppress
 from datetime import date, tzinfo
 from decimal import Decimal
+from ipaddress import IPv6Address, IPv6Interface, IPv6Network
 from itertools import islice
 from typing import Any, Final, TypeAlias
 from uuid import UUID
@@ -40,6 +41,7 @@ FILLED_MAX: Final = 1000
 """`filled_entries` reads so many entries by default."""
 _ZERO_KINDS: Final = (int, float, bool, str, bytes, Decimal, deque)
 _EMPTY_FACTORIES: Final = (*_ZERO_KINDS, list, dict, Counter, OrderedDict)
+_IPV6: Final = (IPv6Address, IPv6Interface, IPv6Network)
 _SORTED_KEYS: Final = (str, int, bytes, UUID, date)
 
 
@@ -92,6 +94,8 @@ def opened(table: Table, value: Any) -> Opened:
         if kind is tuple:  # it may be too large to copy
             return row.name, None, value
         parts = list(row.parts(value))
+        if table.is_canonical and kind in _IPV6:
+            parts = _ipv6_parts(parts[0])
         leave_out_new_items(table, value, parts)
     except MemoryError:
         raise
@@ -102,6 +106,12 @@ def opened(table: Table, value: Any) -> Opened:
     return row.name, None, parts
 
 
+def _ipv6_parts(text: str) -> list[Any]:
+    """Return the bytes of an address, and the text of any scope and prefix behind it."""
+    address = text.partition("/")[0].partition("%")[0]
+    return [IPv6Address(address).packed, text.removeprefix(address)]
+
+
 def _opened_record(table: Table, record: Record, value: Any) -> Opened:
     kind = record.kind
     attributes = record.attributes(value, not table.compares_copies)
@@ -110,7 +120,7 @@ def _opened_record(table: Table, record: Record, value: Any) -> Opened:
             attributes[name] = load(table.own, table.defaults[kind][name])
     if kind in table.new_parts:
         leave_out_new(table, record, value, attributes)
-    if table.sorts_extra and 1 < len(extra := attributes.get(EXTRA, {})) <= _EXTRA_SORTED_MAX:
+    if table.is_canonical and 1 < len(extra := attributes.get(EXTRA, {})) <= _EXTRA_SORTED_MAX:
         attributes[EXTRA] = {name: extra[name] for name in sorted(extra)}
     if issubclass(kind, PartlyCompared):
         for name in value.uncompared():

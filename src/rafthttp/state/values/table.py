@@ -48,8 +48,9 @@ class Table:
         is_checked: whether the table is for snapshots and checksums under `CHECKED_REPLAYS`. They
             leave out new fields whatever their values, because the activation resets them, and
             ignore the type parameters with which an object was made.
-        sorts_extra: whether checksums ignore the order of a model's extra fields. A program that
-            declares one of them as a new field no longer knows its place.
+        is_canonical: whether checksums ignore the order of a model's extra fields, and the text of
+            an IPv6 address. A program that declares an extra field no longer knows its place, and
+            Python 3.13 writes `::ffff:1.2.3.4` where 3.11.7 writes `::ffff:102:304`.
     """
 
     def __init__(
@@ -75,7 +76,7 @@ class Table:
         self.is_tolerant = False
         self.compares_copies = False
         self.is_checked = False
-        self.sorts_extra = False
+        self.is_canonical = False
 
     def has(self, kind: type) -> bool:
         """Return whether objects of exactly this class can be kept."""

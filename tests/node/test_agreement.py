@@ -271,7 +271,7 @@ async def test_a_large_idle_state_is_compared_once_and_again_after_a_command(mon
         await ask_all(self)
         rounds.append(self)
 
-    async def long_sweep(self, _):
+    async def long_sweep(self, *_):
         await node.call(ClusterState.compare, [])
         await node.raft.snapshot()  # so many entries make one due
         sweeps.append(self)

@@ -183,7 +183,7 @@ class Administrator:
         Args:
             member: Any member. It knows the leader.
             timeout: Seconds for everything.
-            force: Discard what commands have written into new fields, in place of a refusal.
+            force: Activate although copies differ, or commands have filled new fields.
 
         Returns:
             Sentences that say what was done.

@@ -29,7 +29,7 @@ from rafthttp.node.copies.disputes import Disputes
 from rafthttp.node.copies.guard import CopyGuard
 from rafthttp.node.copies.judge import Judge, Sweep
 from rafthttp.node.copies.reports import ANSWER_SECONDS, STATE, Question, StateReport
-from rafthttp.node.releases.hold import Hold, without_hold
+from rafthttp.node.releases.hold import Hold, Step, without_hold
 from rafthttp.raft.errors import EntryTooLargeError, ForwardError, RaftError
 from rafthttp.raft.raft import Raft, check_changes_with
 from rafthttp.raft.support.supervisor import Supervisor
@@ -37,6 +37,7 @@ from rafthttp.raft.types import Index, Leader, Server, ServerAddress, ServerID, 
 from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.encoding.format1 import OUTDATED, UNCHECKED, UNFIT, format1
 from rafthttp.state.replica.comparison import StateDivider
+from rafthttp.state.replica.dispute import Dispute
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.whole_state import WholeState
 from rafthttp.state.sessions.envelope import plain
@@ -78,6 +79,8 @@ _INACTIVE_REMINDER_SECONDS: Final = 600.0
 """Until the leader warns that its program is not active; the same in a new cluster, whose calls
 fail meanwhile; and until it warns again."""
 
+_BRIEF_SWEEP_SECONDS: Final = 1.0
+"""For the comparison before a change of members, which has a timeout of its own."""
 _SWEEP_SECONDS: Final = 10.0
 _SWEEP_ENTRY_SECONDS: Final = 0.0005
 """How long a copy reads for one entry of the comparison. A command behind the entry waits."""
@@ -130,7 +133,7 @@ class Agreement:
         self._features = features
         self._judge = Judge(raft, fsm, self._ask)
         self._disputes = Disputes(raft, fsm, self._ask)
-        check_changes_with(raft, self._disputes.check_change)
+        check_changes_with(raft, self._check_change)
         self._swept: Index = 0
         """The last command before the last comparison of the whole state began."""
         self._last_sweep = Sweep()
@@ -170,7 +173,8 @@ class Agreement:
         """Return this member's `StateReport` for the body of a request, encoded."""
         if (question := Question.decode(body)) is not None:
             report = self._guard.report(self._offered, question)
-            return msgspec.msgpack.encode(report if question.knows_disputes else report[:-1])
+            fields = report if question.knows_disputes else report.without_dispute()
+            return msgspec.msgpack.encode(fields)
         report = self._guard.report(self._offered, Question(int(body) if body.isdigit() else 0))
         return msgspec.msgpack.encode(report[: 3 if self._fsm.rules.is_format_2 else 2])
 
@@ -261,6 +265,8 @@ class Agreement:
         answered[raft.id] = self._own_report(question)
         is_idle = self._index == fsm.history.index
         self._index, self._judged = fsm.history.index, index
+        if not answered.keys() <= {one.id for one in raft.get_configuration().configuration}:
+            return  # the members that stay must not outvote one that is being removed
         await self._disputes.record(index, answered)
         await self._judge.compare(question, answered, self._last_sweep)
         snapshot_index = max([fsm.snapshot_index, *(one.snapshot_index for one in reports if one)])
@@ -278,6 +284,27 @@ class Agreement:
                 programs[server_id] = bool(report.digest)
         for feature in self._features.by_name.values():
             await feature.lead(programs)
+
+    async def _check_change(self, leaving: Server | None, force: bool) -> None:
+        """Let a change of members neither end a hold, nor decide between copies."""
+        if self.hold.is_held:
+            async with self.deciding:
+                if self.hold.is_held:  # an operator may have ended it meanwhile
+                    members = self._raft.get_configuration().configuration
+                    staying = [member for member in members if member != leaving]
+                    await self.hold.ask(staying, Step.BEGIN, ANSWER_SECONDS)
+        if (
+            not force
+            and self._fsm.rules.is_checked
+            and self._fsm.changed_index > self._last_sweep.before
+        ):
+            await self._sweep_briefly()
+        await self._disputes.check_change(leaving, force)
+
+    @property
+    def dispute(self) -> Dispute:
+        """What this member knows of copies that differ."""
+        return self._guard.dispute
 
     async def _ask_others(
         self, question: Question
@@ -438,7 +465,7 @@ class Agreement:
             self._idle_sweeps += 1
             divider, began = StateDivider(self._fsm.rules), loop.time()
             try:
-                entries = await self._sweep(divider)
+                entries = await self._sweep(divider, _SWEEP_PAUSE_FACTOR)
                 self._last_sweep = Sweep(self._swept, self._fsm.history.index)
                 self._idle_sweeps += entries // _SWEEP_ENTRIES
                 pause = _SWEEP_PAUSE_FACTOR * (loop.time() - began)
@@ -449,7 +476,18 @@ class Agreement:
             await asyncio.sleep(pause)
             self._is_sweep_due.clear()  # the next round of questions decides again
 
-    async def _sweep(self, divider: StateDivider) -> int:
+    async def _sweep_briefly(self) -> None:
+        """Compare as much of the state as a change of members can wait for. Samples miss much."""
+        divider = StateDivider(self._fsm.rules)
+        try:
+            async with asyncio.timeout(_BRIEF_SWEEP_SECONDS):
+                await self._sweep(divider, pause_factor=0)
+        except (TimeoutError, RaftError):
+            _log.info("%s has not compared the whole state before a change", self._raft.id)
+        finally:
+            divider.release()
+
+    async def _sweep(self, divider: StateDivider, pause_factor: float) -> int:
         """Let all copies add their whole state to their checksums; return the number of entries."""
         fsm, entries = self._fsm, 0
         while fsm.rules.is_format_2:
@@ -458,7 +496,7 @@ class Agreement:
             if not parts:
                 break
             # The leader reads each part twice: to divide the state, and to apply the entry.
-            pause = _SWEEP_PAUSE_FACTOR * 2 * (time.perf_counter() - began)
+            pause = pause_factor * 2 * (time.perf_counter() - began)
             _, entry = fsm.encode(ClusterState.compare, (parts,), {})
             await self._raft.apply(plain(entry), timeout=_SWEEP_SECONDS)
             entries += 1

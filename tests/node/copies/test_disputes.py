@@ -29,12 +29,15 @@ from rafthttp import (
     Node,
     ReplicaFailedError,
     Server,
+    TimedOutError,
     recover_cluster,
 )
 from rafthttp.cli import run
 from rafthttp.http import Administrator, dial_tcp, read_secrets
 from rafthttp.node import agreement
+from rafthttp.node.copies import disputes
 from rafthttp.node.copies.disputes import next_dispute
+from rafthttp.node.copies.guard import CopyGuard
 from rafthttp.node.copies.reports import Condition, Question, StateReport, Verdict
 from rafthttp.raft import FileSnapshotStore, SqliteStore
 from rafthttp.raft.errors import ConfigurationChangeError
@@ -144,6 +147,17 @@ async def cluster(directory, *limits):
         await nodes.close()
 
 
+@pytest.fixture
+def answers_of_first_only(monkeypatch):
+    """An unplanned election must not let another member count as one that has answered."""
+    has_answered = CopyGuard._has_answered
+
+    def only_first(guard, since):
+        return guard._raft.id == "n1" and has_answered(guard, since)
+
+    monkeypatch.setattr(CopyGuard, "_has_answered", only_first)
+
+
 async def order_large(nodes):
     await lead(nodes.running[0])
     await call(nodes.running[0], "order", "large", 20)
@@ -163,6 +177,7 @@ async def join_afresh(nodes, number, limit):
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("answers_of_first_only")
 async def test_only_the_withheld_member_may_go(tmp_path, capsys):
     async with cluster(tmp_path, RIGHT, RIGHT, WRONG) as nodes:
         first, second, wrong = nodes.running.values()
@@ -193,6 +208,7 @@ async def test_only_the_withheld_member_may_go(tmp_path, capsys):
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("answers_of_first_only")
 async def test_a_new_leader_knows_of_a_withheld_member_that_is_down(tmp_path):
     async with cluster(tmp_path, RIGHT, RIGHT, WRONG) as nodes:
         wrong = nodes.running[2].id
@@ -222,6 +238,51 @@ async def test_a_removal_finds_a_difference_that_no_round_has_seen(tmp_path):
             assert not await command_line(second, "repair", "--from", first.id)
             await first.leave()
         assert await orders(second) == ["large"]
+
+
+@pytest.mark.slow
+async def test_a_removal_finds_a_difference_that_no_sample_has(tmp_path, monkeypatch):
+    monkeypatch.setattr(agreement, "_BRIEF_SWEEP_SECONDS", TIMEOUT_SECONDS)
+    async with cluster(tmp_path, RIGHT, RIGHT) as nodes:
+        first, second = nodes.running.values()
+        async with parts(first).agreement.deciding, parts(second).agreement.deciding:
+            await call(first, "open_accounts", 1000)
+            await second.read()
+            second._typed.fsm.application.balances[500] -= 1
+            with pytest.raises(MembershipError, match=REFUSAL):
+                await first.leave()
+
+
+@pytest.mark.slow
+async def test_a_checksum_that_is_missing_is_not_taken_for_an_equal_one(tmp_path, monkeypatch):
+    async with cluster(tmp_path, RIGHT, WRONG) as nodes:
+        first, second = nodes.running.values()
+        behind = msgspec.msgpack.encode(StateReport(second._typed.fsm.digest, None))
+        async with parts(first).agreement.deciding, parts(second).agreement.deciding:
+            await order_large(nodes)
+            with monkeypatch.context() as patch:
+                patch.setattr(disputes, "ANSWER_SECONDS", 0.05)
+                patch.setattr(parts(second).agreement, "report", lambda _: behind)
+                with pytest.raises(TimedOutError, match="not compared in time with n2"):
+                    await first.raft._members.check(Server(first.id, first.address), False)
+            with pytest.raises(MembershipError, match=REFUSAL):
+                await first.leave()
+
+
+@pytest.mark.slow
+async def test_an_outvoted_member_that_has_answered_stays_also_when_it_is_down(tmp_path, capsys):
+    async with cluster(tmp_path, RIGHT, WRONG, WRONG) as nodes:
+        first, second, _ = nodes.running.values()
+        await order_large(nodes)
+        await until_withheld(first)
+        with pytest.raises(MembershipError, match=r"may have answered callers.*--force"):
+            await first.leave()
+        await three_rounds(nodes)
+        await nodes.stop(0)
+        await lead(second)
+        with pytest.raises(ConfigurationChangeError, match="may have answered callers"):
+            await second.raft.remove_server("n1")
+        assert not await command_line(second, "remove", "n1", "--force"), capsys.readouterr()
 
 
 @pytest.mark.slow
@@ -333,7 +394,7 @@ async def test_two_withheld_copies_that_are_left_need_a_repair(tmp_path):
         await force_out(nodes, 0)
         await three_rounds(nodes)
         assert condition(chosen) is condition(other) is Condition.DIFFERS
-        await other.leave(timeout=TIMEOUT_SECONDS)
+        await other.leave(force=True, timeout=TIMEOUT_SECONDS)
         await nodes.stop(4)
         assert not await command_line(chosen, "repair", "--from", chosen.id)
         await three_rounds(nodes)

@@ -2,12 +2,13 @@
 
 import asyncio
 import shutil
+from unittest.mock import AsyncMock
 
 import pytest
 
 from harness.servers.typed_nodes import TypedNodes
 from harness.shop_releases import call, compare_often
-from harness.waiting import until
+from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import Node, StateMachine, VersionError, cli, command
 from rafthttp.node import agreement
 from rafthttp.node.operations import releases
@@ -59,6 +60,10 @@ def run(tmp_path, capsys):
         return code, text
 
     return run
+
+
+def guard_of(node):
+    return node._runner.parts().copy.guard
 
 
 def is_waiting(node):
@@ -153,6 +158,34 @@ async def test_a_member_that_was_down_or_has_lost_its_disk_gets_the_hold(tmp_pat
 
 
 @pytest.mark.slow
+async def test_a_leader_passes_its_hold_on_before_it_leaves(tmp_path, monkeypatch):
+    monkeypatch.setattr(hold.Hold, "spread", AsyncMock())  # as before the next round
+    monkeypatch.setattr(agreement, "ANSWER_SECONDS", TIMEOUT_SECONDS)
+    async with TypedNodes(tmp_path, Seats, size=2) as nodes:
+        await call(nodes.running[0], "book", "a")
+        leader = await until(lambda: [one for one in nodes.running.values() if one.health()])
+        store_hold(tmp_path / leader[0].id, is_held=True)
+        await leader[0].leave()
+        assert all(has_hold(tmp_path / name) for name in ("n1", "n2"))
+
+
+@pytest.mark.slow
+async def test_copies_that_differ_keep_a_release_from_becoming_final(tmp_path, run):
+    async with TypedNodes(tmp_path, Seats, size=2) as nodes:
+        await call(nodes.running[0], "book", "a")
+        await run(nodes.running[0], "release", "hold")
+        node = await deploy(nodes, NewSeats)
+        await until(lambda: all(guard_of(one).is_confirmed for one in nodes.running.values()))
+        node._typed.fsm.application.taken.append("only here")
+        await call(node, "book", "box")
+        await until(lambda: all(guard_of(one).dispute for one in nodes.running.values()))
+        code, text = await run(node, "release", "activate")
+        assert (code, "n1 and n2 differ" in text, "NewSeats.boxes" in text) == (1, True, True), text
+        assert is_waiting(node)
+        assert (await run(node, "release", "activate", "--force"))[0] == 0
+
+
+@pytest.mark.slow
 async def test_a_filled_field_is_named_and_needs_force(tmp_path, run, caplog):
     async with TypedNodes(tmp_path, Seats, size=1) as nodes:
         await call(nodes.running[0], "book", "a")
@@ -186,7 +219,8 @@ async def test_no_write_is_discarded_that_comes_during_the_activation(
     writes = []
 
     async def after_a_write(*arguments, **options):
-        writes.append(asyncio.create_task(call(node, "book", "box")))
+        if not writes:  # `run` may repeat the command
+            writes.append(asyncio.create_task(call(node, "book", "box")))
         await asyncio.wait(writes, timeout=0.3 if step == "write" else None)
         return await original(*arguments, **options)
 

@@ -49,7 +49,7 @@ def hold(options: Namespace) -> None:
 def activate_options(parser: Parser) -> None:
     """Add the options."""
     add_member_options(parser, _ACTIVATE_SECONDS)
-    parser.switch("--force", "discard what commands have written into new fields")
+    parser.switch("--force", "also while copies differ; discard the values of new fields")
     text = "only remove the hold from this data directory; needs --force"
     parser.option("--data-dir", "DIR", text, file_path)
 

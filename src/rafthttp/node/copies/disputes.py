@@ -15,7 +15,7 @@ from typing import Any, Final
 from rafthttp.http.removal import check_state_lost
 from rafthttp.node.copies.judge import Ask, Reports
 from rafthttp.node.copies.reports import ANSWER_SECONDS, Condition, Question, StateReport
-from rafthttp.raft.errors import ConfigurationChangeError
+from rafthttp.raft.errors import ConfigurationChangeError, Outcome, TimedOutError
 from rafthttp.raft.raft import Raft, copy_control
 from rafthttp.raft.types import Configuration, Index, Server
 from rafthttp.state.replica.dispute import Dispute, voter_ids
@@ -29,6 +29,9 @@ _PAUSE_SECONDS: Final = 0.02
 _BRIEF_SECONDS: Final = 0.25
 """How long to wait for the report of a silent member, and for any report before a promotion or
 a forced change. A member that hangs must not use up the timeout of every change."""
+
+_COMPARISONS_MAX: Final = 3
+"""Before one removal, while the checksums that it needs are missing."""
 
 _REFUTED: Final = (Condition.DIFFERS, Condition.REPLAY_DIFFERS)
 
@@ -75,6 +78,7 @@ class Disputes:
 
         Raises:
             ConfigurationChangeError: copies differ, and that member's may be the right one.
+            TimedOutError: definite; most of the voters that would stay have given no checksum.
         """
         raft = self._raft
         may_refuse = leaving is not None and not force
@@ -83,23 +87,49 @@ class Disputes:
                 await copy_control(raft).wait_applied(raft.commit_index)
         if not self._fsm.rules.is_checked:
             return
+        reports, dispute = await self._compare(ANSWER_SECONDS if may_refuse else _BRIEF_SECONDS)
+        if leaving is None:
+            return
+        for _ in range(_COMPARISONS_MAX - 1):
+            if force or (leaving.id in reports and not self._uncompared_majority(leaving, reports)):
+                break
+            reports, dispute = await self._compare(ANSWER_SECONDS)
+        if dispute and await self._may_be_right(leaving, reports.get(leaving.id), dispute):
+            reason = f"{dispute.describe()}, and {leaving.id} may have the right one"
+            if leaving.id in dispute.answered:
+                reason += ", because it may have answered callers"
+            if not force:
+                raise ConfigurationChangeError(
+                    f"{reason}. First run `rafthttp repair`, or insist with --force (force=True)"
+                )
+            _log.warning(
+                "%s: %s. The change is forced, so keep its data directory", raft.id, reason
+            )
+        elif not force and (names := self._uncompared_majority(leaving, reports)):
+            raise TimedOutError(
+                f"the copy of {leaving.id} was not compared in time with {', '.join(names)}. Try"
+                " again, or insist with --force (force=True)",
+                outcome=Outcome.DEFINITE,
+            )
+
+    async def _compare(self, seconds: float) -> tuple[Reports, Dispute]:
+        """Return the reports for the last command that come in time, and their dispute."""
         index = self._fsm.history.index
-        raft.flush_commit()
-        members = raft.get_configuration().configuration.servers
-        seconds = ANSWER_SECONDS if may_refuse else _BRIEF_SECONDS
+        self._raft.flush_commit()
+        members = self._raft.get_configuration().configuration.servers
         answers = await asyncio.gather(*(self._report_at(one, index, seconds) for one in members))
         reports = {member.id: one for member, one in zip(members, answers, strict=True) if one}
-        dispute = await self.record(index, reports)
-        if leaving is None or not dispute:
-            return
-        if not await self._may_be_usable(leaving, reports.get(leaving.id), dispute):
-            return
-        reason = f"{_describe(dispute)}, and {leaving.id} may have the right one"
-        if not force:
-            raise ConfigurationChangeError(
-                f"{reason}. First run `rafthttp repair`, or insist with --force (force=True)"
-            )
-        _log.warning("%s: %s. The change is forced, so keep its data directory", raft.id, reason)
+        return reports, await self.record(index, reports)
+
+    def _uncompared_majority(self, leaving: Server, reports: Reports) -> list[str]:
+        """Return the voters without a checksum, if they could outvote a usable copy's equals."""
+        report = reports.get(leaving.id)
+        if report is None or report.checksum is None or report.condition:
+            return []
+        voters = self._raft.get_configuration().configuration.voters
+        staying = [voter.id for voter in voters if voter.id != leaving.id]
+        names = [str(name) for name in staying if name not in reports or _is_behind(reports[name])]
+        return names if 2 * len(names) > len(staying) else []
 
     async def _report_at(self, member: Server, index: Index, seconds: float) -> StateReport | None:
         """Return a member's report once it has applied an index, or else its last one in time."""
@@ -117,10 +147,11 @@ class Disputes:
                     report = await self._ask(member.id, Question(index))
         return report
 
-    async def _may_be_usable(
+    async def _may_be_right(
         self, member: Server, report: StateReport | None, dispute: Dispute
     ) -> bool:
-        if member.id in dispute.withheld and (report is None or report.condition):
+        is_withheld = member.id in dispute.withheld and (report is None or report.condition)
+        if is_withheld and member.id not in dispute.answered:
             return False
         return not await self._has_lost_state(member, report)
 
@@ -160,6 +191,8 @@ def next_dispute(
     withheld -= {name for name, one in reports.items() if name in checksums and not one.replayed}
     withheld |= {name for name, one in reports.items() if one.condition in _REFUTED}
     withheld &= members
+    answered = {name for one in known for name in one.answered}
+    answered |= {name for name, one in reports.items() if one.has_own_answers}
 
     known_pairs = {pair for one in known for pair in one.pairs}
     compared = set(itertools.combinations(sorted(checksums), 2))
@@ -177,10 +210,5 @@ def next_dispute(
         withheld=frozenset(withheld),
         pairs=frozenset(pairs),
         index=index if is_new and index is not None else known_index,
+        answered=frozenset(answered & withheld),
     )
-
-
-def _describe(dispute: Dispute) -> str:
-    if dispute.pairs:
-        return f"the copies of {' and '.join(min(dispute.pairs))} differ"
-    return f"the copy of {min(dispute.withheld)} differs"

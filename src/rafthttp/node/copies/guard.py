@@ -206,7 +206,17 @@ class CopyGuard:
             self._replayed_checksum,
             self._start,
             self.dispute,
+            self._has_own_answers,
         )
+
+    @property
+    def _has_own_answers(self) -> bool:
+        if self.condition is Condition.DIFFERS:
+            return self._has_answered(self._since)
+        return self.condition is Condition.REPLAY_DIFFERS and self._had_own_answers
+
+    def _has_answered(self, since: Index) -> bool:
+        return max(self._stored.answered, self._control.answered_index) >= since
 
     @contextmanager
     def repairing(self, source: str) -> Generator[None]:
@@ -256,8 +266,7 @@ class CopyGuard:
         self._fsm.cluster_waiters.wake()
 
     def _differ(self, since: Index) -> None:
-        has_answered = max(self._stored.answered, self._control.answered_index) >= since
-        answers = "may have answered" if has_answered else "has answered no"
+        answers = "may have answered" if self._has_answered(since) else "has answered no"
         text = (
             f"{self._raft.id} answers no reads, because its state differs from that of a majority"
             f" since log index {since}, or a later one. It {answers} callers from that state."

@@ -120,6 +120,7 @@ class StateReport(NamedTuple):
         replayed_checksum: of that checkpoint.
         start: of its process.
         dispute: that it has stored. None from release 0.6, which stores none.
+        has_own_answers: whether it was outvoted, and may have answered callers from its copy.
     """
 
     digest: bytes
@@ -132,3 +133,8 @@ class StateReport(NamedTuple):
     replayed_checksum: int = 0
     start: Start = Start()
     dispute: Dispute | None = None
+    has_own_answers: bool = False
+
+    def without_dispute(self) -> tuple[object, ...]:
+        """Return the fields that release 0.6 can read."""
+        return self[: self._fields.index("dispute")]

@@ -20,6 +20,7 @@ from rafthttp.node.releases.hold import HOLD, Hold, Step
 from rafthttp.raft.errors import NotLeaderError, RaftError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.types import State
+from rafthttp.state.replica.dispute import Dispute
 from rafthttp.state.replica.new_parts import KEEP_WRITES
 
 _log: Final = logging.getLogger("rafthttp.node")
@@ -101,16 +102,16 @@ async def _activate(
     hold = agreement.hold
     term = raft.current_term
     members = raft.get_configuration().configuration
-    await raft.read_index(timeout=_SETTLE_SECONDS)
+    await raft.read_index(timeout=_SEARCH_SECONDS)
     activation, obstacles = await agreement.activation_despite_hold()
     _check_members(obstacles)
     done = "The members' release was already active"
     if activation is not None:
-        _check_filled(filled, force=force)
+        _check_losses(filled, agreement.dispute, force=force)
         agreement.hold_commands_back()
         await _settle(raft)
         filled = filled.union(await hold.filled.search())
-        _check_filled(filled, force=force)
+        _check_losses(filled, agreement.dispute, force=force)
         if raft.current_term != term or raft.get_configuration().configuration != members:
             raise _RefusedError(503, "the leader or the members have just changed. Try again")
         await agreement.write(activation, term, _SEARCH_SECONDS)
@@ -141,10 +142,18 @@ def _check_members(obstacles: Collection[str]) -> None:
         raise _RefusedError(503, f"{', '.join(obstacles)}. {advice}")
 
 
-def _check_filled(names: Collection[str], *, force: bool) -> None:
-    if names and not force:
-        raise _RefusedError(
-            409,
-            f"commands have filled {', '.join(sorted(names))}, which the activation would reset."
-            f" {KEEP_WRITES}. To discard the values, add --force",
+def _check_losses(filled: Collection[str], dispute: Dispute, *, force: bool) -> None:
+    """Name all that --force would accept, in one refusal."""
+    causes = []
+    if dispute:
+        causes.append(
+            f"{dispute.describe()}, and the right state may need the active release. First run"
+            " `rafthttp repair`. To activate anyway, add --force"
         )
+    if filled:
+        causes.append(
+            f"commands have filled {', '.join(sorted(filled))}, which the activation would reset."
+            f" {KEEP_WRITES}. To discard the values, add --force"
+        )
+    if causes and not force:
+        raise _RefusedError(409, ". Also, ".join(causes))

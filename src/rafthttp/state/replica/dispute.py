@@ -18,6 +18,7 @@ class Dispute(msgspec.Struct, array_like=True, frozen=True):
         withheld: the members that withhold their copy.
         pairs: two members each, whose usable copies differ.
         index: where the newest difference was found. Earlier checksums cannot end the dispute.
+        answered: the withheld members that may have answered callers from their differing copy.
     """
 
     voters: frozenset[str] = frozenset()
@@ -25,9 +26,16 @@ class Dispute(msgspec.Struct, array_like=True, frozen=True):
     withheld: frozenset[str] = frozenset()
     pairs: frozenset[tuple[str, str]] = frozenset()
     index: int = 0
+    answered: frozenset[str] = frozenset()
 
     def __bool__(self) -> bool:
         return bool(self.withheld or self.pairs)
+
+    def describe(self) -> str:
+        """Name one of the differences."""
+        if self.pairs:
+            return f"the copies of {' and '.join(min(self.pairs))} differ"
+        return f"the copy of {min(self.withheld)} differs"
 
     def is_majority(self, names: Iterable[str], configuration: Configuration) -> bool:
         """Return whether members are a majority, and were one when the difference was found."""

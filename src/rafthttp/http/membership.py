@@ -204,12 +204,7 @@ class MembershipRaft(Protocol):
         ...
 
     async def remove_server(
-        self,
-        server_id: ServerID,
-        prev_index: Index = 0,
-        *,
-        timeout: float | None = None,
-        force: bool = False,
+        self, server_id: ServerID, prev_index: Index = 0, *, timeout: float | None = None
     ) -> Index:
         """Remove a member."""
         ...
@@ -451,7 +446,7 @@ async def _readmit(raft: MembershipRaft, request: ChangeRequest, deadline: float
 
 async def _remove(raft: MembershipRaft, request: ChangeRequest, deadline: float) -> None:
     """Check and commit a removal. If the configuration changes in between, check it again."""
-    # An application's own `MembershipRaft` may not have the argument.
+    # `Raft` has this argument, but an application's own `MembershipRaft` need not.
     options = {"force": True} if request.force else {}
     while True:
         _require_leader(raft)

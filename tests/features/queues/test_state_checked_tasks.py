@@ -195,7 +195,7 @@ def test_copies_agree_after_any_history_with_an_upgrade(seed):
         check_totals(member.fsm.cluster)
 
 
-def test_the_activation_measures_earlier_messages_as_a_command_would():
+def test_the_activation_keeps_the_bodies_of_earlier_messages_and_reads_none():
     members = shops(9)
     for ending in (None, "dead"):
         members.call(Shop.check_out)
@@ -209,19 +209,10 @@ def test_the_activation_measures_earlier_messages_as_a_command_would():
     assert [message.body for message in waiting(members.first)] == bodies
     members.call(Shop.check_out)
     earlier, of_client, unreadable, later = waiting(members.first)
-    assert earlier.measure == later.measure
+    assert earlier.measure == (0, 0) != later.measure
     assert (of_client.measure, unreadable.measure) == (None, (0, 0))
     assert agree(members)
     check_totals(members.first.fsm.cluster)
-
-
-def test_the_activation_hides_no_true_difference_of_earlier_messages():
-    members = shops(9)
-    members.call(Shop.check_out)
-    (message,) = waiting(members.first)
-    message.body = message.body.replace(b"tea", b"pea")
-    members.apply(members.first.fsm.activation())
-    assert not agree(members)
 
 
 def test_the_activation_removes_timers_that_only_some_copies_have_dropped():
@@ -272,6 +263,32 @@ def test_attributes_of_a_release_that_is_not_active_make_no_difference():
     old = notebook(False)
     members = Members(old, notebook(True))
     members.call(old.add)
+    assert agree(members)
+
+
+def post_office(has_language):
+    class Letter(BaseModel):
+        text: str
+        if has_language:
+            language: str = "en"
+
+    class PostOffice(StateMachine):
+        letters: list[Letter]
+
+        @command
+        def send(self, task: str, language: str) -> None:
+            self.enqueue(task, letters=[Letter(text="a", language=language)])
+
+    return PostOffice
+
+
+def test_a_member_warns_once_of_a_new_attribute_that_a_task_does_not_get(caplog):
+    old = post_office(False)
+    members = Members(old, post_office(True))
+    for task, language in (("plain", "en"), ("translate", "de"), ("translate", "fr")):
+        members.call(old.send, task, language)
+    (warning,) = [text for text in caplog.messages if "has filled" in text]
+    assert "Letter.language for the task translate" in warning
     assert agree(members)
 
 

@@ -196,6 +196,8 @@ async def test_a_filled_field_is_named_and_needs_force(tmp_path, run, caplog):
             assert has_hold(tmp_path / "n1") == (role == "admin")
         node = await deploy(nodes, NewSeats)
         await call(node, "book", "box 1")
+        node = await deploy(nodes, NewSeats)  # from a snapshot, which keeps the value
+        await until(lambda: node._runner.parts().agreement.hold.filled.names, "a search")
         await until(lambda: "commands have filled NewSeats.boxes" in caplog.text, "a warning")
         assert "Commands have filled NewSeats.boxes" in (await run(node, "status"))[1]
         assert (await run(node, "release", "activate", "--force", key="client"))[0] == 1

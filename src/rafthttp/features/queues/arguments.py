@@ -10,8 +10,9 @@ decision and no checksum may depend on such a body, but only on its `Measure`.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Mapping, Sequence
-from functools import cached_property, lru_cache
+from functools import cache, cached_property, lru_cache
 from typing import Any, Final
 from uuid import UUID
 
@@ -35,8 +36,11 @@ from rafthttp.state.values.packing import (
     unpack,
 )
 from rafthttp.state.values.reader import Reader
+from rafthttp.state.values.resets import filled_attributes, resettable
 from rafthttp.state.values.table import Table
 from rafthttp.state.values.writer import Writer
+
+_log: Final = logging.getLogger("rafthttp.node")
 
 QUEUE_PREFIX: Final = "task/"
 DECLARED: Final = "_raft_task"
@@ -46,8 +50,6 @@ _UNCHECKED, _COMMAND, _CHECKED = range(3)
 """The source of a body: a caller without the task's annotations, a command, or one with them."""
 _COMMAND_HEAD: Final = bytes([0x94, _COMMAND])
 """Begins the body of a command: an array of four, and its source."""
-
-_UNREADABLE: Final = (UnreadableError, ValueError, TypeError, AttributeError, LookupError)
 
 OPTIONS: Final = ("delay", "key", "priority", "expires")
 
@@ -96,7 +98,7 @@ class Signature:
             args = [reader.value(one) for one in trees]
             reader.values(kwargs)
             check_parts(parts if is_strict else {}, method.table)
-        except _UNREADABLE as error:
+        except (UnreadableError, ValueError, TypeError, AttributeError, LookupError) as error:
             raise TypeError(f"the message cannot be read: {error}") from error
         method.bound(args, kwargs)
         given = method.given(args, kwargs)
@@ -141,7 +143,10 @@ def put_in_command(
         body = _written(table, args, kwargs, _COMMAND, is_tolerant)
     except RefusedError as error:
         raise TypeError(f"an argument of self.enqueue cannot be kept: {error}") from None
-    return calls.put_of(_find(task)[0], body, priority, delay, expires, key)
+    put = calls.put_of(_find(task)[0], body, priority, delay, expires, key)
+    if table.new_parts and (values := [*args, *kwargs.values()]):
+        _warn_of_new_attributes(table, task, values)
+    return put
 
 
 def measure_arguments(table: Table, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Measure:
@@ -150,18 +155,26 @@ def measure_arguments(table: Table, args: Sequence[Any], kwargs: Mapping[str, An
     return measure(table, [len(args), *args, *names, *(kwargs[name] for name in names)])
 
 
-def measure_body(table: Table, queue: str, body: bytes) -> Measure | None:
-    """Return the measure of a stored body, or None if no command has written it."""
-    if not (queue.startswith(QUEUE_PREFIX) and body.startswith(_COMMAND_HEAD)):
-        return None
-    try:
-        _, trees, kwargs, _ = unpack(body)
-        reader = Reader(table)
-        args = [reader.value(tree) for tree in trees]
-        reader.values(kwargs)
-        return measure_arguments(table, args, kwargs)
-    except _UNREADABLE:  # a release has removed one of its classes, which the runner reports
-        return Measure(0, 0)
+def is_of_command(queue: str, body: bytes) -> bool:
+    """Return whether a command has written the body of a message."""
+    return queue.startswith(QUEUE_PREFIX) and body.startswith(_COMMAND_HEAD)
+
+
+def _warn_of_new_attributes(table: Table, task: str, values: list[Any]) -> None:
+    """Name the filled attributes that a command's message leaves out, as they are not active."""
+    *_, filled = filled_attributes(table, resettable(table, table.new_parts), values)
+    for kind, name in filled:
+        _warn_once(task, f"{kind.__name__}.{name}")
+
+
+@cache
+def _warn_once(task: str, attribute: str) -> None:
+    _log.warning(
+        "a command has filled %s for the task %s, which gets the default until the new release is"
+        " active. Raise `version`, and fill it only where self.entry.version is at least that",
+        attribute,
+        task,
+    )
 
 
 def write_body(args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes:

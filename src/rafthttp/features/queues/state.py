@@ -13,7 +13,7 @@ from typing import Any, ClassVar, Final
 from rafthttp.features.cache.records import LEAP_NS
 from rafthttp.features.locks.claims import CLAIMS_MAX, too_many_claims
 from rafthttp.features.queues import operations, records
-from rafthttp.features.queues.arguments import measure_arguments, measure_body, put_in_command
+from rafthttp.features.queues.arguments import is_of_command, measure_arguments, put_in_command
 from rafthttp.features.queues.calls import stored_key
 from rafthttp.features.queues.dispatch import Dispatch
 from rafthttp.features.queues.operations import Limit, Publish, Purge, Put, Revive, Work
@@ -93,9 +93,9 @@ class QueueState(Dispatch):
         super().attach(application, table)
         application._put = partial(self._put_for, application, table)
 
-    def upgrade(self, earlier_version: int, table: Table) -> None:
+    def upgrade(self, earlier_version: int) -> None:
         """Give earlier messages the form of `CHECKED_TASKS` (`FeatureState.upgrade`)."""
-        super().upgrade(earlier_version, table)
+        super().upgrade(earlier_version)
         if not earlier_version < CHECKED_TASKS <= self._active_version:
             return
         places = [consumer.held for consumer in self.consumers.values()]
@@ -104,9 +104,9 @@ class QueueState(Dispatch):
             self._upgrade_keys(queue)
         for messages in places:
             for message in messages.values():
-                self._resize(self.message_queues[message.queue], _add_measure(message, table))
+                self._resize(self.message_queues[message.queue], _add_measure(message))
         for message in self.dead_letters.values():
-            growth = _add_measure(message, table)
+            growth = _add_measure(message)
             self.message_queues[message.queue].dead_bytes += growth
             self.dead_bytes += growth
         # The earlier sizes have decided when a copy dropped the timers that no longer count.
@@ -341,8 +341,12 @@ class QueueState(Dispatch):
             self.turns.hand_over(owner)
 
 
-def _add_measure(message: Message, table: Table) -> int:
-    """Give an earlier message of a command its measure, and return the growth of its cost."""
+def _add_measure(message: Message) -> int:
+    """Give an earlier message of a command an empty measure, and return the growth of its cost.
+
+    To read the bodies of a full queue would block every member for longer than its watchdog allows.
+    """
     earlier_cost = message.cost
-    message.set_measure(measure_body(table, message.queue, message.body))
+    if is_of_command(message.queue, message.body):
+        message.set_measure(Measure(0, 0))
     return message.cost - earlier_cost

@@ -62,8 +62,8 @@ class FilledParts:
         if not self._warned.issuperset(self._names):
             self._warned.update(self._names)
             _log.warning(
-                "%s: commands have filled %s, which the active release lacks. No snapshot keeps"
-                " these values, and the activation will discard them. %s",
+                "%s: commands have filled %s, which the active release lacks. The activation"
+                " will discard these values, and so will the start of another release. %s",
                 self._server_id,
                 ", ".join(self._names),
                 KEEP_WRITES,

@@ -106,6 +106,7 @@ class Hold:
         self._logged = b""
         self._spread_at = 0.0
         self.filled = FilledParts(raft.id, fsm)
+        fsm.is_held = lambda: self.is_held
 
     @property
     def is_held(self) -> bool:

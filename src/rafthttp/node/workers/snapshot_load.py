@@ -76,7 +76,7 @@ class SnapshotLoad:
             return SessionTable(), initial_contents(self._typed.machines)
         table, rest = split(source)
         run = self._typed.application._context.run
-        return table, run(read_snapshot, rest, self._typed.machines)
+        return table, run(read_snapshot, rest, self._typed.machines, self._typed.digest)
 
 
 class _Pieces(io.RawIOBase):

@@ -39,12 +39,11 @@ class FeatureState(StateMachine):
             table: returns the one with which all its copies write and compare values.
         """
 
-    def upgrade(self, earlier_version: int, table: Table) -> None:
+    def upgrade(self, earlier_version: int) -> None:
         """Convert the fields when a later version has become active. An override calls `super()`.
 
         Args:
             earlier_version: of `ClusterState`, which was active until this entry.
-            table: the application's, with the classes that were active until this entry.
         """
 
     def uncompared_fields(self) -> frozenset[str]:

@@ -33,7 +33,6 @@ from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES
 from rafthttp.state.sessions.envelope import MAGIC as ENVELOPE_MAGIC
 from rafthttp.state.values.conversion import ENCODER
 from rafthttp.state.values.samples import sample
-from rafthttp.state.values.table import Table
 
 ACTIVATION_HEAD: Final = head_of(ACTIVATE)
 
@@ -161,12 +160,6 @@ class ActiveRules:
         """Return whether a command may have been active earlier. Format 1 has no record of that."""
         return not self.is_format_2 or name in removed_commands(self.active)
 
-    def compared_as(self, other: ActiveRules) -> Table:
-        """Return the application's `Rules.compared`, for the library's version in other rules."""
-        table = copy.copy(next(iter(self.of.values())).compared)
-        table.is_canonical = other.checks_tasks
-        return table
-
     def sample(self, index: int, before: ActiveRules) -> bytes:
         """Return the sample of the application's state that every copy takes at a log entry.
 
@@ -178,7 +171,9 @@ class ActiveRules:
         rules = next(iter(self.of.values()))
         run = rules.machine._context.run
         if before.is_format_2 and before.of[ClusterState._prefix].version >= SMALL_SAMPLES:
-            return run(sample, self.compared_as(before), vars(rules.machine), rules.fields, index)
+            table = copy.copy(rules.compared)
+            table.is_canonical = before.checks_tasks
+            return run(sample, table, vars(rules.machine), rules.fields, index)
         return run(rules.newest_items)
 
     def activation(self) -> bytes:

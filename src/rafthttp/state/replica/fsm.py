@@ -63,6 +63,7 @@ class TypedFSM(FSM, Generic[_S]):
         replay: checks the commands that a start applies again.
         earlier_version: the first `ActiveRules.earlier_version` that a restart would meet, or 0.
         has_unlike_copies: returns whether a worker of this member may run another program.
+        is_held: returns whether this member has an operator's hold.
         waits_for_use: whether a sole member keeps its active release until `note_use`.
         inspector: checks each command and query, in tests.
 
@@ -98,6 +99,7 @@ class TypedFSM(FSM, Generic[_S]):
         self.replay: ReplayCheck | None = None
         self.earlier_version = 0
         self.has_unlike_copies: Callable[[], bool] = lambda: False
+        self.is_held: Callable[[], bool] = lambda: False
         self.waits_for_use = False
         self._encoder = answers.Encoder()
         self.inspector: Inspector | None = None
@@ -372,9 +374,8 @@ class TypedFSM(FSM, Generic[_S]):
             reset_new_parts(before.of[prefix], before.active.get(prefix))
             if not before.is_checked:
                 self.history.begin_afresh()
-        if before.earlier_version:  # a program that lacks the new classes applies this entry, too
-            run = self.application._context.run
-            run(self.cluster.upgrade, before.earlier_version, before.compared_as(self.rules))
+        if before.earlier_version:
+            self.cluster.upgrade(before.earlier_version)
 
     def to_remember(self, answer: Any) -> bytes:
         """Return what the table of sessions keeps of an answer (`Remembering`)."""
@@ -392,7 +393,7 @@ class TypedFSM(FSM, Generic[_S]):
     def snapshot(self) -> FSMSnapshot:
         """Capture both states (`FSM.snapshot`)."""
         self.snapshot_index = self.history.index
-        return Snapshot(self.rules, self.history)
+        return Snapshot(self.rules, self.history, self.digest if self.is_held() else None)
 
     def restore(self, source: BinaryIO) -> None:
         """Replace both states (`FSM.restore`).
@@ -401,7 +402,7 @@ class TypedFSM(FSM, Generic[_S]):
             ReplicaFailedError: the snapshot has a state that this program does not know.
             ValueError: the snapshot is incomplete or damaged. The states are unchanged.
         """
-        self.adopt(self.application._context.run(read_snapshot, source, self.machines))
+        self.adopt(self.application._context.run(read_snapshot, source, self.machines, self.digest))
 
     def adopt(self, restored: SnapshotContents) -> None:
         """Put the states of a snapshot in place. This is quick, whatever their size."""

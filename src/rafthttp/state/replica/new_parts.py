@@ -14,7 +14,7 @@ from typing import Any, Final
 from rafthttp.state.encoding.format1 import format1
 from rafthttp.state.encoding.schema import Schema
 from rafthttp.state.replica.rules import ExactRules, Rules
-from rafthttp.state.values.resets import NewAttributes, filled_attributes, with_defaults
+from rafthttp.state.values.resets import NewAttributes, filled_attributes, resettable, with_defaults
 from rafthttp.state.values.table import Table
 from rafthttp.state.values.writer import dump
 
@@ -82,13 +82,7 @@ def _active_and_new(rules: Rules, schema: Schema) -> tuple[list[str], NewAttribu
     else:
         active = list(schema.fields["object"])
         parts = format1().OldFields(rules.machine._definition).new_parts(schema.fields)
-    # Enums and typed dictionaries also grow, but have no defaults.
-    new = {
-        kind: names
-        for kind, added in parts.items()
-        if (names := added.intersection(table.defaults.get(kind, ())))
-    }
-    return active, new
+    return active, resettable(table, parts)
 
 
 def _filled_fields(rules: Rules, active: list[str]) -> list[str]:

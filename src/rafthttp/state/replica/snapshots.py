@@ -6,6 +6,10 @@ as its schemas say how to read the application's.
 It has only what is active, so a release that is withdrawn leaves no trace. Under `CHECKED_REPLAYS`,
 the next activation resets all else. Before that, the log may go on with an activation that keeps
 it. So there is no snapshot while a new field or attribute has another value than its default.
+
+During a hold, commands may fill and read new fields for days, and a replay needs those values. So
+a snapshot then has the application's fields twice: first whole, under names that begin with the
+program's digest. Every other program skips these as unknown fields.
 """
 
 from __future__ import annotations
@@ -25,14 +29,14 @@ from rafthttp.state.encoding.format1 import format1
 from rafthttp.state.encoding.schema import Schemas
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.active_rules import ActiveRules
-from rafthttp.state.replica.capture import capture, field_error
+from rafthttp.state.replica.capture import Captured, capture, field_error
 from rafthttp.state.replica.history import History
 from rafthttp.state.replica.refusals import CANNOT_GO_ON, library_refusal
 from rafthttp.state.replica.rules import ExactRules, Rules
 from rafthttp.state.sessions.snapshot import read_parts, read_up_to
 from rafthttp.state.values.fields import FieldReader, FieldWriter
 from rafthttp.state.values.large_trees import Data, joined
-from rafthttp.state.values.table import NotActiveError
+from rafthttp.state.values.table import NotActiveError, Table
 
 _OLD_MAGIC: Final = b"\xf7RHSTA\x01"
 _MAGIC: Final = b"\xf7RHSTA\x02"
@@ -55,12 +59,15 @@ class Snapshot:
     Args:
         rules: the active ones.
         history: the last commands.
+        held_program: during a hold, the digest of this program.
 
     Raises:
         TypeError: a value cannot be kept, or is not active. The text names its field.
     """
 
-    def __init__(self, rules: ActiveRules, history: History) -> None:
+    def __init__(
+        self, rules: ActiveRules, history: History, held_program: bytes | None = None
+    ) -> None:
         is_format_2 = rules.is_format_2
         magic = _CHECKED_MAGIC if rules.is_checked else _MAGIC if is_format_2 else _OLD_MAGIC
         self._head = magic + history.head()
@@ -71,21 +78,56 @@ class Snapshot:
         # Before the first activation no command has run, and every release can read "no pieces".
         numbered = list(enumerate(rules.of.values())) if rules.active else []
         self._captured = [(at, one.capture(rules.is_checked)) for at, one in reversed(numbered)]
+        self._whole: Captured | None = None
+        self._prefix = _prefix_of(held_program or b"")
+        if held_program is not None and rules.is_checked and _has_new_parts(numbered[0][1]):
+            self._whole = _capture_whole(numbered[0][1])
 
     def persist(self, sink: BinaryIO) -> None:
         """Write the pieces (`FSMSnapshot`)."""
         sink.write(self._head)
-        for number, (pieces, encoder) in self._captured:
-            with encoder() as encode:  # it reads each piece back, as the snapshot replaces the log
-                for name, piece in pieces:
-                    field, data = name.encode(), encode(name, piece)
-                    sink.write(_PIECE.pack(number, len(field), len(data)) + field)
-                    sink.write(data)
+        for number, captured in self._captured:
+            if number == 0 and self._whole is not None:
+                _write_pieces(sink, number, self._prefix, self._whole)
+            _write_pieces(sink, number, "", captured)
         sink.write(_END)
 
     def release(self) -> None:
         """Free the pieces (`FSMSnapshot`)."""
+        if self._whole is not None:
+            free(self._whole.pieces)
         free(self._captured)
+
+
+def _write_pieces(sink: BinaryIO, number: int, prefix: str, captured: Captured) -> None:
+    with captured.encoder() as encode:  # it reads each piece back, as the snapshot replaces the log
+        for name, piece in captured.pieces:
+            field = (prefix + name).encode()
+            data = encode(name, piece)
+            sink.write(_PIECE.pack(number, len(field), len(data)) + field)
+            sink.write(data)
+
+
+def _prefix_of(program: bytes) -> str:
+    return f"{program.hex()}/"
+
+
+def _has_new_parts(rules: Rules) -> bool:
+    return bool(rules.table.new_parts or rules.machine._definition.fields.keys() - rules.fields)
+
+
+def _capture_whole(rules: Rules) -> Captured:
+    """Capture all fields and attributes, as after the activation of this program."""
+    table = _without_new_parts(rules.compared)
+    table.is_checked = True
+    names = rules.machine._definition.fields
+    return capture(rules.machine, _without_new_parts(rules.table), names, FieldWriter(table))
+
+
+def _without_new_parts(table: Table) -> Table:
+    table = copy.copy(table)
+    table.new_parts = {}
+    return table
 
 
 class Trial:
@@ -95,10 +137,7 @@ class Trial:
     """
 
     def __init__(self, rules: Rules) -> None:
-        machine, table = rules.machine, copy.copy(rules.compared)
-        table.new_parts, table.is_checked = {}, True  # as after the activation of this program
-        writer = FieldWriter(table)
-        self._captured = capture(machine, rules.table, machine._definition.fields, writer)
+        self._captured = _capture_whole(rules)
 
     def persist(self, sink: BinaryIO | None = None) -> None:
         """Encode each piece, and read it back (`FSMSnapshot`)."""
@@ -123,8 +162,12 @@ def initial_contents(machines: Sequence[StateMachine]) -> SnapshotContents:
     return SnapshotContents(History(), [one._definition.initial_values() for one in machines])
 
 
-def read_snapshot(source: BinaryIO, machines: Sequence[StateMachine]) -> SnapshotContents:
+def read_snapshot(
+    source: BinaryIO, machines: Sequence[StateMachine], program: bytes
+) -> SnapshotContents:
     """Read a snapshot. The state machines, of which the library's is the last, stay as they are.
+
+    `program` is the digest of what they know.
 
     Raises:
         ReplicaFailedError: the snapshot has a state that this program does not know.
@@ -147,7 +190,8 @@ def read_snapshot(source: BinaryIO, machines: Sequence[StateMachine]) -> Snapsho
         is_library = number == len(machines) - 1
         try:
             if magic != _OLD_MAGIC:
-                _read_fields(known[number], pieces, values[number], magic == _CHECKED_MAGIC)
+                rules, own_pieces = _for_program(program, known[number], pieces)
+                _read_fields(rules, own_pieces, values[number], magic == _CHECKED_MAGIC)
             else:
                 format1().OldFields(machines[number]._definition).decode(pieces, values[number])
         except (LookupError, TypeError, AttributeError) as error:
@@ -163,6 +207,21 @@ def read_snapshot(source: BinaryIO, machines: Sequence[StateMachine]) -> Snapsho
     if source.read(1):
         raise ValueError("the snapshot has data behind its end")
     return SnapshotContents(history, values)
+
+
+def _for_program(
+    program: bytes, rules: Rules, pieces: Iterator[tuple[str, Data]]
+) -> tuple[Rules, Iterator[tuple[str, Data]]]:
+    """Choose the whole fields if this program has written them in a hold, or else the active."""
+    prefix = _prefix_of(program)
+    first = next(pieces)
+    pieces = itertools.chain([first], pieces)
+    if not first[0].startswith(prefix):
+        return rules, pieces
+    whole = copy.copy(rules)
+    whole.table = _without_new_parts(rules.table)
+    whole.fields = list(rules.machine._definition.fields)
+    return whole, ((name[len(prefix) :], data) for name, data in pieces if name.startswith(prefix))
 
 
 def _fitting_rules(machines: Sequence[StateMachine], schemas: Schemas) -> list[Rules]:

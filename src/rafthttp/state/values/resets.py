@@ -46,6 +46,15 @@ def with_defaults(table: Table, new: NewAttributes, values: list[Any]) -> list[A
         return _Replacer(table, new, found).run(values) if found else values
 
 
+def resettable(table: Table, parts: NewAttributes) -> NewAttributes:
+    """Return the new parts that have a default. Enums and typed dictionaries grow without one."""
+    return {
+        kind: names
+        for kind, added in parts.items()
+        if (names := added.intersection(table.defaults.get(kind, ())))
+    }
+
+
 def filled_attributes(
     table: Table, new: NewAttributes, values: list[Any]
 ) -> Iterator[set[tuple[type, str]]]:

@@ -1,0 +1,81 @@
+"""During a hold, a snapshot keeps new fields for its own program, and fits the earlier one, too."""
+
+import io
+import random
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+import pytest
+from pydantic import BaseModel
+
+from harness.sizes import some_quick
+from harness.typed_members import Members
+from rafthttp import StateMachine, command
+from rafthttp.state.replica.fsm import TypedFSM
+
+
+def release(*, is_new, invoice_name="Invoice"):
+    Invoice = dataclass(type(invoice_name, (), {"__annotations__": {"number": int}}))  # noqa: N806
+
+    class Point(NamedTuple):
+        x: int
+        if is_new:
+            y: int = 0
+
+    @dataclass(slots=True)
+    class Line:
+        point: Point
+        if is_new:
+            invoices: list[Invoice] = field(default_factory=list)
+
+    class Order(BaseModel):
+        line: Line
+        if is_new:
+            note: str = ""
+
+    class Shop(StateMachine):
+        orders: list[Order]
+        if is_new:
+            count: int = 0
+            last: Order | None = None
+
+        @command
+        def place(self, x: int) -> None:
+            order = Order(line=Line(Point(x)))
+            self.orders.append(order)
+            if is_new and x % 3:
+                self.count += 1
+                self.last = order
+                order.note = "n" * x
+                order.line = Line(Point(x, self.count), [Invoice(self.count)])
+
+    return Shop
+
+
+def restored(source, machine):
+    sink = io.BytesIO()
+    snapshot = source.snapshot()
+    snapshot.persist(sink)
+    snapshot.release()
+    fsm = TypedFSM(machine)
+    fsm.restore(io.BytesIO(sink.getvalue()))
+    return fsm.application
+
+
+@pytest.mark.parametrize("seed", some_quick(range(10), every=10))
+def test_each_program_gets_the_values_that_it_would_have_without_a_restart(seed):
+    rng = random.Random(seed)
+    old = release(is_new=False)
+    new = release(is_new=True)
+    members = Members(old, new)
+    for x in [*rng.choices(range(9), k=rng.randrange(80)), 1]:
+        members.call(old.place, x)
+    held = members.members[1].fsm
+    assert restored(held, new).count == 0
+    held.is_held = lambda: True
+    state = restored(held, new)
+    assert (state.orders, state.count) == (held.application.orders, held.application.count)
+    assert state.last is state.orders[-1]
+    assert restored(held, old).orders == members.first.state.orders
+    renamed = restored(held, release(is_new=True, invoice_name="Bill"))
+    assert len(renamed.orders) == len(state.orders)

@@ -34,6 +34,7 @@ class FilledParts:
         self._names: list[str] = []
         self._searched_rules = fsm.rules
         self._searched_index = 0
+        self._search_seconds = 0.0
         self._warned: set[str] = set()
 
     @property
@@ -51,9 +52,13 @@ class FilledParts:
         prefix = fsm.application._prefix
         names: list[str] = []
         if prefix in rules.active and rules.of[prefix].differ and rules.refusal is None:
+            self._search_seconds = 0.0
+            began = time.thread_time()
             for found in filled_new_parts(rules.of[prefix], rules.active[prefix]):
                 names = found
+                self._search_seconds += time.thread_time() - began
                 await asyncio.sleep(0)
+                began = time.thread_time()
                 if fsm.rules is not rules:  # an activation or a snapshot has replaced the values
                     return await self.search()
         self._names = names
@@ -72,10 +77,7 @@ class FilledParts:
 
     async def watch(self) -> None:
         """Search again and again while this program is not active, until cancelled."""
-        search_seconds = 0.0
         while True:
             await self._fsm.cluster_waiters.until(lambda: self._fsm.rules.differ)
-            await asyncio.sleep(max(_PAUSE_SECONDS, _PAUSE_FACTOR * search_seconds))
-            began = time.thread_time()
+            await asyncio.sleep(max(_PAUSE_SECONDS, _PAUSE_FACTOR * self._search_seconds))
             await self.search()
-            search_seconds = time.thread_time() - began
